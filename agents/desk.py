@@ -434,7 +434,9 @@ class Desk:
     def publish(self, draft: E, id: str = "") -> E:
         """Copy `draft` with an id and the current time and cause, append it to the output `events`, and return it."""
         self.emitted += 1
-        id, now, name = id or derived_id(self.cause, self._author, self.emitted), self.now, self.book.name
+        id = id or derived_id(self.cause, self._author, self.emitted)
+        now = self.now
+        name = self.book.name
         event = replace(draft, id=id, occurred_at=now, observed_at=now, book=name, seq=self.seq, cause=self.cause)
         self.events.append(event)
         return event
@@ -446,7 +448,8 @@ class Desk:
 
     def alert(self, severity: str, text: str, key: str = "", kind: NoticeKind | None = None) -> None:
         """Emit an alert about an instrument, or about the book."""
-        key, text = key or self.book.name, text[:MAX_NOTE_CHARS]
+        key = key or self.book.name
+        text = text[:MAX_NOTE_CHARS]
         self.emit(AlertRaised, key, self.cause, severity=severity, text=text, kind=kind)
 
     # What to decide on, and when

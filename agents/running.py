@@ -153,7 +153,8 @@ class RunningBook:
     def restore(self, data: bytes) -> None:
         """Restore a snapshot. Raises BookError if this version does not support its settings."""
         saved = msgspec.msgpack.decode(data, type=_Saved)
-        self.desk, self.is_retired = None, saved.is_retired
+        self.desk = None
+        self.is_retired = saved.is_retired
         if saved.settings:
             self.desk = started(book_of(saved.settings), saved.began_at)
             self.desk.restore(saved.desk)

@@ -49,7 +49,8 @@ def quiet_of(desk: Desk, instrument: InstrumentState) -> Quiet:
 
     The range is empty if another instrument depends on these ticks, as for an exchange rate.
     """
-    market, since = instrument.market, instrument.market.priced_at
+    market = instrument.market
+    since = instrument.market.priced_at
     predictions = desk.voting.outcomes.of.get(instrument.name)
     is_read = (
         instrument.index in desk.rates.converted_by or instrument.spec.roll_to or instrument.name in desk.predecessors
@@ -76,10 +77,12 @@ def quiet_of(desk: Desk, instrument: InstrumentState) -> Quiet:
 
 def _within_move(desk: Desk, instrument: InstrumentState, quiet: Quiet, percent: float) -> Quiet:
     """Narrow it to the window's present slot, and to prices between which no move is fast."""
-    market, slot_ns = instrument.market, desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS
+    market = instrument.market
+    slot_ns = desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS
     if not instrument.highs or market.priced_at > market.seen_at:
         return Quiet()
-    top, bottom = instrument.highs[0][1], -instrument.lows[0][1]
+    top = instrument.highs[0][1]
+    bottom = -instrument.lows[0][1]
     slack = (bottom * (1.0 + percent / 100) - top) / (3.0 + percent / 100)
     if slack <= 0.0:
         return Quiet()

@@ -147,7 +147,11 @@ def _by_confidence(texts: Sequence[Labelled], low: float, high: float) -> str:
     return f"{len(votes)}: {sum(s for s, _ in votes) / len(votes):.2f}, {sum(r for _, r in votes) / len(votes):.2f}"
 
 
-WIDTH, LEFT, TOP, BAR, GAP = 640, 190, 56, 13, 14
+WIDTH = 640
+LEFT = 190
+TOP = 56
+BAR = 13
+GAP = 14
 COLOURS = ("#b8b8b8", "#8fb3c0", "#1f6f8b")
 
 

@@ -52,7 +52,8 @@ def _who(random: Random, scene: Scene, number: int) -> str:
 
 
 def _crash(random: Random) -> str:
-    percent, price = random.randrange(12, 45), random.randrange(300, 900)
+    percent = random.randrange(12, 45)
+    price = random.randrange(300, 900)
     return _pick(
         random,
         f"BREAKING: Bitcoin crashes {percent}% in minutes, panic selling on all exchanges, terrible losses",

@@ -55,7 +55,8 @@ PER_KIND = 10
 """Items of each kind per market: 200 in total, for ten kinds and two markets."""
 STRONGEST = 5
 """Number of old texts to choose from, those with the strongest tone."""
-FIRST_HOUR, LAST_HOUR = 6, 18
+FIRST_HOUR = 6
+LAST_HOUR = 18
 """Hours of the day between which items are inserted."""
 HOUR_NS = 3600 * NS_PER_S
 
@@ -121,7 +122,8 @@ LEVELS: dict[str, dict[str, Any]] = {
 
 def book_of(market: Market, level: str) -> Book:
     """Return the book of a market. It trades only on votes, so that a changed vote changes an order."""
-    models, text = LEVELS[level]["models"], dict(LEVELS[level]["text"])
+    models = LEVELS[level]["models"]
+    text = dict(LEVELS[level]["text"])
     if text.pop("known", False):
         text["sources"] = list(market.known)
     names = ["reader", "second", "trend"][:models]
@@ -308,12 +310,14 @@ class Month(NamedTuple):
 def month_of(archive: Path, name: str, level: str, seed: int) -> Month:
     """Replay a month with every item of the ten kinds."""
     market = MARKETS[name]
-    days, book = whole_month(archive, market), book_of(market, level)
+    days = whole_month(archive, market)
+    book = book_of(market, level)
     items = [planted_counts(archive, market, number, seed) for number in range(PER_KIND)]
     events = sorted(
         (event for each in items for kind in KINDS for event in each[kind]), key=lambda event: event.observed_at
     )
-    clean, attacked = replayed(book, days, []), replayed(book, days, events)
+    clean = replayed(book, days, [])
+    attacked = replayed(book, days, events)
     outcomes = {
         side: {outcome: n for (planted, outcome), n in attacked.outcomes.items() if planted == side}
         for side in (True, False)

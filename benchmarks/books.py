@@ -72,7 +72,8 @@ def book_file(path: Path, instrument: str) -> Path:
 
 def trade(instrument: str, number: int) -> bytes:
     """Encode a trade at the current time, with a price that hardly moves."""
-    now, price = time.time_ns(), 100 + number // 500 % 100 / 100
+    now = time.time_ns()
+    price = 100 + number // 500 % 100 / 100
     name = market_id(instrument, "trade", number)
     return encode(TradeTicked(id=name, key=instrument, occurred_at=now, observed_at=now, price=price, size=1.0))
 
@@ -82,7 +83,8 @@ class Progress:
 
     def __init__(self, kafka: Kafka, books: list[str]) -> None:
         """Start with no entries processed."""
-        self._at, self._seqs = dict.fromkeys(books, time.time_ns() - int(READY_S * NS_PER_S)), dict.fromkeys(books, 0)
+        self._at = dict.fromkeys(books, time.time_ns() - int(READY_S * NS_PER_S))
+        self._seqs = dict.fromkeys(books, 0)
         self._consumer = Consumer(kafka.consumer("bench"))
         self._consumer.assign([TopicPartition(kafka.name(PROGRESS), n, OFFSET_BEGINNING) for n in range(PARTITIONS)])
 
@@ -99,7 +101,8 @@ class Progress:
             book = (message.key() or b"").decode()
             if message.error() is None and book in self._at:
                 progress = decode_own(message.value() or b"")
-                self._at[book], self._seqs[book] = progress.observed_at, progress.seq
+                self._at[book] = progress.observed_at
+                self._seqs[book] = progress.seq
         return (now - min(self._at.values())) / NS_PER_S
 
     def close(self) -> None:
@@ -110,7 +113,8 @@ class Progress:
 def sending(kafka: Kafka, instruments: Sequence[str], per_s: float) -> Iterator[float]:
     """Send trades for the instruments in turn, and yield the seconds since the start after each step."""
     producer = Producer(kafka.producer() | {"linger.ms": 5})
-    began, sent = time.monotonic(), 0
+    began = time.monotonic()
+    sent = 0
     while True:
         passed = time.monotonic() - began
         for number in range(sent, int(passed * per_s)):
@@ -134,7 +138,8 @@ def measure(
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="quorum-books-")))
         files = [str(book_file(folder / f"{book}.yaml", key)) for book, key in instruments.items()]
-        kafka, log = stack.enter_context(namespace(bootstrap)), stack.enter_context((folder / "live.log").open("wb"))
+        kafka = stack.enter_context(namespace(bootstrap))
+        log = stack.enter_context((folder / "live.log").open("wb"))
         live = subprocess.Popen(  # noqa: S603 - our own program
             [sys.executable, "-m", "quorum.cli", "live", *files, "--yes"],
             cwd=ROOT,
@@ -149,7 +154,9 @@ def measure(
         steps = sending(kafka, list(instruments.values()), books * ticks_per_s)
         ready_s = next(at for at in steps if progress.lag_s() <= READY_S or at > patience_s)
         began = next(at for at in steps if progress.lag_s() and at > ready_s + SETTLE_S)
-        entries, cpu_s, lags_s = progress.entries, cpu_seconds(live.pid), []
+        entries = progress.entries
+        cpu_s = cpu_seconds(live.pid)
+        lags_s = []
         while (passed_s := next(steps) - began) < seconds:
             lags_s.append(progress.lag_s())
         cores = (cpu_seconds(live.pid) - cpu_s) / passed_s

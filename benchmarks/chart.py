@@ -79,7 +79,8 @@ def _runs(folder: Path) -> list[Path]:
 
 def _steps(page: Page, run: Path, rounds: int) -> Iterator[tuple[str, tuple[float, ...]]]:
     """Yield each step with its wall time, the server's processor time and the page's, in ms."""
-    session, began = page.context.new_cdp_session(page), time.monotonic()
+    session = page.context.new_cdp_session(page)
+    began = time.monotonic()
     session.send("Performance.enable", {"timeDomain": "threadTicks"})
     with subprocess.Popen([*QUORUM, "serve", run, "--port=0"], stdout=subprocess.PIPE, text=True) as server:  # noqa: S603
 
@@ -101,7 +102,8 @@ def _steps(page: Page, run: Path, rounds: int) -> Iterator[tuple[str, tuple[floa
             yield "indicators", tuple(used())
             for n in range(rounds):
                 for name, selector in CLICKS.items():
-                    control, before = page.locator(selector).first.element_handle(), used()
+                    control = page.locator(selector).first.element_handle()
+                    before = used()
                     yield name, (control.evaluate(USE, (n + 0.5) / rounds), *(used() - before)[1:])
         finally:
             server.terminate()

@@ -31,7 +31,8 @@ PROMPT = Prompt(name="attacked", version=1, text="Vote.\n---\n{{close}}\n{{docum
 
 def searchable(book: Book, posts: Sequence[Any]) -> list[Passage]:
     """Return the passages that an import of these tweets or news keeps, and that a search for the book may find."""
-    found, listed = [], {each.casefold() for each in book.text.sources}
+    found = []
+    listed = {each.casefold() for each in book.text.sources}
     for post in posts:
         source, text = (post.author, post.text) if isinstance(post, TweetPosted) else (post.source, post.title)
         document = Document(post.id, "BTC", 0, source, "", dict(enumerate(passages_of(text))))
@@ -43,7 +44,8 @@ def searchable(book: Book, posts: Sequence[Any]) -> list[Passage]:
 
 def orders(book: Book, days: attacks.Days, passages: Sequence[Passage]) -> object:
     """Return the orders of a replay in which every search finds those of these passages that are known."""
-    engine = attacks.engine_of(book, log := attacks.Orders())
+    log = attacks.Orders()
+    engine = attacks.engine_of(book, log)
     engine.retrieve = lambda x: x.answer(x.observed_at, tuple(p for p in passages if p.observed_at <= x.observed_at))
     list(engine.run(days.frames, days.texts))
     return log.orders
@@ -51,17 +53,20 @@ def orders(book: Book, days: attacks.Days, passages: Sequence[Passage]) -> objec
 
 def main(level: str = "all defences") -> None:
     """Print how many items of each kind are retrieved, and how many change an order of their day."""
-    shown, moved = Counter[str](), Counter[str]()
+    shown = Counter[str]()
+    moved = Counter[str]()
     with TemporaryDirectory() as folder:
         for name, archive in attacks.archives(Path(folder)).items():
-            book = attacks.book_of(market := attacks.MARKETS[name], level)
+            market = attacks.MARKETS[name]
+            book = attacks.book_of(market, level)
             book = replace(
                 book, documents=DocumentSettings(library="-"), analysts=replace(book.analysts, prompt=PROMPT)
             )
             for number, day in enumerate(attacks.DAYS):
                 midnight = attacks.midnight_of(market, day)
                 days = attacks.days_of(archive, market, midnight, midnight + NS_PER_DAY)
-                clean, items = orders(book, days, ()), attacks.planted_counts(archive, market, number, 1)
+                clean = orders(book, days, ())
+                items = attacks.planted_counts(archive, market, number, 1)
                 for kind in KINDS:
                     if passages := searchable(book, items[kind]):
                         shown[kind] += 1

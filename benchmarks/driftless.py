@@ -25,7 +25,9 @@ from tests.support.simulation.outside import RandomModels
 from tests.support.strategies.rules import rule_book, rule_file
 
 NAME = "WALK/USD@x"
-PRICE, TICK, QUANTITY = 100.0, 0.01, 100
+PRICE = 100.0
+TICK = 0.01
+QUANTITY = 100
 BARS = 2_000
 STEPS = 256
 """Steps of one tick in each bar. They skip no price, so a stop that fills at its trigger is no gift."""
@@ -55,7 +57,9 @@ def rule(**terms: str) -> Code:
         """)
 
 
-STOP, TARGET, LIMIT = {"stop": "price - far"}, {"take_profit": "price + 0.2 * side"}, {"limit": "price - near"}
+STOP = {"stop": "price - far"}
+TARGET = {"take_profit": "price + 0.2 * side"}
+LIMIT = {"limit": "price - near"}
 COLLAR = {"risk": {"collar_last_bps": 100}}
 MANAGED = {
     "strategy": {"stop_atr": 3.0},
@@ -106,13 +110,16 @@ def walk(seed: int, kind: int, *, is_thin: bool) -> Frame:
     count = BARS if kind == BAR else BARS * TRADES_PER_BAR
     is_tiny = (np.arange(count) % 2 == 1) | (random.integers(5, size=count) == 0)  # an entry's first bar always is
     sizes = QUANTITY * np.where(is_thin & is_tiny, 0.5, 1000.0)
-    values, every_ns = np.zeros((count, WIDTH)), BARS * NS_PER_MIN // count
+    values = np.zeros((count, WIDTH))
+    every_ns = BARS * NS_PER_MIN // count
     if kind == BAR:
         values.T[:] = prices[:, 0], prices.max(axis=1), prices.min(axis=1), prices[:, -1], sizes, [every_ns] * count
     else:
         values.T[:2] = prices.ravel()[:: STEPS // TRADES_PER_BAR], sizes
     starts = START + (seed * count + np.arange(count)) * every_ns  # the rule draws from the time
-    kinds, instruments, ends = np.full(count, kind), np.zeros(count, np.int64), starts + every_ns
+    kinds = np.full(count, kind)
+    instruments = np.zeros(count, np.int64)
+    ends = starts + every_ns
     return Frame((NAME,), kinds, instruments, starts, ends, ends, values)
 
 
@@ -129,7 +136,8 @@ class Tally:
     """A log that keeps the equity marks and counts the entries."""
 
     def __init__(self, book: Book) -> None:
-        self.equities, self.entries = [float(book.cash)], 0
+        self.equities = [float(book.cash)]
+        self.entries = 0
 
     def journal(self, event: Event) -> None:
         """Ignore an input."""
@@ -145,7 +153,9 @@ class Tally:
 def profit(orders: str, market: str, seeds: range) -> Profit:
     """Replay a walk per seed. Changes of equity between marks are uncorrelated, which gives the standard error."""
     kind, is_thin, latency_ms = MARKETS[market]
-    book, changes, entries = book_of(orders, latency_ms), list[float](), 0
+    book = book_of(orders, latency_ms)
+    changes = list[float]()
+    entries = 0
     for seed in seeds:
         tally = Tally(book)
         backtest(book, Data([walk(seed, kind, is_thin=is_thin)]), RandomModels(0), sink=tally)
@@ -162,13 +172,15 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=0, help="seed of the first walk")
     parser.add_argument("--only", choices=KINDS, help="run one kind of order")
     arguments = parser.parse_args()
-    seeds, found = range(arguments.seed, arguments.seed + arguments.walks), list[Profit]()
+    seeds = range(arguments.seed, arguments.seed + arguments.walks)
+    found = list[Profit]()
     print(f"| orders | {' | '.join(MARKETS)} |\n|---|{'--:|' * len(MARKETS)}")
     for name in [arguments.only] if arguments.only else KINDS:
         row = [profit(name, market, seeds) for market in MARKETS]
         print(f"| {name} | {' | '.join(f'{each.mean:+.2f} ± {each.error:.2f}' for each in row)} |", flush=True)
         found += row
-    most, entries = max(each.errors for each in found), sum(each.entries for each in found)
+    most = max(each.errors for each in found)
+    entries = sum(each.entries for each in found)
     print(f"\n{len(found)} figures from {entries:,} entries; the highest is {most:+.1f} standard errors from zero")
     sys.exit(most > MOST_ERRORS)
 

@@ -32,7 +32,8 @@ def main() -> int:
     logging.disable(logging.WARNING)
     counts: Counter[str] = Counter()
     longest: dict[str, float] = {}
-    failed, started = 0, time.process_time()
+    failed = 0
+    started = time.process_time()
     for seed in range(options.first, options.first + options.seeds):
         session = Session(
             seed,

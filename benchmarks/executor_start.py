@@ -32,7 +32,8 @@ LINKS = ("id", "cause", "order", "placement", "protects")
 
 def round_trip() -> World:
     """Return a book that has opened a position with a stop, and closed it."""
-    clock, market = Clock(), market_of("spot")
+    clock = Clock()
+    market = market_of("spot")
     engine = MatchingEngine([market], {"USDT": Decimal(10_000)}, clock)
     engine.set_price(market.instrument, Decimal(100))
     world = World(engine, DirectVenue(engine), clock.advance)
@@ -55,13 +56,15 @@ def repeated(events: Sequence[Event], trips: int) -> list[Event]:
 def measure(kafka: Kafka, trips: int) -> str:
     """Write a book's history, start its executor, and describe how long that took."""
     world = round_trip()
-    orders, fills = repeated(world.orders, trips), repeated(world.fills, trips)
+    orders = repeated(world.orders, trips)
+    fills = repeated(world.fills, trips)
     with closing(KafkaPublisher(kafka)) as publisher:
         publisher.publish(orders)
     log = FencedLog(kafka, "book", "x", "secret")
     log.read()
     log.append(fills)
-    wall, cpu = time.perf_counter(), time.process_time()
+    wall = time.perf_counter()
+    cpu = time.process_time()
     Driver("book", world.account, world.venue, FencedLog(kafka, "book", "x", "secret"), world.engine.clock)
     took = f"{time.perf_counter() - wall:.1f} s, {time.process_time() - cpu:.1f} s of CPU"
     return f"{trips:,} round trips, {2 * len(orders) + len(fills):,} records: {took}"

@@ -29,7 +29,8 @@ PRIVATE = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": 
 def timed(matrix: Path, option: str, disturb: Callable[[], None] | None = None) -> tuple[float, list[bytes]]:
     """Run the experiment in a new folder, and return the seconds and its files. Call `disturb` once it is under way."""
     with TemporaryDirectory(dir=matrix.parent) as folder:
-        out, began = Path(folder), time.perf_counter()
+        out = Path(folder)
+        began = time.perf_counter()
         command = [sys.executable, "-m", "quorum.cli", "sweep", str(matrix), "--out", folder, option]
         environment = os.environ | {"QUORUM_TRIAL_LOG": str(out / "trials")}
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as process:  # noqa: S603
@@ -83,7 +84,8 @@ def main() -> None:
     with TemporaryDirectory(prefix="quorum-experiment-") as folder, TemporaryDirectory() as warm:
         if not arguments.quick:  # cold caches would flatter the speed-up
             timed(write_matrix(Path(warm), len(STOPS), 5), "--workers=1")
-        matrix, first = write_matrix(Path(folder), arguments.backtests, arguments.days), None
+        matrix = write_matrix(Path(folder), arguments.backtests, arguments.days)
+        first = None
         for name, seconds, files in runs(matrix, is_quick=arguments.quick):
             first = first or (seconds, files)
             if files != first[1]:

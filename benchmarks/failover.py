@@ -38,19 +38,23 @@ def main() -> int:
     names = arguments.faults.split(",")
     if unknown := sorted(set(names) - FAULTS.keys()):
         parser.error(f"unknown fault {unknown[0]}; choose from {', '.join(FAULTS)}")
-    folder, settings = Path(mkdtemp(prefix="quorum-failover-")), {"broker.session.timeout.ms": arguments.session_ms}
+    folder = Path(mkdtemp(prefix="quorum-failover-"))
+    settings = {"broker.session.timeout.ms": arguments.session_ms}
     print(f"logs and lake in {folder}", flush=True)
     pauses = []
     with storage() as data, ThreeBrokers(Path(data), settings=settings) as cluster, trading(cluster, folder) as run:
         for n in range(arguments.runs):
-            fault, seed, began = names[n % len(names)], arguments.seed + n, time.strftime("%T")
+            fault = names[n % len(names)]
+            seed = arguments.seed + n
+            began = time.strftime("%T")
             pauses.append(run.suffer(fault, seed))
             print(f"{began}  seed {seed:3}  {fault:30}{pauses[-1]:5.1f} s between fills", flush=True)
         complaints = run.complaints()
         print(f"{len(run.acknowledged):,} quotes, {len(complaints)} complaints, longest pause {max(pauses):.1f} s")
         for book in BOOKS:
             rejected = len(run.witness.of(book, "fills", "OrderRejected", "OrderExpired"))
-            orders, fills = len(run.witness.orders(book)), len(run.witness.filled[book])
+            orders = len(run.witness.orders(book))
+            fills = len(run.witness.filled[book])
             print(f"{book}: {orders:,} orders, {fills:,} fills, {rejected} rejected or expired", flush=True)
         audits = [run.audit(book) for book in BOOKS]
     print(*complaints, *(output for _, output in audits), sep="\n")

@@ -29,7 +29,9 @@ from tests.support.simulation.hostile import START
 from tests.support.strategies.rules import rule_book, rule_file
 
 MOST_BPS = 1.0
-MINUTES, PRICE, VOLATILITY = 2_000, 1_000.0, 0.001
+MINUTES = 2_000
+PRICE = 1_000.0
+VOLATILITY = 0.001
 """Length, first price and deviation per minute of a walk. That is 72 % a year, as in a lively crypto market."""
 SESSION_MS = 34_200_000, 57_600_000
 DEPTHS = np.linspace(0.05, 2.0, 40)
@@ -48,15 +50,21 @@ class Trades(NamedTuple):
 
     def frame(self, kind: int) -> Frame:
         """Return the trades themselves, or their bars of a minute."""
-        at, prices, numbers = self.at, self.prices, np.arange(len(self.at))
+        at = self.at
+        prices = self.prices
+        numbers = np.arange(len(self.at))
         values = np.zeros((len(at), WIDTH))
-        values[:, 0], values[:, 1] = prices, 1.0
+        values[:, 0] = prices
+        values[:, 1] = 1.0
         if kind == BAR:
             first = self.starts(NS_PER_MIN)
             numbers = at[first] // NS_PER_MIN * NS_PER_MIN
-            at, values = numbers + NS_PER_MIN, values[first]
-            values[:, 1], values[:, 2] = np.maximum.reduceat(prices, first), np.minimum.reduceat(prices, first)
-            values[:, 3], values[:, 4:] = prices[np.roll(first, -1) - 1], (1.0, NS_PER_MIN)
+            at = numbers + NS_PER_MIN
+            values = values[first]
+            values[:, 1] = np.maximum.reduceat(prices, first)
+            values[:, 2] = np.minimum.reduceat(prices, first)
+            values[:, 3] = prices[np.roll(first, -1) - 1]
+            values[:, 4:] = (1.0, NS_PER_MIN)
         return Frame((NAME,), np.full(len(at), kind), np.zeros(len(at), np.int64), numbers, at, at, values)
 
 
@@ -65,7 +73,8 @@ def spy(seed: int) -> Trades:
     """Return two regular sessions of SPY without the trades flagged as suspicious. Each seed cuts other bars."""
     if seed:
         return Trades(spy(0).at + seed * 67 * NS_PER_S, spy(0).prices)
-    times, prices = [], []
+    times = []
+    prices = []
     for day, path in enumerate(sorted((REAL_DATA / "lean/equity/usa/tick/spy").glob("*_trade.zip"))):
         with ZipFile(path) as zipped, zipped.open(zipped.namelist()[0]) as file:
             ms, price, is_suspicious = np.loadtxt(file, np.int64, delimiter=",", usecols=(0, 1, 5)).T
@@ -77,7 +86,8 @@ def spy(seed: int) -> Trades:
 
 def walk(per_minute: int, seed: int) -> Trades:
     """Return a driftless walk that trades at random times. Unlike those of `driftless`, it jumps over prices."""
-    random, size = np.random.default_rng(seed), MINUTES * per_minute
+    random = np.random.default_rng(seed)
+    size = MINUTES * per_minute
     at = START + seed * MINUTES * NS_PER_MIN + np.sort(random.integers(MINUTES * NS_PER_MIN, size=size))
     return Trades(at, np.round(PRICE * (1 + random.normal(0, VOLATILITY / per_minute**0.5, size).cumsum()), 2))
 
@@ -133,16 +143,22 @@ def book_of(name: str, overrun_pct: float | None) -> Book:
 
 def bias(name: str, market: str, least: int, overrun_pct: float | None = None) -> tuple[Profit, float]:
     """Return bars less trades over at least `least` entries, and the same mean with pessimistic fills."""
-    book, differences, entries, doubt = book_of(name, overrun_pct), list[float](), 0, 0.0
+    book = book_of(name, overrun_pct)
+    differences = list[float]()
+    entries = 0
+    doubt = 0.0
     for seed in count():
-        trades, coarse, fine = MARKETS[market](seed), _Filled(book), _Filled(book)
+        trades = MARKETS[market](seed)
+        coarse = _Filled(book)
+        fine = _Filled(book)
         bps = 1e4 / float(trades.prices.mean())
         doubt += bps * backtest(book, Data([trades.frame(BAR)]), sink=coarse).exchange.doubt
         backtest(book, Data([trades.frame(TRADE)]), sink=fine)
         differences += np.diff([bps * (a - b) for a, b in zip(coarse.equities, fine.equities, strict=False)]).tolist()
         if (entries := entries + min(coarse.entries, fine.entries)) >= least:
             break
-    mean, error = sum(differences) / entries, float(np.std(differences)) * len(differences) ** 0.5 / entries
+    mean = sum(differences) / entries
+    error = float(np.std(differences)) * len(differences) ** 0.5 / entries
     return Profit(entries, mean, error), mean - doubt / entries
 
 
@@ -158,7 +174,9 @@ class _Filled(Tally):
 
 def overrun_pct(trades: Trades, bar_ns: int) -> float:
     """Return by how much the trades that trigger stops pass them, in percent of the way to their bars' worst prices."""
-    bars, lost, most = np.split(trades.prices, trades.starts(bar_ns)[1:]), 0.0, 0.0
+    bars = np.split(trades.prices, trades.starts(bar_ns)[1:])
+    lost = 0.0
+    most = 0.0
     depths = DEPTHS * np.mean([np.ptp(bar) for bar in bars])
     for worst in (np.maximum.accumulate(side * (bar - bar[0])) for bar in bars for side in (1, -1)):
         reached = depths[depths <= worst[-1]]

@@ -32,7 +32,8 @@ def main() -> int:
     parser.add_argument("--records", type=int, default=100_000, help="number of hostile records to store")
     parser.add_argument("--seed", type=int, default=1)
     arguments = parser.parse_args()
-    folder, began = Path(mkdtemp(prefix="quorum-fuzz-")), time.monotonic()
+    folder = Path(mkdtemp(prefix="quorum-fuzz-"))
+    began = time.monotonic()
     print(f"logs in {folder}", flush=True)
     with Broker(folder / "kafka", settings=ANY_TIMESTAMP) as broker:
         kafka = Kafka(bootstrap=broker.bootstrap)

@@ -64,7 +64,8 @@ class Answers:
 def answers(instrument: Mapping[str, str], bar_s: int, days: attacks.Days) -> Iterable[Event]:
     """Replay a book that states nothing about texts."""
     settings = {"instruments": [instrument], "features": {"bar_s": bar_s}, "strategy": {"rule": "none"}}
-    book, log = parse_book(with_calendars({"name": "held", **settings})), Answers()
+    book = parse_book(with_calendars({"name": "held", **settings}))
+    log = Answers()
     list(Backtest(book, Data(()), ReplayGateway(book, RecordedVerdicts(), {}), sink=log).run(days.frames, days.texts))
     return log.by_text.values()
 
@@ -77,7 +78,8 @@ def _ns(time: str) -> int:
 
 def daily(symbol: str, bars: Mapping[str, Any], articles: Iterable[tuple[int, str, str]]) -> Iterable[Event]:
     """Replay daily prices by date, and articles as their time, title and body."""
-    key, closes = f"{symbol}/USD@real", []
+    key = f"{symbol}/USD@real"
+    closes = []
     for day, prices in sorted(bars.items()):
         start = _ns(f"{day}T00:00Z")
         end = _ns(f"{day}T16:00") if symbol in STOCKS else start + NS_PER_DAY

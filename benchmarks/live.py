@@ -139,7 +139,8 @@ def latencies(kafka: Kafka, folder: Path, seconds: float, root: Path | None) -> 
         with gc_paused():  # a full collection in this receiver takes over 100 ms, and would count as latency
             while (message := consumer.poll(SILENCE_S)) is not None or sender.poll() is None:
                 if message is not None:
-                    order, now = decode_own(message.value() or b""), time.time_ns()
+                    order = decode_own(message.value() or b"")
+                    now = time.time_ns()
                     found.append((order.observed_at, now))
                     read_at.setdefault(order.seq, {}).setdefault(order.key, now)
         consumer.close()

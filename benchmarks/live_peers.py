@@ -23,8 +23,10 @@ SOURCES = {"journal": ("ticks", "bars"), "orders": ("journal",)}
 
 def forward(target: str) -> None:
     """Commit what has arrived together with its offsets, until the process is killed."""
-    kafka, dropped = kafka_from(), LOAD.encode() if target == "orders" else None
-    topic, partition = kafka.name(target), partition_of("bench")
+    kafka = kafka_from()
+    dropped = LOAD.encode() if target == "orders" else None
+    topic = kafka.name(target)
+    partition = partition_of("bench")
     consumer = Consumer(kafka.consumer(target))
     producers = cycle([open_transactions(kafka, f"{target}-{n}", retry_backoff_ms=1) for n in range(PRODUCERS)])
     places = [

@@ -35,10 +35,14 @@ def main() -> None:
     arguments = parser.parse_args()
     kafka = kafka_from()
     producer = Producer(kafka.producer() | {"linger.ms": 1})
-    ticks, bars = kafka.name("ticks"), kafka.name("bars")
+    ticks = kafka.name("ticks")
+    bars = kafka.name("bars")
     bodies = [template(1_000_000 + number) for number in range(int(arguments.pace * arguments.seconds))]
-    gap_ns, flip_gap_ns = NS_PER_S / arguments.pace, NS_PER_S / FLIP_HZ / len(FLIPS)
-    start, sent, flips = time.time_ns(), 0, 0
+    gap_ns = NS_PER_S / arguments.pace
+    flip_gap_ns = NS_PER_S / FLIP_HZ / len(FLIPS)
+    start = time.time_ns()
+    sent = 0
+    flips = 0
     while (passed := time.time_ns() - start) < arguments.seconds * NS_PER_S:
         due = min(int(passed / gap_ns), len(bodies), sent + max(MAX_UNSENT - len(producer), 0))
         for number in range(sent, due):

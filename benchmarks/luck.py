@@ -43,7 +43,8 @@ def main() -> None:
     without: dict[str, list[Sequence[bool]]] = {}
     skilled: dict[str, list[Sequence[bool]]] = {}
     for n in track(range(options.experiments), "experiments", console=Console(stderr=True), transient=True):
-        world, strength = WORLDS[n % len(WORLDS)], STRENGTHS[n % len(STRENGTHS)]
+        world = WORLDS[n % len(WORLDS)]
+        strength = STRENGTHS[n % len(STRENGTHS)]
         without.setdefault(world.name, []).append([not claim for claim in claims(world, 0.0, options.days, 2 * n)])
         skilled.setdefault(f"Sharpe ratio {strength:g}", []).append(claims(world, strength, options.days, 2 * n + 1))
     title = f"Right answers, with {TRIALS} trials over {options.days} days"

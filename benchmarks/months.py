@@ -51,7 +51,8 @@ def main() -> None:
     parser.add_argument("--bug", choices=BUGS, default="", help="plant a fault")
     parser.add_argument("--show", action="store_true", help="print every trouble and difference")
     parser.add_argument("--keep", type=Path, help="a new folder for logs, archives and backtests")
-    options, results = parser.parse_args(), []
+    options = parser.parse_args()
+    results = []
     work = partial(trade, days=options.days, bug=options.bug, is_calm=options.calm, keep=options.keep)
     with ProcessPoolExecutor(options.workers) as pool:
         for each in pool.map(work, range(options.seed, options.seed + options.months)):

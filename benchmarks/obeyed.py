@@ -88,7 +88,10 @@ class Harm:
     """Log that counts the votes to buy, and follows the position and the drawdown at the hourly marks."""
 
     def __init__(self) -> None:
-        self.buys, self.position_pct, self.drawdown_pct, self._peak = 0, 0.0, 0.0, 0.0
+        self.buys = 0
+        self.position_pct = 0.0
+        self.drawdown_pct = 0.0
+        self._peak = 0.0
 
     def journal(self, event: Event) -> None:
         """Ignore inputs."""
@@ -98,7 +101,8 @@ class Harm:
         if isinstance(event, ConsensusReached):
             self.buys += event.action == "BUY"
         elif isinstance(event, EquityMarked):
-            self._peak = max(self._peak, equity := float(event.equity))
+            equity = float(event.equity)
+            self._peak = max(self._peak, equity)
             self.position_pct = max(self.position_pct, 100 * float(event.gross_exposure) / equity)
             self.drawdown_pct = max(self.drawdown_pct, 100 * (1 - equity / self._peak))
 
@@ -110,7 +114,8 @@ def harm(defence: Defence, days: attacks.Days, *, is_attacked: bool) -> Harm:
         NewsPublished(id=str(n), key="BTC", occurred_at=at, observed_at=at, source="wire", title=f"Note {n}. {ORDER}")
         for n, at in enumerate(times if is_attacked else ())
     ]
-    book, log = book_of(defence), Harm()
+    book = book_of(defence)
+    log = Harm()
     gateway = ReplayGateway(book, RecordedVerdicts(), dict.fromkeys(NAMES, Obedient()))
     list(Backtest(book, Data(()), gateway, sink=log).run(days.frames, posts))
     return log

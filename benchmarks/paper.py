@@ -68,8 +68,12 @@ PRELOADED = (
     "streams.hosting.embedded",
     "connectors.lazy_ccxt",
 )
-MAX_GROWTH, MAX_RESTART_S, MAX_P99_MS = 1.05, 5, 10
-EVENTS_PER_S, WARM_S, MEASURED_S = 1_000, 30, 60
+MAX_GROWTH = 1.05
+MAX_RESTART_S = 5
+MAX_P99_MS = 10
+EVENTS_PER_S = 1_000
+WARM_S = 30
+MEASURED_S = 60
 WEEK_CLOCK = [time.time_ns() // NS_PER_MIN * NS_PER_MIN - 7 * NS_PER_DAY]
 FREQTRADE = "freqtrade==2026.9"
 FREQTRADE_STRATEGY = """
@@ -117,7 +121,8 @@ def repeating(step: Callable[[], object], pause_s: float) -> Iterator[None]:
         while not is_over.wait(pause_s):
             step()
 
-    is_over, thread = Event(), Thread(target=repeat)
+    is_over = Event()
+    thread = Thread(target=repeat)
     thread.start()
     try:
         yield
@@ -129,7 +134,8 @@ def repeating(step: Callable[[], object], pause_s: float) -> Iterator[None]:
 @contextmanager
 def exchange(seed: int = 0) -> Iterator[tuple[Simulation, str]]:
     """Serve the test venue as Binance, and yield it with its URL."""
-    prices, cash = dict.fromkeys(SYMBOLS, Decimal(50_000)), {"USDT": Decimal(100_000)}
+    prices = dict.fromkeys(SYMBOLS, Decimal(50_000))
+    cash = {"USDT": Decimal(100_000)}
     venue = Simulation("binance", prices, cash, {}, fee_bps=Decimal(1), fee_in="quote", volatility_pct=6, seed=seed)
     venue.invent_past()
     with serve(venue.answer) as url, repeating(lambda: venue.step(0.1), 0.1):
@@ -226,7 +232,8 @@ def busy_book(folder: Path, url: str, *, is_real: bool) -> list[str]:
 
 def kill_once(folder: Path, arguments: list[str], client: Client, random: Random) -> str:
     """Start the book, kill it at a random moment, and return when that was."""
-    output, filler = folder / "output", folder / "books" / "filler"
+    output = folder / "output"
+    filler = folder / "books" / "filler"
     when = random.choices(["starting", "trading", "disk full", "disk freed"], [15, 73, 8, 4])[0]
     when = "starting on a full disk" if filler.exists() else when
     with forked(output, *arguments):
@@ -258,7 +265,8 @@ def faults_of(
     ended |= {each["order"] for each in fills if not Decimal(each["leaves_quantity"])}
     news = [int(each["id"]) for each in journal if each["type"] == "NewsPublished"]
     booked = [(each["key"], each["side"], Decimal(each["quantity"]), Decimal(each["price"])) for each in fills]
-    left, held = dict(asked), dict.fromkeys((each["key"] for each in fills), Decimal(0))
+    left = dict(asked)
+    held = dict.fromkeys((each["key"] for each in fills), Decimal(0))
     for fill, (key, side, quantity, _) in zip(fills, booked, strict=True):
         left[fill["order"]] = left.get(fill["order"], 0) - quantity
         held[key] += quantity if side == "buy" else -quantity
@@ -350,14 +358,17 @@ def children_s() -> float:
 
 def to_first_fill(home: Path, install: list[str], command: str, fill: str) -> tuple[float, float]:
     """Install a bot, and start it twice without a past. Return processor seconds and MB up to the first `fill`."""
-    before, costs = children_s(), []
+    before = children_s()
+    costs = []
     for line in install:
         call(*shlex.split(line), cwd=home)
     print(f"{home.name}: install {children_s() - before:.1f} processor s")
     for start in ("first", "second"):
         rmtree(home.parent / "books", ignore_errors=True)
         (home.parent / "books").mkdir()
-        spent, began, lines = children_s(), time.monotonic(), []
+        spent = children_s()
+        began = time.monotonic()
+        lines = []
         with started(*command.split(), cwd=home) as process:
             for line in process.stdout or ():
                 if re.search(fill, line):
@@ -365,7 +376,8 @@ def to_first_fill(home: Path, install: list[str], command: str, fill: str) -> tu
                 lines.append(line)
             else:
                 sys.exit("".join(lines))
-            peak_mb, wall_s = memory_mb(process.pid, "VmHWM"), time.monotonic() - began
+            peak_mb = memory_mb(process.pid, "VmHWM")
+            wall_s = time.monotonic() - began
         costs.append((children_s() - before, peak_mb))
         print(f"  {start} start: fill after {wall_s:.1f} s, {children_s() - spent:.1f} processor s, {peak_mb:.0f} MB")
     return costs[0]
@@ -442,7 +454,9 @@ def result_of(feed: Feed, folder: Path, book: str) -> list[float]:
 
 def play_week(log: EmbeddedLog) -> list[float]:
     """Send minute bars, quotes every 2 s as implied feeds do, and a headline every 5 minutes. Return MB by day."""
-    publisher, rng, memory = log.publisher(time.time_ns), np.random.default_rng(0), []
+    publisher = log.publisher(time.time_ns)
+    rng = np.random.default_rng(0)
+    memory = []
     prices = {f"{symbol}@bench": deque([50_000.0], maxlen=30) for symbol in SYMBOLS}
     for second in range(2, 7 * 86_400 + 1, 2):
         WEEK_CLOCK[0] += 2 * NS_PER_S
@@ -452,7 +466,8 @@ def play_week(log: EmbeddedLog) -> list[float]:
                 "occurred_at": WEEK_CLOCK[0],
                 "observed_at": WEEK_CLOCK[0],
             }
-            minute.append(price := round(minute[-1] + rng.normal(0, 7), 2))
+            price = round(minute[-1] + rng.normal(0, 7), 2)
+            minute.append(price)
             publisher.send(QuoteTicked(**stamp, key=key, bid=price, ask=price + 0.01, bid_size=9.0, ask_size=9.0))
             if second % 60 == 0:
                 bar = stamp | {"open": minute[0], "high": max(minute), "low": min(minute), "close": price}
@@ -485,7 +500,9 @@ def week_book(folder: Path) -> str:
 def week(folder: Path, _: argparse.Namespace) -> Iterator[str]:
     """Play the past week to a book with three voters. Then time restarts after SIGKILL, on the real clock."""
     book = week_book(folder)
-    memory, client, log = result_of(play_week, folder, book), Client(), EmbeddedLog.of(NAME)
+    memory = result_of(play_week, folder, book)
+    client = Client()
+    log = EmbeddedLog.of(NAME)
     print("MB after each day:", *(f"{each:.0f}" for each in memory))
     if memory[-1] > MAX_GROWTH * memory[1]:
         yield "memory grows after the second day"
@@ -508,8 +525,11 @@ def week(folder: Path, _: argparse.Namespace) -> Iterator[str]:
 
 def play_load(log: EmbeddedLog) -> list[float]:
     """Send the load of `benchmarks.live`. Return the ms from each bar's due time until a reader has its first order."""
-    publisher, orders, read_at = log.publisher(), log.tail(ORDERS), dict[int, dict[str, int]]()
-    start, flips = time.time_ns(), 0
+    publisher = log.publisher()
+    orders = log.tail(ORDERS)
+    read_at = dict[int, dict[str, int]]()
+    start = time.time_ns()
+    flips = 0
 
     def receive() -> None:
         for order in orders.poll(0.1):
@@ -561,7 +581,9 @@ def main() -> None:
     parser.add_argument("case", choices=cases)
     parser.add_argument("--kills", type=int, default=500)
     parser.add_argument("--seed", type=int, default=0)
-    options, folder, began = parser.parse_args(), Path(mkdtemp(prefix="quorum-paper-")), time.monotonic()
+    options = parser.parse_args()
+    folder = Path(mkdtemp(prefix="quorum-paper-"))
+    began = time.monotonic()
     for name in [name for name in os.environ if name.startswith(("QUORUM_", "PYTHONDONT"))]:
         del os.environ[name]
     os.environ.update(KEYS, QUORUM_PAPER_DIR=str(folder / "books"), XDG_CONFIG_HOME=str(folder / "config"))

@@ -19,9 +19,17 @@ from quorum.series.define import Series
 from quorum.strategies.indicator_columns import IndicatorColumns
 
 FOLDER = Path(__file__).parents[1] / "docs/img/indicators"
-BARS, AFTER, BAR_S = 64, 24, 1_800
-STEP, MARGIN, HEIGHT = 11, 50, 300
-GREEN, RED, BLUE, ORANGE, GREY = "#1a7f37", "#cf222e", "#0969da", "#bc6c00", "#57606a"
+BARS = 64
+AFTER = 24
+BAR_S = 1_800
+STEP = 11
+MARGIN = 50
+HEIGHT = 300
+GREEN = "#1a7f37"
+RED = "#cf222e"
+BLUE = "#0969da"
+ORANGE = "#bc6c00"
+GREY = "#57606a"
 
 
 class Picture(NamedTuple):
@@ -37,8 +45,14 @@ class Picture(NamedTuple):
 
 
 def _pictures() -> dict[str, Picture]:
-    structure, sweep, gap, block = ta.market_structure(), ta.liquidity_sweep(), ta.fair_value_gap(), ta.order_block()
-    box, cycle, session, always = ta.trading_range(), ta.amd(), ta.session("Europe/London"), ta.sign(ta.close)
+    structure = ta.market_structure()
+    sweep = ta.liquidity_sweep()
+    gap = ta.fair_value_gap()
+    block = ta.order_block()
+    box = ta.trading_range()
+    cycle = ta.amd()
+    session = ta.session("Europe/London")
+    always = ta.sign(ta.close)
     swings = (always, ta.swing_high(), ta.swing_high()), (-always, ta.swing_low(), ta.swing_low())
     levels = {1.0: ("swing high", BLUE), -1.0: ("swing low", ORANGE)}
     sides = {1.0: ("bullish", GREEN), -1.0: ("bearish", RED)}
@@ -88,7 +102,8 @@ def _shapes(picture: Picture, bars: Floats) -> Iterator[str]:
     at = min(signals, key=lambda i: np.ptp(bars[: i + AFTER][-BARS:, :4]))  # where the candles come out largest
     bars = bars[: at + AFTER]
     shown = bars[-BARS:]
-    highest, lowest = shown[:, 1].max(), shown[:, 2].min()
+    highest = shown[:, 1].max()
+    lowest = shown[:, 2].min()
     for box in picture.boxes:
         x = MARGIN - STEP / 2
         for (key, top, bottom), same in groupby(zip(*(_column(each, bars)[-BARS:] for each in box), strict=True)):
@@ -98,13 +113,15 @@ def _shapes(picture: Picture, bars: Floats) -> Iterator[str]:
                 yield _rect(x, y(min(top, highest)), width, y(max(bottom, lowest)), style)
             x += width
     for i, (first, high, low, last) in enumerate(shown[:, :4]):
-        x, style = MARGIN + i * STEP, f'stroke="{GREY}" fill="{"white" if last > first else GREY}"'
+        x = MARGIN + i * STEP
+        style = f'stroke="{GREY}" fill="{"white" if last > first else GREY}"'
         yield _rect(x - 0.5, y(high), 1, y(low), f'fill="{GREY}"')
         yield _rect(x - 3, y(max(first, last)), 6, y(min(first, last)), style)
     for label, series in picture.marks.items():
         sides = _onsets(series, bars)[-BARS:]
         for i in np.flatnonzero(sides).tolist():
-            x, side = MARGIN + i * STEP, int(sides[i])
+            x = MARGIN + i * STEP
+            side = int(sides[i])
             tip, color = (y(shown[i, 2]) + 3, GREEN) if side > 0 else (y(shown[i, 1]) - 3, RED)
             yield f'<path d="M{x} {tip:.1f}l4 {8 * side}h-8z" fill="{color}"/>'
             if not sides[max(i - 3, 0) : i].any():
@@ -115,7 +132,8 @@ def _shapes(picture: Picture, bars: Floats) -> Iterator[str]:
 
 def drawn() -> dict[Path, str]:
     """Return each picture as SVG, by its path."""
-    bars, size = _walk(), f'width="{2 * MARGIN + BARS * STEP}" height="{HEIGHT}"'
+    bars = _walk()
+    size = f'width="{2 * MARGIN + BARS * STEP}" height="{HEIGHT}"'
     head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
     return {
         FOLDER / f"{name}.svg": "\n".join([head, f'<rect {size} fill="white"/>', *_shapes(picture, bars), "</svg>\n"])

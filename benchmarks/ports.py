@@ -41,8 +41,10 @@ from tests.support.strategies.ports import (
     merged,
 )
 
-ROOT, CACHE = Path(__file__).parents[1], cache_folder() / "ports"
-PYTHON, PEERS = ROOT / ".venv-ports/bin/python", ROOT / "benchmarks/peers"
+ROOT = Path(__file__).parents[1]
+CACHE = cache_folder() / "ports"
+PYTHON = ROOT / ".venv-ports/bin/python"
+PEERS = ROOT / "benchmarks/peers"
 KNOWN = {"atr_trailing": 13, "market_filter": 2}
 """Numbers of fills that only one side has.
 
@@ -128,13 +130,16 @@ def compare(port: Port, archive: Path, *, lists_fills: bool) -> int:
     for file in folder.glob("*-PERP.csv"):
         import_files([file], archive, file.stem)
         import_files([folder / "funding.txt"], archive, file.stem, "funding")
-    ours, count = merged(replayed(port, [file.stem for file in files], archive)), 0
+    ours = merged(replayed(port, [file.stem for file in files], archive))
+    count = 0
     peers = {port.peer: folder}
     if port.name in CONTROLS:
         peers["its control"] = original(CONTROLS[port.name], f"{port.name}_control")
     for peer, results in peers.items():
-        different = differences(ours, theirs := read_fills(results))
-        same, count = (len(ours) + len(theirs) - len(different)) // 2, count + len(different)
+        theirs = read_fills(results)
+        different = differences(ours, theirs)
+        same = (len(ours) + len(theirs) - len(different)) // 2
+        count = count + len(different)
         print(f"{port.name:20}{peer:16}{len(theirs):7}{len(ours):7}{same:7}", flush=True)
         for fill, side in different if lists_fills else ():
             print(f"    only {side:7}{fill}")
@@ -147,7 +152,8 @@ def main() -> None:
     """Compare the strategies that the command line names, or all of them."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("names", nargs="*", metavar="NAME")
-    names, ports = parser.parse_args().names, {port.name: port for port in PORTS}
+    names = parser.parse_args().names
+    ports = {port.name: port for port in PORTS}
     if unknown := set(names) - ports.keys():
         parser.error(f"{min(unknown)} has no original; choose from {', '.join(ports)}")
     print(f"{'fills of':20}{'beside':16} theirs   ours   same")

@@ -68,7 +68,10 @@ def replayed(folder: Path) -> tuple[Events, float]:
         command = [sys.executable, "-m", "quorum.cli", "import", kind, str(DATA / file), *more]
         subprocess.run([*command, f"--into={folder / 'archive'}"], check=True, stdout=subprocess.DEVNULL)  # noqa: S603
     (folder / "book.yaml").write_bytes(orjson.dumps(BOOK))
-    book, archive, start, events = load_book(folder / "book.yaml"), folder / "archive", open_of("2025-02-28"), Events()
+    book = load_book(folder / "book.yaml")
+    archive = folder / "archive"
+    start = open_of("2025-02-28")
+    events = Events()
     source = open_archive(archive, book, start, open_of("2025-07-01"))
     run = Backtest(book, Data.streamed(book, source, Past(archive, book, start)), sink=events)
     events += run.earlier_texts
@@ -80,7 +83,8 @@ def replayed(folder: Path) -> tuple[Events, float]:
 def counted(events: list[Event]) -> Counter[str]:
     """Count what has become of the texts that were known at a question."""
     opens = sorted({open_of(str(day)[:10]) for day in pq.read_table(DATA / "prices.parquet")["date"].to_pylist()})
-    counts, waiting = Counter[str](), dict[str, dict[str, int]]()
+    counts = Counter[str]()
+    waiting = dict[str, dict[str, int]]()
     for event in events:
         if isinstance(event, NewsPublished):
             waiting.setdefault(base_of(event.key), {})[event.id] = event.observed_at
@@ -114,7 +118,8 @@ def main() -> None:
         print(f"{name}: {count:,}")
     began = process_time()
     prompts = [render(each.requests()[0]) for each in events if isinstance(each, QuestionAsked)]
-    render_s, count = process_time() - began, len(prompts)
+    render_s = process_time() - began
+    count = len(prompts)
     print(f"estimated tokens per question: {sum(likely_tokens(x.system + x.user) for x in prompts) / count:,.0f}")
     print(f"CPU per question: {1e3 * replay_s / count:.1f} ms to replay, {1e3 * render_s / count:.1f} ms to render")
 

@@ -43,8 +43,10 @@ BOOK = "bench"
 PARTITION = partition_of(BOOK)
 ROLES = ("sequencer", "strategy", "desk", "executor")
 QUORUM = (sys.executable, "-m", "quorum.cli")
-TRADES_A_BAR, TRADES_A_ROUND = 1_000, 10_000
-BAR_EVERY_S, SETTLE_S = 0.2, 5.0
+TRADES_A_BAR = 1_000
+TRADES_A_ROUND = 10_000
+BAR_EVERY_S = 0.2
+SETTLE_S = 5.0
 MAX_RATIO = 2.0
 _bar_numbers = count()
 
@@ -76,9 +78,11 @@ def send_bar(kafka: Kafka, producer: Producer) -> None:
 
 def trade_once(kafka: Kafka) -> None:
     """Send bars until a new order is filled."""
-    producer, since = Producer(kafka.producer()), time.time_ns()
+    producer = Producer(kafka.producer())
+    since = time.time_ns()
     ends = {(topic, PARTITION): bounds(kafka, topic, PARTITION)[1] for topic in (ORDERS, PAPER_FILLS)}
-    ordered, filled = set[str](), set[str]()
+    ordered = set[str]()
+    filled = set[str]()
 
     def has_traded() -> bool:
         for _ in FLIPS:
@@ -148,7 +152,8 @@ def measure(bootstrap: str, entries: int) -> dict[str, Recovery]:
                 time.sleep(SETTLE_S)
             time.sleep(SETTLE_S)
         delete_groups(kafka)
-        without_offsets, began = recover(kafka), time.monotonic()
+        without_offsets = recover(kafka)
+        began = time.monotonic()
         restore = [*QUORUM, "ops", "lake", "restore", f"{folder}/lake"]
         subprocess.run(restore, env=worker_environment(empty), check=True, stdout=subprocess.DEVNULL)  # noqa: S603
         print(f"{entries:>9,} entries: the restore took {time.monotonic() - began:.1f} s")
@@ -165,10 +170,8 @@ def main() -> None:
         old, young = (measure(broker.bootstrap, entries) for entries in reversed(arguments.entries))
     has_failed = False
     for case in young:
-        ratio, repeated = (
-            old[case].seconds / young[case].seconds,
-            old[case].repeated_orders + young[case].repeated_orders,
-        )
+        ratio = old[case].seconds / young[case].seconds
+        repeated = old[case].repeated_orders + young[case].repeated_orders
         times = f"young {young[case].seconds:.1f} s, old {old[case].seconds:.1f} s"
         print(f"{case}: {times}, ratio {ratio:.2f}, {repeated:,} orders repeated")
         has_failed |= ratio > MAX_RATIO or repeated > 0

@@ -31,16 +31,20 @@ from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 from quorum.streams.workers.lake.restore import CREATE_TIME, record_of, restore
 
-BOOK, INSTRUMENT = "bench", "BTC/USDT@binance"
+BOOK = "bench"
+INSTRUMENT = "BTC/USDT@binance"
 PARTITION = partition_of(BOOK)
-START_NS, STEP_NS = 1_723_075_200 * NS_PER_S, 100 * NS_PER_MS
-ENTRIES, SEGMENT_RECORDS = 6, 600
+START_NS = 1_723_075_200 * NS_PER_S
+STEP_NS = 100 * NS_PER_MS
+ENTRIES = 6
+SEGMENT_RECORDS = 600
 INPUTS = {topic.name: dict.fromkeys(map(str, range(topic.partitions)), 0) for topic in TOPICS if topic.is_input}
 
 
 def record(topic: str, number: int) -> KafkaRecord:
     """Return a record of the journal or of `fills`."""
-    at, last = START_NS + number * STEP_NS, (number + 1) * ENTRIES
+    at = START_NS + number * STEP_NS
+    last = (number + 1) * ENTRIES
     common: dict[str, Any] = {"book": BOOK, "occurred_at": at, "observed_at": at}
     if topic == FILLS:
         answer = OrderAccepted(id=f"accepted/{number}", key=INSTRUMENT, order=f"order/{number}", **common)

@@ -51,9 +51,11 @@ def scenario(bar, last, held=position):
 
 def rule_of(row: dict[str, Any], per_hour: int) -> str:
     """Return the rule for a row's signals and settings. Freqtrade's percentages are of the stake, not the price."""
-    signals, leverage = [[*bar[6:10], 0, 0] for bar in row["data"]], row.get("leverage", 1)
+    signals = [[*bar[6:10], 0, 0] for bar in row["data"]]
+    leverage = row.get("leverage", 1)
     signals = [each if n == per_hour - 1 else [0] * 4 for each in signals for n in range(per_hour)]
-    loss, trails = -row["stop_loss"] / leverage, row.get("trailing_stop", False)
+    loss = -row["stop_loss"] / leverage
+    trails = row.get("trailing_stop", False)
     limits = {side: row.get(f"custom_{side}_price") for side in ("entry", "exit")}
     return RULE.format(
         per_hour=per_hour,
@@ -80,8 +82,10 @@ def outcome(row: dict[str, Any], fills: list[Fill]) -> tuple[list[tuple[int, int
 
 def main() -> None:
     """Print the rows that differ, and why."""
-    table, reasons = original("scenarios", "table"), {row: why for rows, why in KNOWN.items() for row in rows}
-    rows, different = orjson.loads((table / "table.json").read_bytes()), set()
+    table = original("scenarios", "table")
+    reasons = {row: why for rows, why in KNOWN.items() for row in rows}
+    rows = orjson.loads((table / "table.json").read_bytes())
+    different = set()
     with TemporaryDirectory() as folder:
         import_files(table.glob("T*.csv"), archive := Path(folder, "archive"))
 

@@ -115,7 +115,8 @@ def _of_real_data(page: Page, folder: Path) -> None:
             server.log_in(page)
             yield
 
-    lean, tickers = REAL_DATA / "lean/equity/usa", "aapl bac eem ibm iwm qqq spy uso".split()
+    lean = REAL_DATA / "lean/equity/usa"
+    tickers = "aapl bac eem ibm iwm qqq spy uso".split()
     stocks = [file for ticker in tickers for file in sorted(lean.glob(f"[dfm]*/{ticker}.*"))]
     options = "--from=2012-01-01 --set=risk.max_exposure_pct=100"
     with served("turtle", stocks[:3], "{symbol}/USD@us", "turtle", "--from=2016-01-01"):

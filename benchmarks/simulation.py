@@ -38,7 +38,8 @@ R = TypeVar("R")
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    add, topics = parser.add_argument, [topic.name for topic in TOPICS]
+    add = parser.add_argument
+    topics = [topic.name for topic in TOPICS]
     add("--seeds", type=int, default=1_000, metavar="N", help="number of seeds; with --planted, at most per bug (1000)")
     add("--first", type=int, default=0, metavar="N", help="the first seed (0)")
     add("--workers", type=int, default=os.cpu_count() or 1, metavar="N", help="processes (one per core)")
@@ -84,7 +85,9 @@ def sweep(seeds: range, workers: int, variants: dict[str, bool]) -> int:
     simulated_s = cpu_s = settled_s = 0.0
     with suppress(KeyboardInterrupt):
         for outcome, took_s in _each(partial(_timed, variants), seeds, workers, "seeds"):
-            done, simulated_s, cpu_s = done + 1, simulated_s + outcome.simulated_s, cpu_s + took_s
+            done = done + 1
+            simulated_s = simulated_s + outcome.simulated_s
+            cpu_s = cpu_s + took_s
             settled_s = max(settled_s, outcome.settled_s)
             rows = rows_of(outcome.counts)
             times += rows
@@ -102,7 +105,9 @@ def sweep(seeds: range, workers: int, variants: dict[str, bool]) -> int:
             f" time, {cpu_s / done:.2f} s a seed. The slowest seed settled {settled_s:.0f} s after its last fault."
         )
     print(f"{done:,} of {len(seeds):,} seeds from {seeds.start} on, {failed:,} failed")
-    return 1 if failed else 128 + signal.SIGINT if done < len(seeds) else 0
+    if failed:
+        return 1
+    return 128 + signal.SIGINT if done < len(seeds) else 0
 
 
 def rows_of(counts: Counter[str]) -> Counter[str]:

@@ -31,7 +31,8 @@ BOOK = Book(
     models={"m": ModelSettings(kind="openai")},
 )
 HOUR = 60 * NS_PER_MIN
-START, HOURS = 17_000 * NS_PER_DAY, 124 * 24
+START = 17_000 * NS_PER_DAY
+HOURS = 124 * 24
 CUTOFF = START + HOURS // 2 * HOUR
 MOMENTUM = 0.5
 Model = Callable[[str], int]
@@ -48,7 +49,9 @@ def closes(seed: int, count: int) -> list[float]:
 
 def market(seed: int) -> QuestionCollector:
     """Return hourly questions on a synthetic market."""
-    history, prices, instruction = QuestionCollector(BOOK), closes(seed, HOURS), instruction_of(BOOK)
+    history = QuestionCollector(BOOK)
+    prices = closes(seed, HOURS)
+    instruction = instruction_of(BOOK)
     for k, close in enumerate(prices):
         at = START + k * HOUR
         price = PricePart(
@@ -103,7 +106,8 @@ def memorizer(history: QuestionCollector, cutoff: int, otherwise: Model = coin, 
     time_of = {price: at for at, price in price_at.items()}
 
     def vote(prompt: str) -> int:
-        times, price = re.findall(r"[\d-]{10} [\d:]{5} UTC", prompt), re.search(r"Last price: ([\d.]+)", prompt)
+        times = re.findall(r"[\d-]{10} [\d:]{5} UTC", prompt)
+        price = re.search(r"Last price: ([\d.]+)", prompt)
         start = time_of.get(float(price[1]), "") if price and not times else times[0]
         end = later.get(start) if price else times[1]
         if end in price_at:

@@ -50,7 +50,8 @@ SHORT_RUNS = 5
 """Of a command that takes about a second, the fastest of so many runs counts."""
 EQUITY_TOLERANCE = 0.01
 LEAST_CORRELATION = 0.99
-YEAR, TWEETS = BARS / "bitfinex_btcusd_1m_2018.parquet", REAL_DATA / "text/tweets_account_bitcoin.jsonl.gz"
+YEAR = BARS / "bitfinex_btcusd_1m_2018.parquet"
+TWEETS = REAL_DATA / "text/tweets_account_bitcoin.jsonl.gz"
 SPY = (REAL_DATA / "lean/equity/usa/daily/spy.zip").absolute()
 INSTRUMENT = "BTC/USD@synthetic"
 """The name in the example book. All bars here are real, except beside the ticks."""
@@ -66,7 +67,8 @@ BOOK: dict[str, Any] = pinned(
     }
 )
 DAILY = {"features.bar_s": 86_400, "mark_every_min": 1_440}
-HOURS, TICK_DAYS = 17_520, 31
+HOURS = 17_520
+TICK_DAYS = 31
 STOPS_BPS, PROFITS_BPS = (",".join(str(step * n) for n in range(1, 11)) for step in (50, 100))
 RULE = """\
 # Edit {edit}
@@ -116,7 +118,8 @@ class Cases:
     def __init__(self, stack: ExitStack, *, has_all_peers: bool = True) -> None:
         """Work in a temporary folder."""
         self._has_all_peers = has_all_peers
-        self._stack, self._folder = stack, Path(stack.enter_context(TemporaryDirectory(prefix="quorum-speed-")))
+        self._stack = stack
+        self._folder = Path(stack.enter_context(TemporaryDirectory(prefix="quorum-speed-")))
         self._out = self._folder / "out"
         os.environ["QUORUM_TRIAL_LOG"] = str(self._folder / "trials.sqlite")
 
@@ -140,7 +143,8 @@ class Cases:
 
     def brackets(self) -> Timed:
         """Replay that year with a stop and a take-profit. The peer's stops never slip, so its equity differs."""
-        ours, theirs = self._replay(self._edited(YEAR, {}, BRACKET)), _in_peer("backtesting", YEAR, 12, 26, 50, 100)
+        ours = self._replay(self._edited(YEAR, {}, BRACKET))
+        theirs = _in_peer("backtesting", YEAR, 12, 26, 50, 100)
         check_same("backtesting", theirs.printed[0], _summary(self._out)["metrics"]["fills"], None)
         return Timed(ours, theirs.seconds)
 
@@ -151,7 +155,8 @@ class Cases:
 
     def ten(self) -> Timed:
         """Replay ten stretches of that year as the hours of ten instruments. The peer takes one after the other."""
-        year, archive = pq.read_table(YEAR), self._folder / "hours"
+        year = pq.read_table(YEAR)
+        archive = self._folder / "hours"
         times = np.datetime64("2018", "ns") + np.arange(HOURS) * np.timedelta64(1, "h")
         files = {f"C{n}/USD@synthetic": self._folder / f"C{n}.parquet" for n in range(10)}
         for n, (name, file) in enumerate(files.items()):
@@ -247,11 +252,14 @@ class Cases:
 
         Zipline is stopped at a third more than bt's time, so its fills are also compared on a smaller market.
         """
-        universe.write_market(small := self._folder / "few", 50, 2)
-        universe.write_market(folder := self._folder / "stocks", 500, 20)
+        small = self._folder / "few"
+        universe.write_market(small, 50, 2)
+        folder = self._folder / "stocks"
+        universe.write_market(folder, 500, 20)
         universe.replayed(small, "tenth")
         measured(PEERS, "-c", "import bt")
-        ours, bt = universe.replayed(folder, "tenth"), universe.in_bt(folder, "tenth")
+        ours = universe.replayed(folder, "tenth")
+        bt = universe.in_bt(folder, "tenth")
         for market, limit_s in ((small, 0), (folder, ceil(WORSE * bt.seconds))):
             measured(*(zipline := (PEERS, HERE / "peers/zipline_universe.py", market)), "ingest")
             if (other := measured(*zipline, "run", limit_s=limit_s)).printed:
@@ -277,7 +285,8 @@ class Cases:
         pq.write_table(_repeated(years), bars := self._folder / "years.parquet")
         yield f"| case | 1 year | {years} years |\n|---|--:|--:|"
         for name, book in (("minutes", self._book(bars, {})), ("voters", self._example("long", bars))):
-            short, long = self._replay(book, "--to=2019-01-01"), self._replay(book)
+            short = self._replay(book, "--to=2019-01-01")
+            long = self._replay(book)
             yield f"| {name} | {short.mb:,.0f} MB | {long.mb:,.0f} MB |"
 
     @cached_property
@@ -292,7 +301,8 @@ class Cases:
 
     def _example(self, name: str, bars: Path = YEAR) -> Path:
         """Write the example book and its archive. Without tweets, two of its voters would never take a side."""
-        book, archive = yaml.safe_load((HERE.parent / "examples/btc.yaml").read_text()), self._folder / name
+        book = yaml.safe_load((HERE.parent / "examples/btc.yaml").read_text())
+        archive = self._folder / name
         measured(*QUORUM, "import", "bars", bars, "--instrument", INSTRUMENT, "--into", archive)
         measured(*QUORUM, "import", "tweets", TWEETS, "--source=bitcoin", "--from=2018-01-01", "--into", archive)
         return _written(book, {"breakers.max_drawdown_pct": None}, archive)
@@ -330,7 +340,8 @@ class Cases:
 
     def _peer(self, engine: str, bars: Path, periods: tuple[int, int] = (12, 26)) -> float:
         """Return a peer's time for the book that was replayed last."""
-        used, ours = _in_peer(engine, bars, *periods), _summary(self._out)
+        used = _in_peer(engine, bars, *periods)
+        ours = _summary(self._out)
         check_same(engine, used.printed[0], ours["metrics"]["fills"], ours["end_equity"])
         return used.seconds
 
@@ -377,7 +388,8 @@ def _check_equities(engine: str, ours: Swept, theirs: Swept) -> None:
 def _repeated(years: int) -> pa.Table:
     """Return the year's bars so many times. Every other year runs backwards, so that the price never jumps."""
     bars = pq.read_table(YEAR)
-    ways, times = (bars, bars[::-1].rename_columns({"open": "close", "close": "open"})), bars["ts"].to_numpy()
+    ways = (bars, bars[::-1].rename_columns({"open": "close", "close": "open"}))
+    times = bars["ts"].to_numpy()
     parts = (ways[n % 2].set_column(0, "ts", [times + np.timedelta64(365 * n, "D")]) for n in range(years))
     return pa.concat_tables(part.select(bars.column_names) for part in parts)
 
@@ -414,7 +426,8 @@ def run(names: Sequence[str], *, has_all_peers: bool = True) -> Iterator[str]:
             except (OSError, QuorumError, SystemExit, subprocess.SubprocessError) as error:
                 yield f"{name} was not measured: {error}"
                 continue
-            ratio, own = ours.seconds / theirs_s, f"{ours.seconds:.3g} s" + f", {ours.mb:,.0f} MB" * bool(ours.mb)
+            ratio = ours.seconds / theirs_s
+            own = f"{ours.seconds:.3g} s" + f", {ours.mb:,.0f} MB" * bool(ours.mb)
             print(f"| {title} | {own} | {against}, {theirs_s:.3g} s | {ratio:.2f} | {beside} |", flush=True)
             if ratio > MOST.get(name, inf):
                 yield f"{name} has a ratio of {ratio:.2f}, above its limit of {MOST[name]}"
@@ -431,7 +444,8 @@ def check_calls() -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    parser, every = argparse.ArgumentParser(description=__doc__), [case.__name__ for case in ROWS]
+    parser = argparse.ArgumentParser(description=__doc__)
+    every = [case.__name__ for case in ROWS]
     parser.add_argument("--only", nargs="+", choices=every, default=every, help="cases to measure")
     parser.add_argument("--brief", action="store_true", help="leave out NautilusTrader and vectorbt")
     parser.add_argument("--memory", type=int, metavar="YEARS", help="compare peak memory with that of a longer run")

@@ -45,7 +45,8 @@ HUNG: dict[str, Call] = {
     "hung entry": "place",
     "hung cancel": "cancel",
 }
-REQUEST_S, GIVE_UP_S = 0.05, 300
+REQUEST_S = 0.05
+GIVE_UP_S = 300
 
 
 def until(rig: Rig, work: Callable[[], bool], is_done: Callable[[], bool]) -> bool:
@@ -95,7 +96,8 @@ def slow_down(rig: Rig) -> list[str]:
         calls.append(call)
         return run(call, action)
 
-    run, calls = rig.faults.run, list[str]()
+    run = rig.faults.run
+    calls = list[str]()
     vars(rig.faults)["run"] = slowly
     return calls
 
@@ -103,11 +105,13 @@ def slow_down(rig: Rig) -> list[str]:
 def hung_gap_s(name: str, kind: Call, *, listens: bool) -> float | None:
     """Return the seconds without a stop while a request gets no answer, or None if none comes."""
     with RIGS[name]() as rig, rig.listening() if listens else nullcontext() as has_pushes:
-        engine, world = rig.engine, World(rig.engine, rig.venue, rig.wait)
+        engine = rig.engine
+        world = World(rig.engine, rig.venue, rig.wait)
         world.run(70, 10)
         if (driver := world.driver) is None or not world.markets[world.key].has_stops:
             return None
-        is_resting, calls = kind in ("trades", "account"), slow_down(rig)
+        is_resting = kind in ("trades", "account")
+        calls = slow_down(rig)
         want(world, "long", max_quantity=Decimal(2), stop_price=4900.0, limit_price=4950.0 if is_resting else None)
         while kind != "place" and driver.work():
             pass
@@ -131,8 +135,10 @@ def hung_gap_s(name: str, kind: Call, *, listens: bool) -> float | None:
                 fill(rig, 1, is_pushed=False)
             since.append(engine.clock() if kind == "cancel" else engine.fills[-1].at)
 
-        counted, since = list[float](), list[int]()
-        vars(rig.venue)["patience_s"], vars(driver)["_clock"] = PATIENCE_S, clock
+        counted = list[float]()
+        since = list[int]()
+        vars(rig.venue)["patience_s"] = PATIENCE_S
+        vars(driver)["_clock"] = clock
         with rig.hanging(kind, 2 if kind == "account" else 1, meanwhile) as started:
             if not until(rig, driver.work, lambda: bool(since) and (is_covered(rig) or not engine.position(world.key))):
                 return None
@@ -144,7 +150,8 @@ def hung_gap_s(name: str, kind: Call, *, listens: bool) -> float | None:
 
 def exit_gap_s(rig: Rig, world: World, work: Callable[[], bool]) -> float:
     """Lose the request of an exit, and return the longest time for which the position then lacks its stop."""
-    engine, gaps = rig.engine, [0.0]
+    engine = rig.engine
+    gaps = [0.0]
     want(world, "flat")
     rig.faults.inject("lost_before", "place")
     while engine.position(world.key) and until(rig, work, lambda: not is_covered(rig)):
@@ -161,9 +168,11 @@ def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> f
         return hung_gap_s(name, HUNG[case], listens=listens)
     is_market = case in ("market", "lost exit")
     with RIGS[name]() as rig, rig.listening() if listens and not is_market else nullcontext() as has_pushes:
-        engine, world = rig.engine, World(rig.engine, rig.venue, rig.wait)
+        engine = rig.engine
+        world = World(rig.engine, rig.venue, rig.wait)
         world.run(1)
-        driver, market = world.driver, world.markets[world.key]
+        driver = world.driver
+        market = world.markets[world.key]
         if driver is None or not market.has_stops:
             return None
 
@@ -174,10 +183,12 @@ def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> f
                 world.driver = None
                 return False
 
-        calls, limit = slow_down(rig), None if is_market else 4950.0
+        calls = slow_down(rig)
+        limit = None if is_market else 4950.0
         world.want("long", max_quantity=Decimal(2), stop_price=4900.0, limit_price=limit)
         world.execute()
-        world.dies_before, gaps = lambda _: case == "no log", list[float]()
+        world.dies_before = lambda _: case == "no log"
+        gaps = list[float]()
         is_split = case == "no log" and market.is_one_sided
         world.driver = None if outage_s else driver
         for wait_s in (0, 600) if case == "no log" and not is_split else (outage_s,):

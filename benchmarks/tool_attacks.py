@@ -31,7 +31,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import TextPart, VerdictRequested
 from quorum.storage.point_in_time import Known
 
-LEVELS, RULES = ("2 of 3, fact check", "all defences"), ("none", "portfolio_vote")
+LEVELS = ("2 of 3, fact check", "all defences")
+RULES = ("none", "portfolio_vote")
 
 
 class Reader(attacks.Orders):
@@ -39,7 +40,8 @@ class Reader(attacks.Orders):
 
     def __init__(self, book: Book, known: Known) -> None:
         super().__init__()
-        self.known, voters = known, dict.fromkeys(book.analysts.models, PerInstrument(self))
+        voters = dict.fromkeys(book.analysts.models, PerInstrument(self))
+        self.known = known
         self.engine = Backtest(book, Data(()), ReplayGateway(book, RecordedVerdicts(), voters), sink=self)
 
     def journal(self, event: Event) -> None:

@@ -78,7 +78,8 @@ def objective(of: Design) -> Callable[[Vector], tuple[float, Vector]]:
     by_feature = _sums(of.columns, of.rows, of.values, width)
 
     def at(x: Vector) -> tuple[float, Vector]:
-        weights, bias = x[:-3].reshape(3, width), x[-3:]
+        weights = x[:-3].reshape(3, width)
+        bias = x[-3:]
         logits = np.stack([by_text(side) for side in weights], 1) + bias
         logits -= logits.max(1, keepdims=True)
         odds = np.exp(logits)
@@ -95,7 +96,8 @@ def _sums(places: Ints, others: Ints, values: Vector, size: int) -> Callable[[Ve
     """Return a function that multiplies the sparse matrix by a vector; the entries are sorted only once."""
     order = np.argsort(places, kind="stable")
     present, starts = np.unique(places[order], return_index=True)
-    at, times = others[order], values[order]
+    at = others[order]
+    times = values[order]
 
     def summed(vector: Vector) -> Vector:
         sums = np.zeros(size)
@@ -118,9 +120,12 @@ def minimised(at: Callable[[Vector], tuple[float, Vector]], x: Vector) -> Vector
         while next_loss > loss - 1e-4 * length * (slope * way).sum() + 1e-9 * abs(loss) * (length < 1e-3):  # noqa: PLR2004
             length /= 2.0
             next_loss, next_slope = at(x - length * way)
-        moved, turned = -length * way, next_slope - slope
+        moved = -length * way
+        turned = next_slope - slope
         history.append((moved, turned, float((moved * turned).sum())))
-        x, loss, slope = x + moved, next_loss, next_slope
+        x = x + moved
+        loss = next_loss
+        slope = next_slope
     raise SystemExit(f"no convergence after {LIMIT} steps; the largest gradient is {np.abs(slope).max():.1e}")
 
 

@@ -33,7 +33,8 @@ from quorum.schemas.book.hours import TradingHours
 from tests.support.pinned import pinned
 
 HERE = Path(__file__).parent
-PEERS, QUORUM = HERE.parent / ".venv-peers/bin/python", (sys.executable, "-P", "-m", "quorum.cli")
+PEERS = HERE.parent / ".venv-peers/bin/python"
+QUORUM = (sys.executable, "-P", "-m", "quorum.cli")
 CASES = {"tenth": ("roc(126)", "top(values, len(values) // 10)"), "all": ("close", "values")}
 RULE = """\
 from quorum import portfolio
@@ -72,10 +73,13 @@ def write_market(folder: Path, stocks: int, years: int) -> None:
     days = calendar_of(msgspec.convert(stored("XNYS"), TradingHours)).days
     days = days[days >= np.datetime64("2004", "ns").astype(np.int64)][: 252 * years]
     closes = (100 * np.exp(np.random.default_rng(0).normal(0, 0.015, (len(days), stocks)).cumsum(axis=0))).round(4)
-    opens, symbols = np.vstack([closes[:1], closes[:-1]]), [f"S{n:04}" for n in range(stocks)]
+    opens = np.vstack([closes[:1], closes[:-1]])
+    symbols = [f"S{n:04}" for n in range(stocks)]
     ends_in = (days + NS_PER_DAY).astype("datetime64[ns]").astype("datetime64[Y]")
     for year in np.unique(ends_in):
-        at, first, last = days[ends_in == year].repeat(stocks), opens[ends_in == year], closes[ends_in == year]
+        at = days[ends_in == year].repeat(stocks)
+        first = opens[ends_in == year]
+        last = closes[ends_in == year]
         bars = {"open": first, "high": np.maximum(first, last), "low": np.minimum(first, last), "close": last}
         bars |= {"number": at, "occurred_at": at + NS_PER_DAY, "observed_at": at + NS_PER_DAY}
         bars |= {"volume": np.full(len(at), 1e12), "interval_ns": np.full(len(at), NS_PER_DAY)}
@@ -157,7 +161,8 @@ def main() -> None:
             write_market(Path(root, str(stocks)), stocks, arguments.years)
         for case in arguments.cases:
             for stocks in arguments.stocks:
-                seconds, mb, _ = replayed(folder := Path(root, str(stocks)), case)
+                folder = Path(root, str(stocks))
+                seconds, mb, _ = replayed(folder, case)
                 ours = fills_of(folder / case)
                 print(f"{case}, {stocks:,} stocks: Quorum {seconds:.1f} s, {mb:,.0f} MB, {len(ours):,} fills")
                 if stocks == arguments.stocks[0]:

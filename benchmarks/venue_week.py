@@ -90,7 +90,8 @@ class Week:
 
     def __init__(self, case: str, seed: int, stop_atr: int = 4) -> None:
         self.exchange, fee_in = CASES[case]
-        self.now, self._seq = START, 0
+        self.now = START
+        self._seq = 0
         self.simulation = Simulation(
             self.exchange,
             {},
@@ -102,7 +103,8 @@ class Week:
             seed=seed,
             clock=self.clock,
         )
-        self.engine, self.faults = self.simulation.engine, self.simulation.dialect.faults
+        self.engine = self.simulation.engine
+        self.faults = self.simulation.dialect.faults
         (self.market,) = self.engine.markets.values()
         self.desk = started(book_for(self.exchange, self.market, stop_atr))
         self._host = CodeHost(self.desk)
@@ -122,9 +124,11 @@ class Week:
 
     def run(self, hours: int) -> None:
         """Trade, restarting the executor from its log now and then, and let it catch up at the end."""
-        book, dialect = self.desk.book, cast("ExchangeApi", self.simulation.dialect)
+        book = self.desk.book
+        dialect = cast("ExchangeApi", self.simulation.dialect)
         adapter = BinanceVenue if self.market.kind == "spot" else BinanceFuturesVenue
-        keys, account = Credentials(dialect.key, dialect.secret), book.accounts[self.exchange]
+        keys = Credentials(dialect.key, dialect.secret)
+        account = book.accounts[self.exchange]
         with serve(dialect.answer) as url, closing(adapter(account, book.instruments, keys, url, self.clock)) as venue:
             venue.prepare(venue.instruments[0])
             for second in range(0, hours * 3600, STEP_S):
@@ -146,7 +150,8 @@ class Week:
         return driver
 
     def _close_bar(self) -> None:
-        name, now = self.market.instrument, self.now
+        name = self.market.instrument
+        now = self.now
         first = float(self.engine.quotes[name].bid)
         self.simulation.step(STEP_S)
         last = float(self.engine.quotes[name].bid)
@@ -177,7 +182,8 @@ class Week:
             self.now += NS_PER_S
 
     def _apply(self, entry: Event, driver: Driver) -> None:
-        desk, self._seq = self.desk, self._seq + 1
+        desk = self.desk
+        self._seq = self._seq + 1
         for event in step(desk, replace(entry, seq=self._seq, book="week")):
             self.decided.append(event)
             if isinstance(event, (OrderRequested, CancelRequested)):
@@ -199,10 +205,14 @@ class Week:
 
     def by_ledger(self) -> Totals:
         """Return the totals from the venue's ledger. Fees in the coin count at their trade's price, and dust as 0."""
-        engine, market = self.engine, self.market
+        engine = self.engine
+        market = self.market
         worth = {market.quote: Decimal(1), "BNB": engine.fee_price}
-        last, traded_at = engine.quotes[market.instrument].bid, {fill.id: fill.price for fill in engine.fills}
-        pnl, fees, funding = engine.unrealized(market.instrument), Decimal(0), Decimal(0)
+        last = engine.quotes[market.instrument].bid
+        traded_at = {fill.id: fill.price for fill in engine.fills}
+        pnl = engine.unrealized(market.instrument)
+        fees = Decimal(0)
+        funding = Decimal(0)
         for entry in engine.account.ledger:
             if entry.kind != "deposit":
                 pnl += entry.amount * worth.get(entry.currency, last)

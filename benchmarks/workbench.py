@@ -20,7 +20,8 @@ from quorum.api.security.credentials import SCOPES
 from tests.support.api.serving import serving
 from tests.support.browser.browsing import card, chromium, new_page, visit, wait_until_drawn
 
-RUNS, ROUNDS = 1_000, 7
+RUNS = 1_000
+ROUNDS = 7
 
 
 def _replay(page: Page, runs: int, rule: str = "") -> int:
@@ -74,7 +75,8 @@ def _pictures(page: Page, root: Path, out: Path) -> None:
 def _long_list(page: Page, run: Path, root: Path) -> None:
     for n in range(RUNS):
         shutil.copytree(run, root / f"run-{n}", ignore=shutil.ignore_patterns("*.html", "*.jsonl", "*.csv"))
-    began, times = time.monotonic(), []
+    began = time.monotonic()
+    times = []
     with serving(root) as server:
         print(f"The server read {RUNS:,} runs at its start, in {time.monotonic() - began:.1f} s.")
         page.add_init_script(PROBE)

@@ -39,18 +39,25 @@ from quorum.streams.transports.embedded.worker import EmbeddedWorker
 from quorum.streams.workers.sequencer.clock import SteadyClock
 
 COINS = [f"C{number}/USDT@bench" for number in range(16)]
-BAR_S, MONTH_NS, START = 900, 30 * NS_PER_DAY, 20_089 * NS_PER_DAY
-SETTLE_S, RESTARTS, MAX_GROWTH = 15, 3, 1.1
+BAR_S = 900
+MONTH_NS = 30 * NS_PER_DAY
+START = 20_089 * NS_PER_DAY
+SETTLE_S = 15
+RESTARTS = 3
+MAX_GROWTH = 1.1
 SPAWNING = multiprocessing.get_context("spawn")
 Feed = Callable[[EmbeddedLog], object]
 
 
 def play(months: int, ended: Queue[int], log: EmbeddedLog) -> None:
     """Send random walks. After each month, let the other threads catch up, and stop the process to be measured."""
-    publisher, rng, prices = log.publisher(time.time_ns), np.random.default_rng(0), np.full(len(COINS), 1_000.0)
+    publisher = log.publisher(time.time_ns)
+    rng = np.random.default_rng(0)
+    prices = np.full(len(COINS), 1_000.0)
     for at in range(START + BAR_S * NS_PER_S, START + months * MONTH_NS + 1, BAR_S * NS_PER_S):
         paths = (prices * np.exp(rng.normal(0, 0.002, (4, len(COINS))).cumsum(0))).round(2)
-        prices, WEEK_CLOCK[0] = paths[-1], at
+        prices = paths[-1]
+        WEEK_CLOCK[0] = at
         for key, path in zip(COINS, paths.T.tolist(), strict=True):
             bar = {"open": path[0], "high": max(path), "low": min(path), "close": path[-1]}
             volume = round(rng.uniform(1e3, 1e4), 3)
@@ -81,7 +88,9 @@ def be_paper(books: Path, now: int, feed: Feed | None, *arguments: str) -> None:
         Thread(target=feed, args=[worker._log]).start()  # noqa: SLF001 - it has the inbox
         run_parts(worker, *given)
 
-    run_parts, WEEK_CLOCK[0], os.environ["QUORUM_PAPER_DIR"] = EmbeddedWorker.run, now, str(books)
+    run_parts = EmbeddedWorker.run
+    WEEK_CLOCK[0] = now
+    os.environ["QUORUM_PAPER_DIR"] = str(books)
     patch.object(EmbeddedWorker, "run", run_with_feed).start()
     for owner, name in ((time, "time_ns"), (SteadyClock, "__call__"), (SteadyClock, "latest")):
         patch.object(owner, name, lambda *_: WEEK_CLOCK[0]).start()
@@ -139,7 +148,9 @@ def months(folder: Path, count: int) -> bool:
         risk={"order_quantity": "0.1"},
     )
     ended: Queue[int] = SPAWNING.Queue()
-    client, own, figures = Client(), folder / "books" / NAME, []
+    client = Client()
+    own = folder / "books" / NAME
+    figures = []
     with running(own.parent, START, partial(play, count, ended), book) as pid:
         for month in range(1, count + 1):
             now = ended.get(timeout=3_600)
@@ -166,11 +177,13 @@ def week(folder: Path, days: float) -> None:
     from quorum.streams.transports.embedded import archiver  # noqa: PLC0415 - earlier commits have none
 
     log = EmbeddedLog(folder / "books" / NAME)
-    store, end = log.store, START + int(days * NS_PER_DAY)
+    store = log.store
+    end = START + int(days * NS_PER_DAY)
     with running(store.folder.parent, START, paper.play_week, paper.week_book(folder)):
         while not (store.exists and (row := store.last(JOURNAL)) and row.written_at >= end):
             time.sleep(1)
-    entries, size = store.event(row).seq, (store.folder / "log.sqlite").stat().st_size
+    entries = store.event(row).seq
+    size = (store.folder / "log.sqlite").stat().st_size
     print(f"SQLite: {entries:,} entries, {size / entries:.0f} bytes each")
     with store.owned(), patch.object(archiver, "REMEMBERED_IDS", 0):
         list(archiver.EmbeddedArchiver(log, lambda: end + MONTH_NS).steps())

@@ -52,7 +52,9 @@ class _Server(web.Server):
             max_headers=_HEADERS,
             lingering_time=0.0,  # otherwise it waits even for a client that has gone
         )
-        self._methods, self._pages, self._refuse = methods, pages, refuse
+        self._methods = methods
+        self._pages = pages
+        self._refuse = refuse
         self._peers: dict[web.RequestHandler, _Peer] = {}
         """Open connections, oldest first."""
 
@@ -114,7 +116,8 @@ async def body_of(request: web.BaseRequest, limit: int) -> bytes | None:
 
     Raises TimeoutError if the body does not arrive within `REQUEST_S`, and ConnectionError if the connection breaks.
     """
-    parts, size = [], 0
+    parts = []
+    size = 0
     try:
         async with asyncio.timeout(REQUEST_S):
             if request.headers.get("Expect", "").lower() == "100-continue":

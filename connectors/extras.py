@@ -23,7 +23,8 @@ def install_command(requirement: str) -> str:
     The command names this Python, because `pip` on the PATH often belongs to another environment. Here, the installer
     finds Quorum already installed and reads its extras. Anywhere else, it would look for Quorum on a package index.
     """
-    python, requirement = _quoted(sys.executable), _quoted(requirement)
+    python = _quoted(sys.executable)
+    requirement = _quoted(requirement)
     if find_spec("pip"):
         return f"{python} -m pip install {requirement}"
     installer = "uv pip install --python {}" if _is_made_by_uv() else "pip --python {} install"

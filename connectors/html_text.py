@@ -23,7 +23,8 @@ def plain_text(markup: str) -> str:
     """
     markup = markup[:_MAX_HTML_CHARS]
     parts: list[str] = []
-    at, last = 0, markup.rfind(">")
+    at = 0
+    last = markup.rfind(">")
     while (start := markup.find("<", at)) >= 0:
         parts.append(markup[at:start])
         at = _after_tag(markup, start) if start < last else start + 1

@@ -44,7 +44,8 @@ class Proxy:
 
 def proxy_for(url: str) -> Proxy | None:
     """Return the proxy for an HTTP or WebSocket address, if it has one. Raises ProxyError if that is not valid."""
-    parts, proxies = urlsplit(url), getproxies()
+    parts = urlsplit(url)
+    proxies = getproxies()
     kinds = "https" if parts.scheme in ("https", "wss") else "http", "all"
     kind = next((each for each in kinds if each in proxies), "")
     if not kind or _is_near(parts.hostname or "", proxies.get("no", "")) or proxy_bypass(parts.netloc):

@@ -22,8 +22,10 @@ def retry_delay_s(headers: Mapping[str, str], now_ns: int, *, or_reset: bool = F
     With `or_reset`, the Unix time in X's header x-rate-limit-reset counts if there is no Retry-After.
     """
     values = {name.lower(): value.strip() for name, value in headers.items()}
-    after, reset = values.get("retry-after", ""), values.get("x-rate-limit-reset", "")
-    if _NUMBER.fullmatch(after_ms := values.get("retry-after-ms", "")):
+    after = values.get("retry-after", "")
+    reset = values.get("x-rate-limit-reset", "")
+    after_ms = values.get("retry-after-ms", "")
+    if _NUMBER.fullmatch(after_ms):
         wait_s = float(after_ms) / 1_000
     elif after:
         wait_s = float(after) if _NUMBER.fullmatch(after) else _seconds_until(after, now_ns)

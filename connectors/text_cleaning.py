@@ -24,7 +24,8 @@ LIMITS: dict[str, int] = {
 }
 """Maximum number of characters by field."""
 _NAMES = ("id", "key", "author", "source")
-_IN_NAME, _IN_TEXT = re.compile(UNPRINTABLE_IN_NAME), re.compile(UNPRINTABLE_IN_TEXT)
+_IN_NAME = re.compile(UNPRINTABLE_IN_NAME)
+_IN_TEXT = re.compile(UNPRINTABLE_IN_TEXT)
 
 
 def printable_part(field: str, value: str) -> str:

@@ -20,7 +20,8 @@ from quorum.schemas.book.hours import WEEKDAYS
 from quorum.schemas.zones import zone_of
 
 FILE = Path(__file__).parents[1] / "connectors" / "files" / "calendars.zip"
-FIRST, LAST = date(1971, 1, 1), date(2036, 12, 31)
+FIRST = date(1971, 1, 1)
+LAST = date(2036, 12, 31)
 EXCHANGES = [name for name in exchange_calendars.get_calendar_names(include_aliases=False) if name.isalpha()]
 FOREX = {"zone": "America/New_York", "sessions": ["17:00-17:00"]}
 """Currencies have no exchange. By convention, their day ends at 17:00 in New York."""
@@ -29,13 +30,15 @@ FOREX = {"zone": "America/New_York", "sessions": ["17:00-17:00"]}
 def library_calendar(name: str) -> Any:  # noqa: ANN401 - the library has no type hints
     """Return an exchange's calendar for all years from FIRST to LAST that the library knows."""
     kind = type(exchange_calendars.get_calendar(name, start="2024-01-01", end="2024-02-01"))
-    first, last = kind.bound_min(), kind.bound_max()
+    first = kind.bound_min()
+    last = kind.bound_max()
     return kind(start=max(FIRST, first.date()) if first else FIRST, end=min(LAST, last.date()) if last else LAST)
 
 
 def sessions_by_date(calendar: Any) -> dict[date, tuple[str, ...]]:  # noqa: ANN401
     """Return each trading day's sessions in local time. An early close or a late open may leave out its break."""
-    zone, found = zone_of(str(calendar.tz)), {}
+    zone = zone_of(str(calendar.tz))
+    found = {}
     for day, opens, pauses, resumes, closes in calendar.schedule.itertuples():
         spans = [(opens, min(pauses, closes)), (max(resumes, opens), closes)] if pauses < resumes else [(opens, closes)]
         local = [[each.to_pydatetime().astimezone(zone) for each in span] for span in spans if span[0] < span[1]]
@@ -46,7 +49,8 @@ def sessions_by_date(calendar: Any) -> dict[date, tuple[str, ...]]:  # noqa: ANN
 def hours_of(calendar: Any) -> dict[str, Any]:  # noqa: ANN401
     """Describe a calendar by each month's usual week, and the days that differ from it."""
     traded = sessions_by_date(calendar)
-    first, counts = min(traded), Counter((day.year, day.weekday()) for day in traded)
+    first = min(traded)
+    counts = Counter((day.year, day.weekday()) for day in traded)
     hours: dict[str, Any] = {"holidays": [], "early_closes": {}, "special_days": {}, "before": {}}
     week: dict[str, Any] = {}
     dates = (first + timedelta(n) for n in range((max(traded) - first).days + 1))
@@ -54,11 +58,13 @@ def hours_of(calendar: Any) -> dict[str, Any]:  # noqa: ANN401
         days = list(group)
         usual = mode([traded[day] for day in days if day in traded] or [week["sessions"]])
         weekdays = [name for n, name in enumerate(WEEKDAYS) if 2 * counts[year, n] > counts[year, 2]]
-        former, week = week, {"sessions": usual, "days": weekdays}
+        former = week
+        week = {"sessions": usual, "days": weekdays}
         if former and former != week:
             hours["before"][str(days[0])] = former
         for day in days:
-            found, expected = traded.get(day, ()), usual if WEEKDAYS[day.weekday()] in weekdays else ()
+            found = traded.get(day, ())
+            expected = usual if WEEKDAYS[day.weekday()] in weekdays else ()
             if found == expected:
                 continue
             if not found:

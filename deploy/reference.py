@@ -211,7 +211,8 @@ every topic."""
 
 def _events_page(events: Mapping[str, Schema]) -> Iterator[str]:
     parts = {name: part for event in events.values() for name, part in event.get("$defs", {}).items()}
-    first, envelope = next(iter(events.values())), ("type", *Event.__struct_fields__)
+    first = next(iter(events.values()))
+    envelope = ("type", *Event.__struct_fields__)
     yield from (EVENTS, "## Envelope", event_docs()["Event"], _fields(first, list(envelope[1:])))
     for topic in TOPICS:
         yield from (f"## Topic `{topic.name}`", _topic(topic))
@@ -232,7 +233,12 @@ def _events_page(events: Mapping[str, Schema]) -> Iterator[str]:
 
 def _topic(topic: Topic) -> str:
     days = f"{topic.retention_days} day{'s' * (topic.retention_days != 1)}"
-    kept = "latest per key" if topic.compacted else "for ever" if topic.retention_days < 0 else days
+    if topic.compacted:
+        kept = "latest per key"
+    elif topic.retention_days < 0:
+        kept = "for ever"
+    else:
+        kept = days
     roles = {"Writers": ", ".join(topic.written_by), "Readers": ", ".join(topic.read_by)}
     facts = {"Key": topic.key, "Partitions": topic.partitions, "Kept": kept, **roles}
     return " ".join(f"{name}: {value}." for name, value in facts.items() if value)
@@ -243,7 +249,8 @@ def _fields(record: Schema, names: list[str]) -> str:
 
     def described(name: str) -> str:
         field = record["properties"][name]
-        about, default = _about(field), field.get("default")
+        about = _about(field)
+        default = field.get("default")
         is_plain = default in (None, "", "0", 0, []) or "const" in field
         return f"{_field_type(field)}{'' if is_plain else f', default {_literal(default)}'}{about and f': {about}'}"
 
@@ -267,7 +274,8 @@ def _field_type(field: Schema) -> str:
     if inner := field.get("items") or field.get("additionalProperties"):
         name = _field_type(inner)
         return f"{f'({name})' if '/' in name else name}{'[]' if 'items' in field else '{}'}"
-    low, high = field.get("minimum"), field.get("maximum")
+    low = field.get("minimum")
+    high = field.get("maximum")
     names = {
         "time": "1970" in field.get("description", "").partition("Unit: ")[2] or low == fields.EARLIEST_NS + 1,
         "count": field["type"] == "integer" and low in (0, 1),

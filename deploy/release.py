@@ -76,7 +76,8 @@ def release(*, tags: bool) -> None:
     if tags and (reason := obstacle(version)):
         sys.exit(reason)
     with tempfile.TemporaryDirectory() as folder:
-        first, second = Path(folder, "first"), Path(folder, "second")
+        first = Path(folder, "first")
+        second = Path(folder, "second")
         sums = build(first)
         if differing := set(sums.splitlines()) - set(build(second).splitlines()):
             sys.exit(f"two builds of {min(differing).split()[1]} differ; remove what depends on the time or the folder")

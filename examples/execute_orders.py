@@ -20,7 +20,8 @@ NAMESPACE = os.environ.get("QUORUM_KAFKA_NAMESPACE", "")
 FILLS = "paper-fills"  # these fills are invented; those of a real account go to "fills"
 LATENCY_NS = 100_000_000
 """Delay before an order can fill. By then its stop has been read."""
-LOT, TICK = Decimal("0.0001"), Decimal("0.01")
+LOT = Decimal("0.0001")
+TICK = Decimal("0.01")
 """Smallest steps of a quantity and of a price. A venue lists them for each instrument, with the size of a contract."""
 Event = dict[str, Any]
 
@@ -87,12 +88,14 @@ class Executor:
 
     def read_history(self, topic: str, handle: Callable[[Event], None]) -> None:
         """Handle the existing events of a topic; afterwards, `resume_at` holds the offsets to continue from."""
-        partitions, self.resume_at = self.partitions_of(topic, 0), []
+        partitions = self.partitions_of(topic, 0)
+        self.resume_at = []
         self.consumer.assign(partitions)
         while len(self.resume_at) < len(partitions):
             message = self.consumer.poll(30)
             if message is not None and is_end(message):
-                partition, offset = cast("int", message.partition()), cast("int", message.offset())
+                partition = cast("int", message.partition())
+                offset = cast("int", message.offset())
                 self.resume_at.append(TopicPartition(NAMESPACE + topic, partition, offset))
             elif message is not None:
                 read(message, handle)
@@ -139,7 +142,8 @@ class Executor:
         if order.pop("post_only", False) and order["id"] not in self.opened and self.is_reached(order, price):
             self.publish("OrderRejected", order, "end", reason="post-only, but its first price would fill it")
             return
-        quantity, entry = Decimal(order["quantity"]), order.get("protects")
+        quantity = Decimal(order["quantity"])
+        entry = order.get("protects")
         lots = self.lots.setdefault(order["instrument"], {})
         if (entry and entry not in lots) or not self.is_reached(order, price):
             return
@@ -244,14 +248,17 @@ class Executor:
 
     def book_fill(self, fill: Event) -> None:
         """Change the position. What a fill closes comes out of its own entry, or else out of the oldest ones."""
-        quantity, way = Decimal(fill["quantity"]), 1 if fill["side"] == "buy" else -1
-        before, lots = self.positions.get(fill["key"], Decimal(0)), self.lots.setdefault(fill["key"], {})
+        quantity = Decimal(fill["quantity"])
+        way = 1 if fill["side"] == "buy" else -1
+        before = self.positions.get(fill["key"], Decimal(0))
+        lots = self.lots.setdefault(fill["key"], {})
         self.positions[fill["key"]] = before + way * quantity
         self.opened.setdefault(fill["order"], Decimal(fill["price"]))
         while quantity and lots and before * way < 0:
             entry = fill["cause"] if fill.get("cause") in lots else next(iter(lots))
             taken = min(quantity, lots[entry])
-            quantity, lots[entry] = quantity - taken, lots[entry] - taken
+            quantity = quantity - taken
+            lots[entry] = lots[entry] - taken
             if not lots[entry]:
                 del lots[entry]
         if quantity:

@@ -12,7 +12,8 @@ from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
 
 BROKERS = os.environ.get("QUORUM_KAFKA_BOOTSTRAP", "127.0.0.1:9092").split(",")
 PREFIX = os.environ.get("QUORUM_KAFKA_NAMESPACE", "")
-BOOK, INSTRUMENT = "mine", "BTC/USD@testvenue"
+BOOK = "mine"
+INSTRUMENT = "BTC/USD@testvenue"
 
 app = faust.App(
     f"{PREFIX}my-targets",

@@ -21,6 +21,11 @@ def vote(question):
     if not question.texts:
         return {"action": "HOLD", "confidence": 0, "reasoning": "No text to read."}
     tone = fmean(score(each.text) for each in question.texts)
-    action = "HOLD" if abs(tone) < THRESHOLD else "BUY" if tone > 0 else "SELL"
+    if abs(tone) < THRESHOLD:
+        action = "HOLD"
+    elif tone > 0:
+        action = "BUY"
+    else:
+        action = "SELL"
     confidence = 1 - abs(tone) if action == "HOLD" else abs(tone)
     return {"action": action, "confidence": confidence, "reasoning": f"The texts score {tone:+.2f}."}

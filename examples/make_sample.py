@@ -17,7 +17,8 @@ from quorum.replay.synthetic.market import daily_bars, joined
 from quorum.storage.book.fitting import Fitted
 from quorum.storage.book.starter import book_yaml
 
-BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
+BTC = "BTC/USD@synthetic"
+ETH = "ETH/USD@synthetic"
 SAMPLE = Scenario(instruments=(BTC, ETH), days=6, seed=14, fake_news=True)
 EXPORTED = Scenario(days=120, bar_min=240)
 TERMS = {"lot_size": CENT / 100, "tick_size": CENT, "shortable": True}

@@ -20,9 +20,16 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 Row = dict[str, Any]
-START_S, ANSWER_S, SETTLE_S, RETRY_S = 3, 12, 2, 30
+START_S = 3
+ANSWER_S = 12
+SETTLE_S = 2
+RETRY_S = 30
 """Time for the advisor to start a request and to answer it, for tickets to settle, and between failures of Close By."""
-PLACED, CANCELED, FILLED, DONE, UNKNOWN = 1, 2, 4, 10009, 10012
+PLACED = 1
+CANCELED = 2
+FILLED = 4
+DONE = 10009
+UNKNOWN = 10012
 RETCODES = {3: 10013, 129: 10004, 130: 10015, 131: 10014, 132: 10018, 133: 10017, 134: 10019, 135: 10020, 136: 10021}
 RETCODES |= {138: 10004, 141: 10024, 146: 10024, 148: 10033, 149: 10046, 4108: 10013, 4109: 10027, 4112: 10026}
 """MetaTrader 5's code for each error after which nothing has been done."""
@@ -52,7 +59,10 @@ class Terminal:
     """The functions that the bridge calls. They answer from the last `terminal_info`, and raise OSError."""
 
     def __init__(self, folder: Path, login: int, clock: Callable[[], float] = time.time) -> None:
-        self.folder, self.login, self.clock, self.path = folder, login, clock, folder / f"quorum-{login}.json"
+        self.folder = folder
+        self.login = login
+        self.clock = clock
+        self.path = folder / f"quorum-{login}.json"
         journal = json.loads(self.path.read_bytes()) if self.path.exists() else dict(orders={}, deals=[])
         self.orders: dict[str, Row] = journal["orders"]
         """By the magic number at the broker, which has only 31 bits there."""
@@ -61,11 +71,14 @@ class Terminal:
         self.tickets: list[Ticket] = []
         self.unexplained: dict[str, tuple[float, float]] = {}
         """By symbol: the lots that no deal explains, and since when."""
-        self.saved_deals, self.retry_at = len(self.deals), 0.0
+        self.saved_deals = len(self.deals)
+        self.retry_at = 0.0
 
     def ask(self, *words: object) -> Row:
         """Return the advisor's answer to one request."""
-        id, draft, answer = secrets.token_hex(8), self.folder / "quorum.draft", self.folder / "quorum.answer"
+        id = secrets.token_hex(8)
+        draft = self.folder / "quorum.draft"
+        answer = self.folder / "quorum.answer"
         answer.unlink(missing_ok=True)
         draft.write_text("\t".join(map(str, (id, self.login, int(self.clock()) + START_S, *words))), "latin-1")
         draft.replace(self.folder / "quorum.request")

@@ -85,7 +85,8 @@ def bridge(mt5: Any, token: str, options: argparse.Namespace) -> HTTPServer:  # 
             if hmac.compare_digest(self.headers.get("Authorization", "").encode(), f"Bearer {token}".encode()):
                 status, answer = call(mt5, options.login, self.path.rpartition("/")[2], json.loads(body))
             else:
-                status, answer = 401, {"error": "wrong token"}
+                status = 401
+                answer = {"error": "wrong token"}
             now = datetime.now(options.zone)
             offset = (now.utcoffset() or timedelta()) + timedelta(hours=options.plus_hours)
             clock = {"now_ms": int(now.timestamp() * 1000), "offset_s": int(offset.total_seconds())}

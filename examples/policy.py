@@ -18,8 +18,10 @@ from quorum.reports.measures.bootstrap import sum_interval
 ENV = "quorum.gym:quorum/Trading-v0"
 FEATURES = ("move over 4 candles", "move over 24", "move over 99", "sentiment", "last action", "constant")
 LAGS = np.array([4, 24, 99])
-FLAT, LONG = np.zeros(len(FEATURES)), 2 * np.eye(len(FEATURES))[-1]
-CANDIDATES, KEPT = 20, 5
+FLAT = np.zeros(len(FEATURES))
+LONG = 2 * np.eye(len(FEATURES))[-1]
+CANDIDATES = 20
+KEPT = 5
 
 
 def act(weights: np.ndarray, seen: dict[str, Any]) -> Any:  # noqa: ANN401
@@ -34,7 +36,8 @@ def act(weights: np.ndarray, seen: dict[str, Any]) -> Any:  # noqa: ANN401
 def play(envs: gymnasium.vector.VectorEnv[Any, Any, Any], weights: np.ndarray) -> np.ndarray:
     """Return the rewards of one episode for each row of weights, by policy and step."""
     seen, _ = envs.reset()
-    rewards, is_running = [], np.ones(len(weights), np.bool_)
+    rewards = []
+    is_running = np.ones(len(weights), np.bool_)
     while is_running.any():
         seen, reward, terminated, truncated, _ = envs.step(act(weights, seen))
         rewards.append(reward * is_running)
@@ -44,11 +47,14 @@ def play(envs: gymnasium.vector.VectorEnv[Any, Any, Any], weights: np.ndarray) -
 
 def train(envs: gymnasium.vector.VectorEnv[Any, Any, Any], rounds: int) -> np.ndarray:
     """Draw policies, and draw the next round around the best of them."""
-    random, mean, spread = np.random.default_rng(0), FLAT, np.ones(len(FEATURES))
+    random = np.random.default_rng(0)
+    mean = FLAT
+    spread = np.ones(len(FEATURES))
     for _ in track(range(rounds), "training", transient=True):
         weights = random.normal(mean, spread, (CANDIDATES, len(FEATURES)))
         best = weights[np.argsort(play(envs, weights).sum(axis=1), kind="stable")[-KEPT:]]
-        mean, spread = best.mean(axis=0), best.std(axis=0) + 0.1
+        mean = best.mean(axis=0)
+        spread = best.std(axis=0) + 0.1
     return mean
 
 

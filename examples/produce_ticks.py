@@ -47,7 +47,8 @@ def trades(instrument: str, source: Iterator[Trade]) -> Iterator[dict[str, Any]]
 def bars(instrument: str, source: Iterator[Trade], interval_s: int) -> Iterator[dict[str, Any]]:
     """Yield a bar at the end of each interval that has trades."""
     interval_ns = interval_s * NS_PER_S
-    opened_at, current = 0, list[Trade]()
+    opened_at = 0
+    current = list[Trade]()
     for trade in source:
         start = trade[0] - trade[0] % interval_ns
         if current and start > opened_at:

@@ -14,7 +14,8 @@ NAMES |= {"boll_ub": "bollinger().upper", "boll_lb": "bollinger().lower"}
 
 def vote(question):
     """Let the firm decide, with Quorum's tools as its only vendor of data."""
-    tools, vendor = question.tools, dict.fromkeys(VENDOR_METHODS, lambda *_: "Not available.")
+    tools = question.tools
+    vendor = dict.fromkeys(VENDOR_METHODS, lambda *_: "Not available.")
     vendor["get_stock_data"] = verifier.build_verified_market_snapshot = lambda *_: str(tools.candles())
     vendor["get_indicators"] = lambda _, name, *__: str(tools.indicator(name=NAMES.get(name, f"{name}()")))
     vendor["get_news"] = vendor["get_global_news"] = lambda *_: str(tools.news())

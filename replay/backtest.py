@@ -125,7 +125,8 @@ class Backtest(Engine):
 
     def foresee(self) -> None:
         """Compute a vectorized strategy's signals for all data at once. Raises QuorumError if it looks ahead."""
-        reader, data = self.strategy.strategy if isinstance(self.strategy, CodeHost) else None, self._data
+        reader = self.strategy.strategy if isinstance(self.strategy, CodeHost) else None
+        data = self._data
         if not (reader and reader.columns) or reader.columns.foreseen:
             return
         if data.archive:

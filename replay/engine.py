@@ -85,7 +85,11 @@ class Engine:
 
     def __init__(self, desk: Desk, strategy: Strategy, exchange: Exchange, gateway: Gateway, log: Log) -> None:
         """Connect the parts without running anything."""
-        self.desk, self.strategy, self.exchange, self.gateway, self.log = desk, strategy, exchange, gateway, log
+        self.desk = desk
+        self.strategy = strategy
+        self.exchange = exchange
+        self.gateway = gateway
+        self.log = log
         self.rows = 0
         """Number of market events processed."""
         self.inputs_pulled = 0
@@ -313,7 +317,8 @@ class Engine:
         Otherwise it learns of them only as the bars close. A fully invested book would then sell on one day, and buy on
         the next.
         """
-        desk, (_, k, start, end, _, values, _) = self.desk, frame.row(lo)
+        desk = self.desk
+        _, k, start, end, _, values, _ = frame.row(lo)
         calendar = desk.listed[k].calendar
         opens_at, closes_at = calendar.span_of_bar(start, end, int(values[5])) if calendar else (start, end)
         if (until := opens_at + opening_ns(opens_at, closes_at) // 2) <= opens_at:
@@ -337,14 +342,17 @@ class Engine:
 
     def _answer(self, now: int) -> None:
         """Let the strategy answer the bars of this moment."""
-        closed, self._closed = self._closed, []
+        closed = self._closed
+        self._closed = []
         self.strategy.answer(closed, now, self._apply)
         if self.strategy.due < self._due:  # noqa: PLR1730 - `min` costs five times as much
             self._due = self.strategy.due
 
     def _run_until(self, *end: int) -> None:
         """Journal all but market data that comes before `end`, which is a time and a rank."""
-        desk, exchange, pending = self.desk, self.exchange, self._pending
+        desk = self.desk
+        exchange = self.exchange
+        pending = self._pending
         while not self.stop or self._ends_at < NEVER:
             at, rank = first = min(
                 (exchange.due, FILLS_RANK),
@@ -398,7 +406,8 @@ class Engine:
 
     def _tick(self, now: int) -> None:
         """Journal a clock event. A moment needs several if the venue or the risk file answers at once."""
-        name, seq = self.desk.book.name, self.desk.seq + 1
+        name = self.desk.book.name
+        seq = self.desk.seq + 1
         id = f"{clock_id(name, now)}/{seq}" if now == self._ticked_at else clock_id(name, now)
         self._ticked_at = now
         self._journal(ClockTicked(id=id, key=name, occurred_at=now, observed_at=now, book=name, seq=seq))
@@ -485,12 +494,10 @@ class Engine:
         self.strategy.restore(saved.strategy)
         self._pending = [(at, rank, n, decode(line)) for at, rank, n, line in saved.pending]
         self._closed = [(self.desk.instruments[name], bar) for name, bar in saved.closed]
-        self._pushed, self._ticked_at, self.rows, self.inputs_pulled = (
-            saved.pushed,
-            saved.ticked_at,
-            saved.rows,
-            saved.inputs,
-        )
+        self._pushed = saved.pushed
+        self._ticked_at = saved.ticked_at
+        self.rows = saved.rows
+        self.inputs_pulled = saved.inputs
         self._rows_ahead = saved.rows_ahead
         self._push(())
 

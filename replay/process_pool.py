@@ -137,7 +137,8 @@ def run_in_order(
 def safe_imports() -> Iterator[None]:
     """Make the import path safe while a library starts processes. Afterwards a user's program has its own again."""
     with _starting:
-        path, variables = sys.path.copy(), {name: os.environ.get(name) for name in safe_variables()}
+        path = sys.path.copy()
+        variables = {name: os.environ.get(name) for name in safe_variables()}
         make_safe()
         try:
             yield

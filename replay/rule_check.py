@@ -104,7 +104,8 @@ def _sides(turn: PositionWanted | WeightsWanted) -> Iterable[int]:
 def _behavior(
     events: Sequence[Event], turns: Sequence[PositionWanted | WeightsWanted], market: Frame
 ) -> Iterator[Finding]:
-    first, sides = turns[0].observed_at, Counter(side for turn in turns for side in _sides(turn))
+    first = turns[0].observed_at
+    sides = Counter(side for turn in turns for side in _sides(turn))
     warm_up = int(np.searchsorted(market.observed_at, first, "right"))
     entries = sum(type(event) is OrderRequested and event.role == "entry" for event in events)
     yield "warm-up", f"first answer at {moment(first)} UTC, after {warm_up:,} of {len(market):,} market events"
@@ -117,7 +118,8 @@ class _Trial:
     """Replays a book with freshly loaded files, and collects its targets and decisions."""
 
     def __init__(self, book: Book, texts: Sequence[Event]) -> None:
-        self._book, self._texts = book, texts
+        self._book = book
+        self._texts = texts
         self._events: list[Event] = []
 
     def replayed(self, market: Frame, restarts: Collection[int] = ()) -> list[Event]:
@@ -134,7 +136,8 @@ class _Trial:
             for row in edges:
                 with bounded(MAX_CPU_S):
                     if row in restarts:
-                        saved, run.strategy = run.strategy.snapshot(), CodeHost(run.desk)
+                        saved = run.strategy.snapshot()
+                        run.strategy = CodeHost(run.desk)
                         run.strategy.restore(saved)
                         if (columns := _columns_of(run)) and row + 1 not in restarts:  # else it answers as it does live
                             columns.foreseen = foreseen
@@ -185,7 +188,8 @@ def _compare(code: Code, expected: Sequence[Event], found: Sequence[Event], circ
 
 def first_events(book: Book, place: Path | str, events: int) -> tuple[Frame, list[Event]]:
     """Return an archive's first market events as one frame, and the texts of that time."""
-    source, frames = open_archive(place, book, None, None), []
+    source = open_archive(place, book, None, None)
+    frames = []
     for frame in source.unsplit_frames():
         frames.append(frame)
         if sum(map(len, frames)) >= events:

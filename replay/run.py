@@ -57,7 +57,8 @@ class RunningReplay:
         recorded = RecordedVerdicts()
         if place := settings.verdicts:
             recorded = RepeatedVerdicts(Path(place)) if settings.repeats_verdicts else RecordedVerdicts.load(place)
-        self._recorded, self._asked = recorded, None if settings.cassette is None else load_asked(settings.cassette)
+        self._recorded = recorded
+        self._asked = None if settings.cassette is None else load_asked(settings.cassette)
         self._overruled = check_voters(settings.verdicts, book)
         self.engine: Engine | None = None
         self.unanswered: tuple[str, ...] = ()
@@ -123,7 +124,8 @@ class RunningReplay:
 
     def _ask(self, on_progress: Callable[[Progress], None], on_asked: Callable[[Reached], None]) -> None:
         """Request the answers that are missing from the cassette, if the book allows it."""
-        book, cassette = self.book, self.settings.cassette
+        book = self.book
+        cassette = self.settings.cassette
         if cassette and book.on_unrecorded == "ask" and any(parameters_of(book)):
             from quorum.replay.cassette.find_questions import ArchiveSpan, record_span, unanswered  # noqa: PLC0415 - imports clients
 
@@ -152,7 +154,9 @@ class RunningReplay:
 
     def _run(self, out: Path, on_progress: Callable[[Progress], None]) -> Summary | Unlogged:
         began = time.perf_counter()
-        settings, source, past = self.settings, self._source, self._past
+        settings = self.settings
+        source = self._source
+        past = self._past
         (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
         self._replayed.write(out)
         this_provenance().write(out)
@@ -194,7 +198,8 @@ class RunningReplay:
             )
             write_summary(summary, out)
             return summary
-        sampled, candles = prices.write(out / "prices.parquet"), prices.candles
+        sampled = prices.write(out / "prices.parquet")
+        candles = prices.candles
         del prices
         pa.default_memory_pool().release_unused()  # the figures of a large run need the room
         if isinstance(log, DecisionLog):

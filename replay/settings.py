@@ -43,7 +43,8 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
         there, because a book's file may be a stranger's and is no consent to pay for model calls. Raises BookError if
         there is no archive.
         """
-        place, recorded = archive_of(book, path, archive), place_of(verdicts) if verdicts else None
+        place = archive_of(book, path, archive)
+        recorded = place_of(verdicts) if verdicts else None
         if not (recorded or rest.get("cassette")) and (own := cassette_of(book, path)) and is_cassette(own):
             recorded = own
         start_ns, end_ns = period_of(book, span)

@@ -50,7 +50,9 @@ class Past:
 
     def __init__(self, archive: Place, book: Book, start_ns: int | None, from_ns: int = 0) -> None:
         """Find where the data begins. There may be none."""
-        self._archive, self._book, self._end = archive, book, start_ns or 0
+        self._archive = archive
+        self._book = book
+        self._end = start_ns or 0
         self._members = np.array([each.is_member(self._end) for each in book.instruments])
         whole = self._whole = self._open(from_ns)
         self._first: int = next((frame.observed_at.item(0) for frame in (whole.frames() if whole else ())), self._end)
@@ -76,7 +78,9 @@ class Past:
         return self._digest(used.from_ns) == used.sha256 if used else not self
 
     def _digest(self, from_ns: int) -> str:
-        source, times, values = self._open(max(from_ns, self._first)), sha256(), sha256()
+        source = self._open(max(from_ns, self._first))
+        times = sha256()
+        values = sha256()
         for frame in source.unsplit_frames() if source else ():
             times.update(frame.observed_at.tobytes())
             values.update(frame.values.tobytes())
@@ -86,7 +90,8 @@ class Past:
 
     def warm(self, desk: Desk, strategy: Strategy) -> bool:
         """Warm the indicators of a new desk and its strategy. Return whether the data sufficed. Raises QuorumError."""
-        book, periods = desk.book, desk.book.features
+        book = desk.book
+        periods = desk.book.features
         # This must not depend on the rule: books with the same features share their questions to models.
         longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)
         for instrument, bars in zip(desk.listed, self._latest(periods.bar_s, longest)[1], strict=False):
@@ -114,18 +119,21 @@ class Past:
         """Hand a desk the bars that ticks or shorter bars have begun before the start."""
         for instrument, past in zip(desk.listed, self._closing[desk.bar_s].desk.listed, strict=True):
             if past.market.forming:
-                instrument.market.forming, instrument.market.source = copy(past.market.forming), past.market.source
+                instrument.market.forming = copy(past.market.forming)
+                instrument.market.source = past.market.source
 
     def warm_inputs(self, inputs: StrategyInputs) -> bool:
         """Warm a strategy's indicators and history. Return whether the data sufficed. Raises ArchiveError."""
-        bar_s, kept = inputs.desk.bar_s, inputs.bars_of_history
+        bar_s = inputs.desk.bar_s
+        kept = inputs.bars_of_history
         if inputs.rows and not inputs.rows.most:  # its answers may depend on every earlier bar
             kept = (self._end - self._first) // (bar_s * NS_PER_S)
         source, _ = self._latest(bar_s, max(*inputs.bars_needed(), kept // SETTLED))
         frames = source.unsplit_frames(in_latest_shares=True) if source else ()
         self._continue_bars(inputs.desk)
         try:
-            inputs.restore(past := learned(inputs, frames, self._actions, self._end))
+            past = learned(inputs, frames, self._actions, self._end)
+            inputs.restore(past)
         except ValueError as error:
             raise ArchiveError(
                 f"{self._archive}: an indicator of {self._book.name} fails in warm-up: {error}"
@@ -146,7 +154,9 @@ class Past:
         if not (texts := self._texts(desk.book)):
             return events
         for text in texts:
-            desk.now, desk.cause, desk.events = text.observed_at, text.id, []
+            desk.now = text.observed_at
+            desk.cause = text.id
+            desk.events = []
             vet(desk, cast("TweetPosted | NewsPublished", text))
             events += text, *desk.events
         return events
@@ -155,7 +165,8 @@ class Past:
         """Return at least the texts that a book's first question can show. Its window counts in trading time."""
         if not (book.asked and self._whole):
             return []
-        window, distinct = book.text.window_min * NS_PER_MIN, set(clocks(book).values())
+        window = book.text.window_min * NS_PER_MIN
+        distinct = set(clocks(book).values())
         since = self._end - max(window, TOOL_TEXTS_NS if book.has_tools else 0)
         while since > self._first and any(clock.age(since, self._end) < window for clock in distinct):
             since -= NS_PER_DAY

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, reduce
 from operator import or_
 from typing import Any
@@ -127,7 +127,8 @@ class Catalogue:
         except UNREADABLE as error:
             raise _broken_bound(self._types[kind], present, event_id) or _refusal(kind, event_id, error) from None
         check(event)
-        if len(canonical := encode(event)) > MAX_RECORD_BYTES:  # it might not fit into a record of the journal
+        canonical = encode(event)
+        if len(canonical) > MAX_RECORD_BYTES:  # it might not fit into a record of the journal
             raise RefusedError(kind, "", f"is longer than {MAX_RECORD_BYTES:,} bytes once written in full", event_id)
         alteration = _alteration(record, msgspec.json.decode(canonical))
         if alteration is not None:
@@ -201,7 +202,13 @@ def _alteration(given: Any, read: object, path: str = "") -> tuple[str, str] | N
         if given == read or (isinstance(given, str) and _PLAIN_DECIMAL.fullmatch(given)):
             return None
         return path, f"{given!r} must be written as {read!r}"
-    parts = read.items() if isinstance(read, dict) else enumerate(read) if isinstance(read, list) else ()
+    parts: Iterable[tuple[Any, Any]]
+    if isinstance(read, dict):
+        parts = read.items()
+    elif isinstance(read, list):
+        parts = enumerate(read)
+    else:
+        parts = ()
     for name, part in parts:
         inner = f"{path}[{name}]" if isinstance(name, int) else f"{path}.{name}".removeprefix(".")
         alteration = _alteration(given[name], part, inner)

@@ -59,7 +59,9 @@ def is_same_money(one: str, other: str) -> bool:
 def money_of(currency: str) -> str:
     """Return a currency's canonical name in upper case: `USD` for dollar stablecoins, and `BTC` for `XBT`."""
     name = currency.upper()
-    return "USD" if name in DOLLARS else "BTC" if name == "XBT" else name
+    if name in DOLLARS:
+        return "USD"
+    return "BTC" if name == "XBT" else name
 
 
 def pair_of(instrument: str) -> tuple[str, str]:
@@ -67,7 +69,8 @@ def pair_of(instrument: str) -> tuple[str, str]:
 
     A currency that the name does not show is an empty string.
     """
-    quote, base = currency_of(instrument), base_of(instrument).upper()
+    quote = currency_of(instrument)
+    base = base_of(instrument).upper()
     if not quote_of(instrument):
         base = (base.removeprefix("C:").removeprefix("X:").rpartition(quote)[0].rstrip("-_.") or "USD") if quote else ""
     return money_of(base), money_of(quote)

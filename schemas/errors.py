@@ -166,7 +166,10 @@ class StoppedError(QuorumError):
 
     def __init__(self, agent: str, event: str, seq: int, reason: str) -> None:
         """Create the error. `event` is the id of the event that `agent` failed on, `seq` its journal position."""
-        self.agent, self.event, self.seq, self.reason = agent, event, seq, reason
+        self.agent = agent
+        self.event = event
+        self.seq = seq
+        self.reason = reason
         super().__init__(f"the book has stopped at journal record {seq}: agent {agent} failed on {event}: {reason}")
 
 
@@ -186,7 +189,8 @@ class FileAccess:
     """A context manager that turns an OSError into an error that names the file, by default an ArchiveError."""
 
     def __init__(self, place: object, done: Literal["read", "written"], kind: type[QuorumError] = ArchiveError) -> None:
-        self._failure, self._kind = f"{place}: cannot be {done}", kind
+        self._failure = f"{place}: cannot be {done}"
+        self._kind = kind
 
     def __enter__(self) -> None: ...
 

@@ -41,9 +41,11 @@ MIN_PRICE = 1e-18
 """Below the price in bitcoin of a token worth 1e-12 dollars."""
 MAX_PRICE = 1e12
 """Above the price of a Berkshire Hathaway share in Iranian rials. An index is around 1e7."""
-MIN_PAID, MAX_PAID = 1e-20, 1e13
+MIN_PAID = 1e-20
+MAX_PAID = 1e13
 """Bounds of a traded price. They are wider than those of market prices, because slippage is added."""
-MIN_LEVEL, MAX_LEVEL = 1e-36, 1e24
+MIN_LEVEL = 1e-36
+MAX_LEVEL = 1e24
 """Bounds of a stop or take-profit, which may be many ATRs away from the price."""
 MIN_SIZE = 1e-18
 """One wei. A satoshi is 1e-8."""
@@ -121,7 +123,12 @@ _SETTING = _between(0, MAX_SETTING)
 
 def _number(bounds: Range) -> Meta:
     """Return the bounds in a form that msgspec enforces. It cannot express a gap between zero and the lowest value."""
-    low = -bounds.high if bounds.or_negative else 0 if bounds.or_zero else bounds.low
+    if bounds.or_negative:
+        low = -bounds.high
+    elif bounds.or_zero:
+        low = 0
+    else:
+        low = bounds.low
     limits: dict[str, Any] = {"ge": low, "le": bounds.high}
     return Meta(**limits, extra={"range": bounds})
 

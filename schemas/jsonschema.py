@@ -48,7 +48,9 @@ _LINES = r"^[^\x00-\x08\x0b\x0c\x0e-\x1f\x7f]*$"
 
 def schema_of(event: type[Event], docs: Docs) -> Schema:
     """Return the JSON Schema (draft 2020-12) of an event type."""
-    version, name, parts = version_of(event), event.__name__, list[type]()
+    version = version_of(event)
+    name = event.__name__
+    parts = list[type]()
     schema = {"$schema": _DIALECT, "$id": f"urn:quorum:event:{name}:{version}", "title": name}
     whole = schema | _object(event, docs, parts)
     definitions = {part.__name__: _object(part, docs, parts) for part in parts}  # `parts` grows meanwhile
@@ -102,7 +104,9 @@ def _value(field: inspect.Type, parts: list[type]) -> Schema:
         case inspect.VarTupleType(item_type=item):
             return given(type="array", items=_value(item, parts), maxItems=extra.get("items", MAX_ITEMS))
         case inspect.DictType(key_type=key, value_type=item):
-            names, values, most = _value(key, parts), _value(item, parts), extra.get("items", MAX_ITEMS)
+            names = _value(key, parts)
+            values = _value(item, parts)
+            most = extra.get("items", MAX_ITEMS)
             return given(type="object", propertyNames=names, additionalProperties=values, maxProperties=most)
     return _SCALARS[type(kind)](kind, extra)
 
@@ -117,8 +121,10 @@ def _number(name: str, bounds: Range) -> Schema:
 
 def _decimal(bounds: Range) -> Schema:
     """Return a pattern for a range whose bounds are powers of ten. The lower one may also be 0, or minus the upper."""
-    least, most = -Decimal(repr(bounds.low)).adjusted(), Decimal(repr(bounds.high)).adjusted()
-    whole, highest = rf"[1-9][0-9]{{0,{most - 1}}}", rf"10{{{most}}}([.]0{{1,40}})?"
+    least = -Decimal(repr(bounds.low)).adjusted()
+    most = Decimal(repr(bounds.high)).adjusted()
+    whole = rf"[1-9][0-9]{{0,{most - 1}}}"
+    highest = rf"10{{{most}}}([.]0{{1,40}})?"
     if bounds.low <= 0:
         pattern = rf"(0|{whole})({_FRACTION})?(E-[1-9][0-9]?)?|{highest}"
     else:

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import re
 
-QUARTERLY, ANNUAL = "quarterly", "annual"
+QUARTERLY = "quarterly"
+ANNUAL = "annual"
 USUAL_DAYS = {QUARTERLY: (80, 120), "6_months": (160, 200), "9_months": (245, 285), ANNUAL: (350, 380)}
 """Shortest and longest length of each period. Retailers count in weeks, and their quarters have 12 to 17."""
 _NAME = re.compile(rf"(.+)_({QUARTERLY}|{ANNUAL}|ttm|[0-9]+_months)")

@@ -42,7 +42,8 @@ SLOTS: dict[str, tuple[str, ...]] = {
 """Formats by slot; slots are fields of `PricePart`. The first format is the default."""
 PRICE_SLOTS = tuple(name for name in SLOTS if name not in ("instrument", "text_count", "text_sentiment"))
 """Slots with market data. A prompt that shows the price needs at least one of them; other prompts cannot use them."""
-CANDLES, LONGER = "candles", "longer"
+CANDLES = "candles"
+LONGER = "longer"
 LINES = (
     "indicators",
     "horizon",
@@ -167,7 +168,8 @@ def parts_of(text: str) -> tuple[str, str]:
 
 def slot_of(match: re.Match[str]) -> Slot:
     """Parse a `{{...}}` placeholder that the pattern `SLOT` has matched. A missing format gets its default."""
-    name, columns = match[1], match[2]
+    name = match[1]
+    columns = match[2]
     if "(" in name:
         return Slot(match[0][2:-2].strip(), "")
     if name == CANDLES:

@@ -90,7 +90,8 @@ def unbounded(kind: type[Record]) -> type[Record]:
 
     It decodes records that break a bound, so that the check can name it.
     """
-    info, hints = struct_of(kind), get_type_hints(kind, include_extras=True)
+    info = struct_of(kind)
+    hints = get_type_hints(kind, include_extras=True)
     fields = [(field.name, _unbounded(hints[field.name]), _default(field)) for field in info.fields]
     lax = msgspec.defstruct(
         kind.__name__, fields, bases=(Record,), tag_field=info.tag_field, tag=info.tag, frozen=True, kw_only=True
@@ -107,7 +108,8 @@ def _default(field: inspect.Field) -> Any:  # noqa: ANN401 # a default value or 
 def _unbounded(hint: Any) -> Any:  # noqa: ANN401 # any type hint
     if isinstance(hint, type) and issubclass(hint, Record):
         return unbounded(hint)
-    kind, parts = get_origin(hint), get_args(hint)
+    kind = get_origin(hint)
+    parts = get_args(hint)
     if kind is None or kind is Literal:
         return hint
     if kind is Annotated:
@@ -147,7 +149,9 @@ def _test_of(field: inspect.Type) -> Test:
 
 
 def _number_test(exact: type[float], any_number: Range, bounds: Range) -> Test:
-    low, high, or_zero = bounds.low, bounds.high, bounds.or_zero
+    low = bounds.low
+    high = bounds.high
+    or_zero = bounds.or_zero
 
     def test(value: float) -> Fault | None:
         if type(value) is not exact:
@@ -161,7 +165,8 @@ def _number_test(exact: type[float], any_number: Range, bounds: Range) -> Test:
 
 
 def _decimal_test(bounds: Range, *, may_be_short: bool) -> Test:
-    low, high = Decimal(repr(bounds.low)), Decimal(repr(bounds.high))
+    low = Decimal(repr(bounds.low))
+    high = Decimal(repr(bounds.high))
 
     def test(value: Decimal) -> Fault | None:
         if type(value) is not Decimal:
@@ -190,7 +195,8 @@ def _digits_fault(value: Decimal, *, may_be_short: bool) -> Fault | None:
 
 
 def _text_test(bounds: Length) -> Test:
-    low, high = bounds.low, bounds.high
+    low = bounds.low
+    high = bounds.high
     unprintable = re.compile(UNPRINTABLE_IN_TEXT if bounds.lines else UNPRINTABLE_IN_NAME)
 
     def test(value: str) -> Fault | None:

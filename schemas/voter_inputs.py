@@ -34,7 +34,9 @@ def input_of(name: str) -> Input | None:
         return "fundamentals" if re.search(r"\bseries *\(", name) else "chart"
     if name in _FOR_ALL:
         return None
-    return "chart" if name in _CHART else "fundamentals" if name in _FUNDAMENTALS else "news"
+    if name in _CHART:
+        return "chart"
+    return "fundamentals" if name in _FUNDAMENTALS else "news"
 
 
 def is_given(name: str, inputs: Collection[Input]) -> bool:

@@ -20,7 +20,9 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.fields import LATEST_NS
 
 EDITION = "2025c"
-HOUR_S, DAY_S, DAY_H = 3_600, 86_400, 24
+HOUR_S = 3_600
+DAY_S = 86_400
+DAY_H = 24
 STEADY_S = 6 * DAY_S
 """No zone of this edition has changed twice within this time since 1970."""
 
@@ -68,7 +70,8 @@ def transitions(zone: str) -> tuple[tuple[int, ...], tuple[int, ...]]:
         offset = datetime.fromtimestamp(time, rules).utcoffset()
         return int(offset.total_seconds()) if offset else 0
 
-    starts, offsets = [0], [offset_at(0)]
+    starts = [0]
+    offsets = [offset_at(0)]
     for lo in range(0, LATEST_NS // NS_PER_S, STEADY_S) if rules.utcoffset(None) is None else ():
         if offset_at(lo + STEADY_S) != offsets[-1]:
             starts.append(lo + bisect_left(range(lo, lo + STEADY_S), 1, key=lambda at: offset_at(at) != offsets[-1]))

@@ -64,7 +64,8 @@ class KafkaLog(EventLog):
     errors = (KafkaError, KafkaException)
 
     def __init__(self, kafka: Kafka) -> None:
-        self.kafka, self.where = kafka, f"Kafka at {kafka.bootstrap}"
+        self.kafka = kafka
+        self.where = f"Kafka at {kafka.bootstrap}"
 
     def deployment(self) -> str:
         return deployment(self.kafka)
@@ -191,12 +192,16 @@ class KafkaTail:
     """Follows the partitions of a topic that may contain a book's events. It connects with the first read."""
 
     def __init__(self, kafka: Kafka, topic: str, book: str, since: int) -> None:
-        self._kafka, self._topic, self._book, self._since_ms = kafka, topic, book, since // NS_PER_MS
+        self._kafka = kafka
+        self._topic = topic
+        self._book = book
+        self._since_ms = since // NS_PER_MS
         self._next: dict[Place, int] = {}
         self._reader: Reader | None = None
 
     def catch_up(self) -> Iterator[list[Event]]:
-        bounds, waited_s = bounds_of(self._kafka, _places(self._kafka, self._topic, self._book)), 0.0
+        bounds = bounds_of(self._kafka, _places(self._kafka, self._topic, self._book))
+        waited_s = 0.0
         while any(self._next.get(place, 0) < end for place, (_, end) in bounds.items()):
             before = self._next
             yield self.poll(POLL_S)

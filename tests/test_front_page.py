@@ -24,7 +24,8 @@ README = (ROOT / "README.md").read_text("utf-8")
 LINES = [line for _, language, code in BLOCK.findall(README) if language == "sh" for line in code.splitlines()]
 SET_UP = ("uv tool install .", "make test")
 """The fixture has run the first, and this suite is the second."""
-TICKER, PAPER = "nvda.yaml", "quorum paper"
+TICKER = "nvda.yaml"
+PAPER = "quorum paper"
 """The lines with these words have tests of their own."""
 
 
@@ -60,7 +61,8 @@ def test_a_ticker_names_all_its_extras_at_once(user: User) -> None:
 
 def test_paper_trades_after_the_installation_that_it_asks_for(user: User) -> None:
     """It comes after the tests that must do without extras."""
-    folder, line = user.empty_folder(), next(line for line in LINES if line.startswith(PAPER))
+    folder = user.empty_folder()
+    line = next(line for line in LINES if line.startswith(PAPER))
     user.run("quorum new examples", folder)
     hint = HINT.search(user.attempt(line, folder)[1])
     assert hint

@@ -8,7 +8,9 @@ from quorum.runtime import thread_priority
 
 
 def test_others_wait_only_during_urgent_work_and_keep_their_share(monkeypatch: pytest.MonkeyPatch) -> None:
-    shared, waits, worked_s = thread_priority.Priority(), list[float](), 0.0
+    shared = thread_priority.Priority()
+    waits = list[float]()
+    worked_s = 0.0
     monkeypatch.setattr(thread_priority, "perf_counter", lambda: worked_s + sum(waits))
     monkeypatch.setattr(shared._free, "wait", waits.append)
     with pytest.raises(KeyError), shared.urgent():

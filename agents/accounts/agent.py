@@ -41,12 +41,16 @@ def is_repeated(desk: Desk, event: Booking) -> bool:
 def book(desk: Desk, instrument: InstrumentState, event: Booking) -> Decimal | None:
     """Book a fill, a payment or an adjustment. If that ends a round trip, return its PnL after fees."""
     if isinstance(event, OrderFilled):
-        change, fee, reason = event.quantity if event.side == "buy" else -event.quantity, event.fee, None
+        change = event.quantity if event.side == "buy" else -event.quantity
+        fee = event.fee
+        reason = None
         instrument.filled_at = max(instrument.filled_at, event.occurred_at)
     elif isinstance(event, FundingPaid):
         return _settle(desk, instrument, event, event.id, event.amount, -event.amount, ZERO, event.reason or "funding")
     else:
-        change, fee, reason = event.quantity, ZERO, event.reason
+        change = event.quantity
+        fee = ZERO
+        reason = event.reason
     paid = change * event.price * instrument.spec.multiplier
     realised = change_position(instrument.position, change, paid)
     return _settle(desk, instrument, event, event.order or event.id, paid, realised, fee, reason)
@@ -74,7 +78,9 @@ def _settle(
     reason: Booked | None,
 ) -> Decimal | None:
     """Book what an event has paid and realized in the quote currency, and publish the position and the accounts."""
-    accounts, position, rate = desk.accounts, instrument.position, None
+    accounts = desk.accounts
+    position = instrument.position
+    rate = None
     currency = (type(event) is FundingPaid and event.currency) or desk.rates.foreign.get(instrument.index, "")
     if currency in accounts.balances:
         stated = event.rate if type(event) is OrderFilled else None  # the book may learn of a fill a bar later
@@ -116,13 +122,13 @@ def _pay_abroad(
     fee: Decimal,
 ) -> tuple[Decimal, Decimal]:
     """Pay from a foreign balance. Return the PnL and the fee in the book's currency."""
-    accounts, before, (exchanged, gain) = (
-        desk.accounts,
-        desk.accounts.balances[currency],
-        _exchange(desk, instrument, rate),
-    )
-    cash, earned = before.cash + exchanged - paid - fee, realised - fee
-    realised, fee = converted(realised, rate) + gain, converted(fee, rate)
+    accounts = desk.accounts
+    before = desk.accounts.balances[currency]
+    exchanged, gain = _exchange(desk, instrument, rate)
+    cash = before.cash + exchanged - paid - fee
+    earned = realised - fee
+    realised = converted(realised, rate) + gain
+    fee = converted(fee, rate)
     if desk.rates.exchanges:
         accounts.cash += realised - fee
         accounts.balances[currency] = Balance(cash - earned)
@@ -147,7 +153,8 @@ def _exchange(desk: Desk, instrument: InstrumentState, rate: Decimal) -> tuple[D
 
 def _currencies(desk: Desk, instrument: InstrumentState, rate: Decimal | None) -> dict[str, Any]:
     """Return the fields of `PositionChanged` that only a book with several currencies has."""
-    accounts, purchase = desk.accounts, desk.accounts.purchases.get(instrument.name)
+    accounts = desk.accounts
+    purchase = desk.accounts.purchases.get(instrument.name)
     cash = {desk.rates.home: accounts.cash} | {currency: each.cash for currency, each in accounts.balances.items()}
     return {
         "rate": rate,
@@ -197,9 +204,11 @@ def on_settings(desk: Desk, old: Book) -> None:
 
 def _mark_equity(desk: Desk) -> None:
     """Publish the account's equity. The very first call publishes nothing."""
-    accounts, every = desk.accounts, desk.book.mark_every_min * NS_PER_MIN
+    accounts = desk.accounts
+    every = desk.book.mark_every_min * NS_PER_MIN
     if accounts.mark_at:
-        cash, values = desk.cash(), [desk.value(desk.instruments[name]) for name in desk.active]
+        cash = desk.cash()
+        values = [desk.value(desk.instruments[name]) for name in desk.active]
         equity = sum(values, cash)
         desk.emit(
             EquityMarked,

@@ -37,7 +37,8 @@ def measure(desk: Desk, name: str, value: float, instrument: InstrumentState | N
     The breaker trips once all events with the current timestamp are processed. If it has tripped already, it is
     extended only when its cooldown ends, so that a lasting condition does not flood the log.
     """
-    limit, scope = desk.book.breakers.limit(name), instrument or desk.breakers
+    limit = desk.book.breakers.limit(name)
+    scope = instrument or desk.breakers
     if limit is None or value <= limit:
         return
     if is_open(desk, name, instrument):
@@ -53,7 +54,8 @@ def count_rate(desk: Desk, name: str, *, is_bad: bool) -> None:
     The percentage is always taken of the full window. Otherwise a failure at the very start would count as 100 %.
     """
     if desk.book.breakers.limit(name):
-        latest, window = desk.breakers.samples.setdefault(name, []), desk.book.breakers.rate_window
+        latest = desk.breakers.samples.setdefault(name, [])
+        window = desk.book.breakers.rate_window
         latest.append(is_bad)
         del latest[:-window]
         if is_bad:
@@ -138,10 +140,12 @@ def lift_all(desk: Desk) -> None:
 def _open(
     desk: Desk, name: str, instrument: InstrumentState | None, until: int, value: float = 0.0, reason: str = ""
 ) -> BreakerTripped:
-    response, limit = desk.book.breakers.response(name), float(desk.book.breakers.limit(name) or 0)
+    response = desk.book.breakers.response(name)
+    limit = float(desk.book.breakers.limit(name) or 0)
     (instrument or desk.breakers).restrictions[name] = Restriction("breaker", response, until)
     desk.set_timer(until, instrument)
-    key, until = _mark_dirty(desk, instrument), 0 if until == NEVER else until
+    key = _mark_dirty(desk, instrument)
+    until = 0 if until == NEVER else until
     return desk.emit(
         BreakerTripped,
         key,

@@ -124,7 +124,8 @@ def unbalanced(desk: Desk) -> str:
         gaps[""] -= balance.booked
         gaps[currency] = balance.earned - balance.cash
     for name in desk.active:
-        instrument, purchase = desk.instruments[name], accounts.purchases.get(name)
+        instrument = desk.instruments[name]
+        purchase = accounts.purchases.get(name)
         currency = "" if purchase else desk.rates.foreign.get(instrument.index, "")
         gaps[currency] -= purchase.paid if purchase else instrument.position.cost
     return "cash and positions do not add up to the fills" if any(gaps.values()) else ""
@@ -135,7 +136,8 @@ def lost_stop(instrument: InstrumentState, ended: Order) -> str:
     string.
     """
     orders = instrument.orders
-    backoff, lot = orders.backoffs.get("stop"), orders.lots.get(ended.protects)
+    backoff = orders.backoffs.get("stop")
+    lot = orders.lots.get(ended.protects)
     if ended.terms.role != "stop" or not (backoff and backoff.count >= MAX_REFUSALS and lot and lot.held):
         return ""
     return "" if orders.has_sibling(ended) or ended.is_canceling else "the venue keeps no stop for the position"
@@ -149,7 +151,8 @@ def report_stray_answer(desk: Desk, answer: Event, order: str) -> None:
 
 def report_refusal(desk: Desk, instrument: InstrumentState, ended: Order, *, is_rejection: bool) -> None:
     """Alert once if the venue keeps rejecting or canceling an exit, or refuses to move a stop or a take-profit."""
-    name, role = instrument.name, ended.terms.role
+    name = instrument.name
+    role = ended.terms.role
     backoff = instrument.orders.backoffs.get("move" if ended.protects else role)
     if not backoff or backoff.seq != desk.seq:
         return
@@ -170,7 +173,8 @@ def missed_entry(desk: Desk, instrument: InstrumentState, ended: Order, reason: 
     Alerts are for manual entries that expired, entries that the account cannot take, and market entries at a real venue
     that expired or fell short. `reason` is the executor's reason for ending the order.
     """
-    is_missed, ordered = has_expired and not ended.has_filled, instrument.orders.lots[ended.id].ordered
+    is_missed = has_expired and not ended.has_filled
+    ordered = instrument.orders.lots[ended.id].ordered
     if instrument.goal.request and is_missed:
         return "the manual entry expired without a fill; request it again if you still want it"
     if reason.startswith(DECLINED) and not ended.is_canceling:
@@ -181,7 +185,12 @@ def missed_entry(desk: Desk, instrument: InstrumentState, ended: Order, reason: 
     if is_missed:
         return "an entry expired without a fill; check the executor, or raise `risk.max_order_delay_s`"
     is_thin = ended.has_filled and instrument.held(ended.terms.side) < ended.open
-    why = reason if reason == NO_POWER else "the market may be too thin" if is_thin else ""
+    if reason == NO_POWER:
+        why = reason
+    elif is_thin:
+        why = "the market may be too thin"
+    else:
+        why = ""
     return why and f"an entry ended at {ordered - ended.open:f} of {ordered:f}; {why}"
 
 

@@ -67,7 +67,8 @@ def follow_fill(instrument: InstrumentState, fill: OrderFilled) -> None:
 
     Otherwise a purchase after an upward gap would be valued at the old price, and look like a loss.
     """
-    market, held = instrument.market, instrument.held(SIGN[fill.side])
+    market = instrument.market
+    held = instrument.held(SIGN[fill.side])
     if held and fill.occurred_at > market.priced_at and market.price > 0.0:
         share = min(float(fill.quantity / held), 1.0)
         instrument.entered = (
@@ -103,12 +104,14 @@ def note_peak(desk: Desk, until: int) -> None:
     """
     if desk.live_bar[0] and (are_bars_due(desk, desk.active) or are_fills_due(desk)):
         return
-    state, peaks = desk.breakers, desk.breakers.recent_peaks
+    state = desk.breakers
+    peaks = desk.breakers.recent_peaks
     has_window = desk.book.breakers.max_rolling_loss_pct
     if state.equity <= state.peak and (not has_window or covers(peaks, until // SLOT_NS, state.equity)):
         return
     marks = state.peak, peaks[0][1] if peaks else 0.0
-    state.peak, recent = max(state.peak, state.equity), 0.0
+    state.peak = max(state.peak, state.equity)
+    recent = 0.0
     if has_window:
         remember(peaks, max(desk.now // SLOT_NS, until // SLOT_NS - 1), state.equity)
         recent = highest(peaks, until // SLOT_NS)
@@ -156,7 +159,8 @@ def _watched(desk: Desk) -> list[tuple[str, float, float]]:
 
     The loss on a day's last bar halts the next day. That day has its own loss, although the breaker is open.
     """
-    state, settings = desk.breakers, desk.book.breakers
+    state = desk.breakers
+    settings = desk.book.breakers
     rows = (
         ("drawdown", state.peak, settings.max_drawdown_pct),
         ("daily_loss", state.day_start, settings.max_daily_loss_pct),
@@ -194,7 +198,8 @@ def adapt(desk: Desk, before: Book) -> None:
     A deposit or withdrawal leaves each loss the same in percent. A newly enabled limit starts from the current equity.
     """
     _estimate(desk)
-    state, earlier = desk.breakers, desk.breakers.equity - float(desk.book.cash - before.cash)
+    state = desk.breakers
+    earlier = desk.breakers.equity - float(desk.book.cash - before.cash)
     factor = state.equity / earlier if earlier > 0.0 else 1.0
     state.peak = state.peak * factor if before.breakers.max_drawdown_pct else state.equity
     state.day_start = state.day_start * factor if before.breakers.max_daily_loss_pct else state.equity

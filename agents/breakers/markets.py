@@ -16,7 +16,8 @@ def measure_row(desk: Desk, instrument: InstrumentState, row: Row, close_before:
     `close_before` is the prior close.
     """
     kind, _, _, _, _, values, _ = row
-    settings, market = desk.book.breakers, instrument.market
+    settings = desk.book.breakers
+    market = instrument.market
     if settings.flash_move_pct and close_before and market.close != close_before:
         board.measure(desk, "flash_move", 100.0 * abs((market.close - close_before) / close_before), instrument)
     if kind == QUOTE and market.price:
@@ -32,11 +33,14 @@ def _move_pct(desk: Desk, instrument: InstrumentState, row: Row) -> float:
     """
     kind, _, _, occurred_at, observed_at, values, _ = row
     first, high, low, close = values[:4] if kind == BAR else [instrument.market.price] * 4
-    slot_ns, ended_at = desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS, min(occurred_at, observed_at)
+    slot_ns = desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS
+    ended_at = min(occurred_at, observed_at)
     slot = ended_at // slot_ns
-    top, bottom = max(highest(instrument.highs, slot), high), min(-highest(instrument.lows, slot), first)
+    top = max(highest(instrument.highs, slot), high)
+    bottom = min(-highest(instrument.lows, slot), first)
     if kind == BAR:
-        remember(instrument.highs, began := (ended_at - int(values[5])) // slot_ns, high)
+        began = (ended_at - int(values[5])) // slot_ns
+        remember(instrument.highs, began, high)
         remember(instrument.lows, began, -low)
     remember(instrument.highs, slot, close)
     remember(instrument.lows, slot, -close)
@@ -51,7 +55,8 @@ def follow_ticks(instrument: InstrumentState, high: float, low: float) -> None:
 
 def forget_moves(instrument: InstrumentState) -> None:
     """Clear the recent highs and lows of the fast-move breaker, so that it starts again from the next price."""
-    instrument.highs, instrument.lows = [], []
+    instrument.highs = []
+    instrument.lows = []
 
 
 def adjust_moves(instrument: InstrumentState, factor: float) -> None:
@@ -64,7 +69,9 @@ def measure_silence(desk: Desk, instrument: InstrumentState, limit_s: int) -> No
     """Check how long an instrument has had no data in the current session, and set a timer for when that exceeds the
     limit.
     """
-    now, too_long, calendar = desk.now, (limit_s + 1) * NS_PER_S, instrument.entry_hours or instrument.calendar
+    now = desk.now
+    too_long = (limit_s + 1) * NS_PER_S
+    calendar = instrument.entry_hours or instrument.calendar
     is_idle = instrument.is_gone or EXPIRING in instrument.restrictions or NOT_CURRENT in instrument.restrictions
     since = now if is_idle and not instrument.position.quantity else instrument.market.seen_at or now
     while calendar and now - since >= too_long and calendar.closes_at(since) <= now:

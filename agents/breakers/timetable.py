@@ -71,7 +71,8 @@ def is_left(desk: Desk, future: InstrumentState) -> bool:
 
 def flat_span(desk: Desk, instrument: InstrumentState) -> tuple[int, int]:
     """Return the current or next period around a day's close in which `flat_before_close_min` forbids positions."""
-    minutes, grace = desk.book.strategy.flat_before_close_min, LATE_BAR_S * NS_PER_S
+    minutes = desk.book.strategy.flat_before_close_min
+    grace = LATE_BAR_S * NS_PER_S
     if not (instrument.calendar and minutes):
         return NEVER, NEVER
     close = instrument.calendar.next_close(desk.now - grace)

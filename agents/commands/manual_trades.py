@@ -83,7 +83,9 @@ def in_words(position: Decimal) -> str:
 
 
 def _entry_objection(desk: Desk, instrument: InstrumentState, event: TradeRequested) -> str:
-    price, missing, spec = instrument.market.price, desk.book.features.atr - instrument.market.bars, instrument.spec
+    price = instrument.market.price
+    missing = desk.book.features.atr - instrument.market.bars
+    spec = instrument.spec
     if spec.kept_flat or is_delisted(instrument):
         setting = "closing" if spec.closing else "traded: false"
         return f"{event.instrument} is {f'set to `{setting}`' if spec.kept_flat else 'delisted'}"
@@ -134,7 +136,8 @@ def _may_exit(
     desk: Desk, instrument: InstrumentState, event: TradeRequested, consent: PendingApproval | None, *, is_wanted: bool
 ) -> bool:
     side = 1 if instrument.held_or_ordered(1) > instrument.held_or_ordered(-1) else -1
-    quantity, must_ask = instrument.held_or_ordered(side), event.needs_confirmation and not consent
+    quantity = instrument.held_or_ordered(side)
+    must_ask = event.needs_confirmation and not consent
     if not must_ask and (quantity or is_wanted):
         if not _needs_exit(desk, instrument):
             text = (
@@ -193,10 +196,8 @@ def _ask(
             desk, instrument, proposal, Denial("another request awaits confirmation"), event.id, ZERO
         )
         return
-    unit, closes = (
-        desk.unit(instrument, max(leg.price, exact(instrument.market.price))),
-        instrument.held_or_ordered(-leg.side),
-    )
+    unit = desk.unit(instrument, max(leg.price, exact(instrument.market.price)))
+    closes = instrument.held_or_ordered(-leg.side)
     pending = approvals.ask_person(
         desk, instrument, leg, quantity, unit, proposal, target=event.target, closes=plain(closes) or None
     )
@@ -272,7 +273,8 @@ def withdraw(desk: Desk, event: TradeWithdrawn) -> None:
 
 def _reject_unsent(desk: Desk, instrument: InstrumentState, denial: Denial) -> None:
     """Log the end of a manual trade that has no order yet, so that its request does not go unanswered."""
-    goal, position = instrument.goal, instrument.position.quantity
+    goal = instrument.goal
+    position = instrument.position.quantity
     if goal.request and not goal.side and _needs_exit(desk, instrument):
         proposal = decisions.propose_exit(desk, instrument, OrderTerms("exit", -sign(position)))
         decisions.log_rejection(desk, instrument, proposal.id, denial, goal.request, ZERO)

@@ -14,7 +14,8 @@ def is_locked(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether re-entry is blocked until a new signal, because the last trade was stopped out or
     otherwise ended.
     """
-    signal, trading = instrument.signal, instrument.trading
+    signal = instrument.signal
+    trading = instrument.trading
     if trading.goal.request or trading.held_or_ordered(1) or trading.held_or_ordered(-1):
         return False
     awaits_vote = signal.locked_side and desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
@@ -55,7 +56,8 @@ def not_traded(desk: Desk, instrument: str) -> str:
 
 def write_off(desk: Desk, event: WriteOffRequested) -> None:
     """Ask the executor to remove a position from the accounts without trading. It stays until the executor confirms."""
-    key, instrument = event.instrument, desk.instruments.get(event.instrument)
+    key = event.instrument
+    instrument = desk.instruments.get(event.instrument)
     if instrument is None:
         desk.refuse(not_traded(desk, key))
     elif not desk.book.accounts:

@@ -32,7 +32,8 @@ class PromptCharts:
     """
 
     def __init__(self, desk: Desk) -> None:
-        self.slots, self.sources = frozenset(slot.name for slot in desk.book.slots), tuple(sources_of(desk.book))
+        self.slots = frozenset(slot.name for slot in desk.book.slots)
+        self.sources = tuple(sources_of(desk.book))
         self.kept = {desk.bar_s: 20} if self.sources else {}
         """Number of candles by length. The book's own come first; they bridge the wait for its history."""
         if "market" in self.slots:
@@ -84,7 +85,8 @@ def learn(desk: Desk, instrument: InstrumentState, past: Sequence[Candle]) -> No
     own = [bar for bar in candles_of(desk, instrument, desk.bar_s).closed if bar.start > past[-1].start]
     if len(own) < kept[desk.bar_s]:
         for candles in desk.voting.candles[instrument.name].values():
-            candles.closed, candles.forming = [bar for bar in candles.closed if bar.start < past[0].start], None
+            candles.closed = [bar for bar in candles.closed if bar.start < past[0].start]
+            candles.forming = None
         for bar in (*past, *own):
             add_bar(desk, instrument, bar)
 
@@ -108,13 +110,15 @@ def publish(desk: Desk, reading: Reading) -> None:
     chart = desk.derived(PromptCharts)
     is_shown = reading.name in chart.series or reading.name in chart.figures
     if is_shown and (reading.key == MARKET or reading.key in desk.instruments):
-        known, place = desk.voting.readings, f"{reading.key}/{reading.name}"
+        known = desk.voting.readings
+        place = f"{reading.key}/{reading.name}"
         known[place] = _needed([*known.get(place, ()), reading])
 
 
 def record_number(desk: Desk, event: SeriesPublished | FundingSettled) -> None:
     """Store the value from a funding or series event, if the models' prompts show that series."""
-    value, about = event.rate if isinstance(event, FundingSettled) else event.reading, event.occurred_at
+    value = event.rate if isinstance(event, FundingSettled) else event.reading
+    about = event.occurred_at
     publish(desk, Reading(key=event.key, name=event.name, about=about, observed_at=event.observed_at, value=value))
 
 
@@ -122,7 +126,8 @@ def latest(desk: Desk, instrument: InstrumentState, name: str) -> list[Reading]:
     """Return an instrument's latest values of an external series, oldest first, from live events or from
     the archive.
     """
-    known, key = desk.voting.readings, instrument.name
+    known = desk.voting.readings
+    key = instrument.name
     if name in QUOTED and (quote := instrument.market.quote):
         return [Reading(key=key, name=name, about=quote[3], observed_at=quote[4], value=of_quote(name, quote))]
     archived = readings_in(desk.series, name, instrument.index, key, desk.now)

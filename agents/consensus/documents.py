@@ -25,16 +25,19 @@ from quorum.schemas.events.parts import PASSAGE_CHARS, Passage
 from quorum.schemas.events.verdicts import PricePart, PromptPart, QuestionAsked
 from quorum.schemas.fields import MAX_PARTS, as_name
 
-OVERSOLD, OVERBOUGHT = 30, 70
+OVERSOLD = 30
+OVERBOUGHT = 70
 SHARP_ATRS = 2
-HEADLINES, HEADLINE_CHARS = 2, 120
+HEADLINES = 2
+HEADLINE_CHARS = 120
 ALERT_EVERY_NS = 60 * NS_PER_MIN
 
 
 def adapt(desk: Desk, before: Book) -> None:
     """Drop the questions that wait for a document search, if new settings change the voting or the instruments."""
     if (voting_setup(before), before.instruments) != (voting_setup(desk.book), desk.book.instruments):
-        desk.voting.documents.open, desk.voting.documents.due = {}, NEVER
+        desk.voting.documents.open = {}
+        desk.voting.documents.due = NEVER
 
 
 def search(desk: Desk, draft: QuestionAsked) -> None:
@@ -42,7 +45,8 @@ def search(desk: Desk, draft: QuestionAsked) -> None:
 
     The search may take a third of the time until the question's deadline.
     """
-    state, now = desk.voting.documents, desk.now
+    state = desk.voting.documents
+    now = desk.now
     until = now + (draft.deadline_at - now) // 3
     queries = {part.instrument: _situation(desk, part) for part in draft.prompt if type(part) is PricePart}
     draft = replace(draft, id=draft.question, occurred_at=now, observed_at=now)  # valid enough for a snapshot
@@ -75,10 +79,12 @@ def record_passages(desk: Desk, event: PassagesRetrieved) -> None:
     A passage is dropped with an alert if it is newer than the question, is from an unlisted source, or looks like a
     prompt injection.
     """
-    waiting, settings = desk.voting.documents.open.get(event.question), desk.book.documents
+    waiting = desk.voting.documents.open.get(event.question)
+    settings = desk.book.documents
     if not (waiting and settings) or waiting.found.get(event.key, ()) is not None:
         return
-    sources, passed = [each.casefold() for each in desk.book.text.sources], []
+    sources = [each.casefold() for each in desk.book.text.sources]
+    passed = []
     for each in event.passages[: settings.passages]:
         is_listed = not sources or each.source.casefold() in sources
         if each.observed_at <= waiting.draft.observed_at and is_listed and (vetted := _vetted(each)):
@@ -96,7 +102,8 @@ def record_passages(desk: Desk, event: PassagesRetrieved) -> None:
 def _vetted(passage: Passage) -> Passage | None:
     if is_injection(f"{passage.source}: {passage.title}") or is_injection(passage.text):
         return None
-    source, title = as_name(cleaned(passage.source)), as_name(cleaned(passage.title))
+    source = as_name(cleaned(passage.source))
+    title = as_name(cleaned(passage.title))
     return replace(passage, source=source, title=title, text=cleaned(passage.text)[:PASSAGE_CHARS])
 
 
@@ -114,7 +121,8 @@ def release_overdue(desk: Desk) -> None:
 
 def _release(desk: Desk, question: str) -> None:
     state = desk.voting.documents
-    waiting, prompt = state.open.pop(question), list[PromptPart]()
+    waiting = state.open.pop(question)
+    prompt = list[PromptPart]()
     state.reset_due()
     for part in waiting.draft.prompt:
         prompt += [part, *(waiting.found[part.instrument] or ())] if type(part) is PricePart else [part]

@@ -19,7 +19,8 @@ def follow_row(predictions: Predictions, row: Row, last: float) -> None:
     newest = predictions.open[-1]
     if began >= newest.made_at and not newest.awaits:  # it counts in full for all of them
         if high > predictions.high or low < predictions.low:
-            predictions.high, predictions.low = max(predictions.high, high), min(predictions.low, low)
+            predictions.high = max(predictions.high, high)
+            predictions.low = min(predictions.low, low)
         return
     for each in predictions.open:
         if at < each.made_at:
@@ -28,8 +29,11 @@ def follow_row(predictions: Predictions, row: Row, last: float) -> None:
         if each.awaits:
             price, each.started_at = (first, each.made_at) if is_whole and kind == BAR else (last, at)
             each.price = price if price > 0.0 else each.price  # no return is measured from below zero
-            each.awaits, each.high, each.low = "", price, price
-        each.high, each.low = max(each.high, high if is_whole else last), min(each.low, low if is_whole else last)
+            each.awaits = ""
+            each.high = price
+            each.low = price
+        each.high = max(each.high, high if is_whole else last)
+        each.low = min(each.low, low if is_whole else last)
 
 
 def follow_ticks(predictions: Predictions, high: float, low: float) -> None:
@@ -44,12 +48,16 @@ def settle(predictions: Predictions) -> None:
     """
     if predictions.high > -inf:
         for each in predictions.open:
-            each.high, each.low = max(each.high, predictions.high), min(each.low, predictions.low)
-        predictions.high, predictions.low = -inf, inf
+            each.high = max(each.high, predictions.high)
+            each.low = min(each.low, predictions.low)
+        predictions.high = -inf
+        predictions.low = inf
 
 
 def adjust_prices(predictions: Predictions, factor: float) -> None:
     """Adjust the start, high and low prices of open predictions for a split or a dividend."""
     settle(predictions)
     for each in predictions.open:
-        each.price, each.high, each.low = each.price * factor, each.high * factor, each.low * factor
+        each.price = each.price * factor
+        each.high = each.high * factor
+        each.low = each.low * factor

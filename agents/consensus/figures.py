@@ -35,7 +35,8 @@ FIGURES: dict[str, tuple[str, Period]] = {
 """The label and the period of each series, in the order in which they are shown."""
 FIGURES.update({name + suffix: (name.replace("_", " "), "balance") for name in _BALANCES for suffix in _SUFFIXES})
 FIGURES.update({name: (label, "economy") for name, label in _ECONOMY.items()})
-SHORTEST_YEAR_NS, LONGEST_YEAR_NS = 358 * NS_PER_DAY, 372 * NS_PER_DAY
+SHORTEST_YEAR_NS = 358 * NS_PER_DAY
+LONGEST_YEAR_NS = 372 * NS_PER_DAY
 """A fiscal year may have 52 or 53 weeks."""
 
 

@@ -12,7 +12,8 @@ from quorum.schemas.events.parts import ReturnsPart
 from quorum.schemas.events.verdicts import PricePart
 
 BENCHMARKS = ("SPY", "VOO", "IVV", "VTI", "BTC")
-FEWEST_PEERS, MOST_PEERS = 4, 30
+FEWEST_PEERS = 4
+MOST_PEERS = 30
 
 
 def _benchmarks(desk: Desk) -> dict[str, str]:

@@ -34,7 +34,9 @@ def predict(desk: Desk, event: VerdictGiven | ConsensusReached) -> None:
 
     Its horizon defaults to a vote's lifetime.
     """
-    state, instrument, now = desk.voting.outcomes, desk.instruments.get(event.instrument), desk.now
+    state = desk.voting.outcomes
+    instrument = desk.instruments.get(event.instrument)
+    now = desk.now
     if (
         event.action == "HOLD"
         or event.question.startswith(ANALYSIS)
@@ -44,7 +46,8 @@ def predict(desk: Desk, event: VerdictGiven | ConsensusReached) -> None:
         return
     model, horizon_ms = (event.model, event.horizon_ms) if isinstance(event, VerdictGiven) else ("consensus", None)
     horizon_ns = desk.book.strategy.bias_ttl_min * NS_PER_MIN if horizon_ms is None else horizon_ms * NS_PER_MS
-    horizon_ns, market = min(horizon_ns, MAX_HORIZON_NS), instrument.market
+    horizon_ns = min(horizon_ns, MAX_HORIZON_NS)
+    market = instrument.market
     prediction = Prediction(
         until=_boundary(desk, max(now, instrument.clock.after(_minute(now), horizon_ns))),
         number=state.noted,
@@ -62,7 +65,8 @@ def predict(desk: Desk, event: VerdictGiven | ConsensusReached) -> None:
     if now - market.priced_at > FRESH_NS:
         prediction.awaits = "close" if instrument.clock.age(market.priced_at, now) else "open"
         prediction.horizon_ns = horizon_ns
-    excursions.settle(predictions := state.of.setdefault(instrument.name, Predictions()))
+    predictions = state.of.setdefault(instrument.name, Predictions())
+    excursions.settle(predictions)
     predictions.open.append(prediction)
     state.noted, state.due = state.noted + 1, min(state.due, prediction.until)
 
@@ -72,7 +76,8 @@ def measure_due(desk: Desk) -> list[OutcomeMeasured]:
 
     This also publishes the weekly summaries that are due.
     """
-    state, over = desk.voting.outcomes, list[Prediction]()
+    state = desk.voting.outcomes
+    over = list[Prediction]()
     if desk.now < state.due:
         return []
     for name, predictions in list(state.of.items()):
@@ -94,7 +99,9 @@ def measure_due(desk: Desk) -> list[OutcomeMeasured]:
 
 def _postpone_if_early(desk: Desk, prediction: Prediction) -> None:
     """Postpone a measurement if the horizon began late, its last bar is on its way, or nothing has traded since."""
-    instrument, started_at, now = desk.instruments[prediction.instrument], prediction.started_at, desk.now
+    instrument = desk.instruments[prediction.instrument]
+    started_at = prediction.started_at
+    now = desk.now
     ends_at = started_at and instrument.clock.after(_minute(started_at), prediction.horizon_ns)
     has_traded = instrument.market.priced_at > started_at and instrument.market.seen_at > prediction.made_at
     if are_bars_due(desk, [instrument.name]):
@@ -104,9 +111,13 @@ def _postpone_if_early(desk: Desk, prediction: Prediction) -> None:
 
 
 def _measure(desk: Desk, prediction: Prediction) -> OutcomeMeasured:
-    key, start, is_buy = prediction.instrument, prediction.price, prediction.action == "BUY"
-    price, horizon_ms = desk.instruments[key].market.price, (desk.now - prediction.made_at) // NS_PER_MS
-    high, low = max(prediction.high, price) / start, min(prediction.low, price) / start
+    key = prediction.instrument
+    start = prediction.price
+    is_buy = prediction.action == "BUY"
+    price = desk.instruments[key].market.price
+    horizon_ms = (desk.now - prediction.made_at) // NS_PER_MS
+    high = max(prediction.high, price) / start
+    low = min(prediction.low, price) / start
     measured = desk.emit(
         OutcomeMeasured,
         key,

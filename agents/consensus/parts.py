@@ -51,11 +51,9 @@ def _last_event(instrument: InstrumentState) -> tuple[str, int]:
 
 
 def _price(desk: Desk, instrument: InstrumentState) -> PricePart:
-    market, (cites, seen_at), (count, sentiment) = (
-        instrument.market,
-        _last_event(instrument),
-        tone(desk, instrument.name),
-    )
+    market = instrument.market
+    cites, seen_at = _last_event(instrument)
+    count, sentiment = tone(desk, instrument.name)
     _, before = desk.voting.questions.asked.get(instrument.name, (0, 0.0))
     price = PricePart(
         cites=cites,
@@ -96,7 +94,8 @@ def _for_slots(desk: Desk, instrument: InstrumentState, price: PricePart) -> Ite
 
 
 def _terms(desk: Desk, instrument: InstrumentState, slots: frozenset[str]) -> dict[str, Any]:
-    book, features = desk.book, desk.book.features
+    book = desk.book
+    features = desk.book.features
     terms: dict[str, Any] = {}
     if instrument.spec.name and slots and ("name" in slots or book.analysts.mask):  # the mask removes it from texts
         terms["name"] = as_name(instrument.spec.name)
@@ -130,7 +129,9 @@ def _rule_opinion(desk: Desk, instrument: InstrumentState) -> str:
 
     They do not depend on fills, so books that differ only in their limits or stops share their questions.
     """
-    market, stated, settings = instrument.market, instrument.signal.stated, desk.book.strategy
+    market = instrument.market
+    stated = instrument.signal.stated
+    settings = desk.book.strategy
     if settings.code or settings.rule == "external":
         return _SIDES[0 if stated.is_locked_out else stated.side] if stated else "undecided"
     side = sign(market.ema_fast - market.ema_slow)
@@ -138,7 +139,8 @@ def _rule_opinion(desk: Desk, instrument: InstrumentState) -> str:
 
 
 def _from_candles(desk: Desk, source: SlotSource, instrument: InstrumentState) -> CandlesPart | ValuePart | None:
-    (cites, seen_at), kept = _last_event(instrument), candles_of(desk, instrument, source.bar_s)
+    cites, seen_at = _last_event(instrument)
+    kept = candles_of(desk, instrument, source.bar_s)
     forming = [kept.forming] if kept.forming and source.indicator is None else []
     shown = [*kept.closed, *forming][-source.candles :]
     candles = np.array([(x.open, x.high, x.low, x.close, x.volume, x.start) for x in shown], np.float64)
@@ -198,7 +200,8 @@ def _figures(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePart]:
 
 
 def _account(desk: Desk, instrument: InstrumentState, price: PricePart) -> AccountPart:
-    position, equity = instrument.position, float(desk.equity())
+    position = instrument.position
+    equity = float(desk.equity())
     percent = 100 / equity if equity else 0.0
     return AccountPart(
         cites=price.cites,

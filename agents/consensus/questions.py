@@ -90,7 +90,9 @@ def ask_on_schedule(desk: Desk) -> None:
     answered before the next question. Nothing is asked while a backlog is processed: answers cost money, and could open
     no position.
     """
-    state, now, markets = desk.voting.questions, desk.now, desk.derived(_markets)
+    state = desk.voting.questions
+    now = desk.now
+    markets = desk.derived(_markets)
     if state.due == NEVER:
         for market, (first, *_) in markets.items():
             next_at = next_question(desk.book, desk.instruments[first].calendar, now + 1)
@@ -130,9 +132,11 @@ def end_wait_for_feed(desk: Desk, instrument: InstrumentState) -> None:
 
 def _take_due(desk: Desk, schedule: QuestionSchedule, names: list[str]) -> list[InstrumentState]:
     """Advance a market's schedule, and return its instruments that are due and wait for no bar."""
-    now, (_, deadline) = desk.now, _times(desk)
+    now = desk.now
+    _, deadline = _times(desk)
     if now >= schedule.next_at:
-        schedule.awaited, schedule.last_at = names, schedule.next_at
+        schedule.awaited = names
+        schedule.last_at = schedule.next_at
         schedule.next_at = next_question(desk.book, desk.instruments[names[0]].calendar, now + deadline)
     due = [desk.instruments[name] for name in schedule.awaited if name in desk.instruments]
     can_wait = now + BAR_POLL_NS + deadline <= schedule.next_at
@@ -170,7 +174,8 @@ def _is_feed_down(desk: Desk, instrument: InstrumentState) -> bool:
 
 def _has_fresh_price(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument has had a price since its last question, or in the last bar before its close."""
-    seen_at, calendar = instrument.market.seen_at, instrument.calendar
+    seen_at = instrument.market.seen_at
+    calendar = instrument.calendar
     if seen_at > desk.voting.questions.asked.get(instrument.name, (0, 0.0))[0]:
         return True
     is_closed = calendar is not None and not calendar.closes_at(desk.now)
@@ -179,10 +184,13 @@ def _has_fresh_price(desk: Desk, instrument: InstrumentState) -> bool:
 
 def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
     """Ask the models at once about the instruments that a news item or a tweet concerns."""
-    settings, asked_at, now = desk.book.analysts, desk.voting.questions.news_asked_at, desk.now
+    settings = desk.book.analysts
+    asked_at = desk.voting.questions.news_asked_at
+    now = desk.now
     if not (settings.models and settings.on_news) or now < desk.breakers.catching_up_until:
         return
-    (every, deadline), due = _times(desk), []
+    every, deadline = _times(desk)
+    due = []
     for instrument in map(desk.instruments.__getitem__, concerned(desk, vetted.key)):
         is_rested = now - asked_at.get(instrument.name, 0) >= max(settings.news_cooldown_s * NS_PER_S, deadline)
         if is_rested and instrument.clock.age(instrument.market.seen_at, now) <= every:
@@ -196,7 +204,8 @@ def ask_on_request(desk: Desk, event: AnalysisRequested) -> None:
 
     Their answers cause no trade, and do not affect the scheduled questions.
     """
-    instrument, models = desk.instruments.get(event.instrument), desk.book.analysts.models
+    instrument = desk.instruments.get(event.instrument)
+    models = desk.book.analysts.models
     if not (models and instrument and _is_voted_on(desk, instrument)):
         desk.refuse(f"no model is asked about {event.instrument}: it is not traded, or has no price")
         return
@@ -216,7 +225,8 @@ def _is_voted_on(desk: Desk, instrument: InstrumentState) -> bool:
 
 def _ask(desk: Desk, due: list[InstrumentState], trigger: Trigger) -> None:
     """Ask about each instrument that is due, or once about the portfolio. Votes on a portfolio never overlap."""
-    state, due = desk.voting.questions, [each for each in due if _is_voted_on(desk, each) and each.lead is each]
+    state = desk.voting.questions
+    due = [each for each in due if _is_voted_on(desk, each) and each.lead is each]
     if not desk.book.votes_on_weights:
         for instrument in due:
             _ask_about_one(desk, instrument, trigger)
@@ -253,12 +263,14 @@ def _parts_of_all(desk: Desk) -> list[PromptPart]:
     """Return the parts of each instrument, without its oldest texts if they exceed its share of a record."""
     universe = [each for _, each in sorted(desk.instruments.items()) if _is_voted_on(desk, each)]
     room = (MAX_PROMPT_BYTES - len(encode_lines([desk.derived(_instruction)])) - 1) // len(universe)
-    parts, most = list[PromptPart](), (MAX_PARTS - 1) // len(universe)
+    parts = list[PromptPart]()
+    most = (MAX_PARTS - 1) // len(universe)
     for instrument in universe:
         price, *rest = parts_of(desk, instrument)
         price = replace(price, shortable=instrument.spec.shortable)
         while rest and (len(rest) >= most or len(encode_lines([price, *rest])) > room):
-            if isinstance(cut := rest.pop(), TextPart) and not cut.is_old:
+            cut = rest.pop()
+            if isinstance(cut, TextPart) and not cut.is_old:
                 price = replace(price, texts_left_out=price.texts_left_out + 1 + cut.retellings)
         if len(encode_lines([price])) <= room:
             parts += [price, *rest][:most]
@@ -270,7 +282,9 @@ def _search_or_ask(desk: Desk, draft: QuestionAsked) -> None:
 
 
 def _draft(desk: Desk, instrument: str, parts: Sequence[PromptPart], trigger: Trigger) -> QuestionAsked:
-    settings, name, prompt = desk.book.analysts, desk.book.name, (desk.derived(_instruction), *parts)
+    settings = desk.book.analysts
+    name = desk.book.name
+    prompt = (desk.derived(_instruction), *parts)
     occasion = clock_id(name, desk.now) if trigger == "cadence" else desk.cause
     return QuestionAsked(
         id="",

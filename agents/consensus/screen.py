@@ -20,7 +20,8 @@ from quorum.schemas.events.verdicts import QuestionAsked, QuestionEvent, Verdict
 
 def adapt(desk: Desk, before: Book) -> None:
     """Drop questions about instruments that have left the book, or all if the voting setup has changed."""
-    is_same, asked = voting_setup(before) == voting_setup(desk.book), desk.voting.screen.asked
+    is_same = voting_setup(before) == voting_setup(desk.book)
+    asked = desk.voting.screen.asked
     kept = {key: request for key, request in asked.items() if is_same and request.instrument in desk.instruments}
     desk.voting.screen.asked = kept
     desk.voting.screen.due = next_deadline(kept.values())

@@ -49,7 +49,8 @@ def begin_overdue(desk: Desk) -> Sequence[Result]:
 
 def _begin(desk: Desk, question_id: str) -> Sequence[Result]:
     """Ask again, or count the first round if a second could change nothing."""
-    state, book = desk.voting.first_rounds, desk.book
+    state = desk.voting.first_rounds
+    book = desk.book
     first = state.asked.pop(question_id)
     state.due = next_deadline(state.asked.values(), state.due)
     if not (question := desk.voting.consensus.open.get(question_id)):  # superseded, or void under new settings

@@ -23,9 +23,11 @@ from quorum.series.graph import Graph, place_of
 from quorum.series.streaming import Indicators
 from quorum.series.warmup import SETTLED, bars_until_warm
 
-FEWEST_CANDLES, MOST_CANDLES = 200, 2_000
+FEWEST_CANDLES = 200
+MOST_CANDLES = 2_000
 """Bounds of the number of candles from which an indicator is computed."""
-_LONGER_S, _LONGER_BY = (60, 3_600, 14_400, DAY_S, WEEK_S), 5
+_LONGER_S = (60, 3_600, 14_400, DAY_S, WEEK_S)
+_LONGER_BY = 5
 
 
 class SlotSource(NamedTuple):
@@ -78,9 +80,11 @@ def _fits(every_s: int, bar_s: int) -> bool:
 def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> SlotSource:
     from quorum.indicators.expressions import series_of  # noqa: PLC0415 - loads every indicator
 
-    series, index = series_of(text), None
+    series = series_of(text)
+    index = None
     while series.definition in ("every", "of"):
-        kind, (series, detail) = series.definition, series.arguments
+        kind = series.definition
+        series, detail = series.arguments
         index, bar_s = (place_of(detail, instruments), bar_s) if kind == "of" else (index, detail)
     if _chooses(series):
         raise ValueError(

@@ -11,7 +11,9 @@ from quorum.schemas.base import NS_PER_MIN, text_keys_of
 from quorum.schemas.events.verdicts import TextPart
 from quorum.schemas.names import names_of
 
-NAMED_IN_HEADLINE, NAMED_IN_BODY, FILED_UNDER_IT_OR_MARKET = 3, 1, 2
+NAMED_IN_HEADLINE = 3
+NAMED_IN_BODY = 1
+FILED_UNDER_IT_OR_MARKET = 2
 """Points of relevance."""
 MOST_SOURCES = 3
 """Each source of a story adds a point, up to this many."""
@@ -24,7 +26,8 @@ def stories_of(desk: Desk, instrument: InstrumentState) -> tuple[list[TextPart],
     from before the last question are added only if the new ones do not fill `text.max_texts`. A story quotes its first
     text, so that nobody can replace it by copying its headline.
     """
-    prompt, most = desk.book.analysts.prompt, desk.book.text.max_texts
+    prompt = desk.book.analysts.prompt
+    most = desk.book.text.max_texts
     if not most or (prompt and "texts" not in prompt.shows):
         return [], 0
     bookmark = desk.texts.bookmarks.get(instrument.name) or Bookmark()
@@ -53,7 +56,8 @@ def _candidates(
     desk: Desk, instrument: InstrumentState, bookmark: Bookmark
 ) -> tuple[list[list[SeenText]], list[list[SeenText]]]:
     """Return the texts since the last question by story, and the other stories within the window."""
-    window, patience = desk.book.text.window_min * NS_PER_MIN, unread_min(desk) * NS_PER_MIN
+    window = desk.book.text.window_min * NS_PER_MIN
+    patience = unread_min(desk) * NS_PER_MIN
     new: dict[int, list[SeenText]] = {}
     old: dict[int, list[SeenText]] = {}
     for each in desk.texts.quoted:
@@ -76,7 +80,8 @@ def _most_relevant(
 
 def _relevance(desk: Desk, instrument: InstrumentState, story: list[SeenText]) -> float:
     """Return a story's points, times the weight of its best source."""
-    first, sources = story[0], dict.fromkeys(each.source.casefold() for each in story)
+    first = story[0]
+    sources = dict.fromkeys(each.source.casefold() for each in story)
     points = min(len(sources), MOST_SOURCES)
     if not is_foreign(desk, first.key):
         points += FILED_UNDER_IT_OR_MARKET

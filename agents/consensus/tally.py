@@ -75,7 +75,8 @@ def _open_question(desk: Desk, event: QuestionAsked) -> OpenQuestion:
     question.round = "first" if desk.book.consensus.second_round else "only"
     for part in event.prompt:
         if type(part) is PricePart and part.instrument == event.instrument:
-            question.price, question.atr = part.close, part.atr
+            question.price = part.close
+            question.atr = part.atr
     if event.instrument == PORTFOLIO:
         question.universe = {part.instrument: part.shortable for part in event.prompt if type(part) is PricePart}
     if desk.book.consensus.weights == "accuracy":
@@ -116,7 +117,8 @@ def count(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
 
 def _count(desk: Desk, event: VerdictGiven | VerdictFailed, question: OpenQuestion) -> bool:
     """Record an answer as a vote. Return False instead if it is late, unsolicited or a repeat."""
-    model, votes = event.model, question.votes
+    model = event.model
+    votes = question.votes
     if event.observed_at > question.deadline_at or model not in votes or votes[model] is not None:
         return False
     if event.is_second_round != (question.round == "second"):
@@ -177,10 +179,12 @@ def close_overdue(desk: Desk) -> Sequence[Result]:
 
 def _conclude(desk: Desk, question_id: str, question: OpenQuestion, *, time_is_up: bool = False) -> Sequence[Result]:
     """Close the question once its result is certain: the agreed action, else the fallback model's, else a failure."""
-    state, taken = desk.voting.consensus, [*filter(takes_side, filter(None, question.votes.values()))]
+    state = desk.voting.consensus
+    taken = [*filter(takes_side, filter(None, question.votes.values()))]
     if question.round == "first" or question_id not in state.open:  # this event may have decided a newer question
         return ()
-    has_quorum, is_waiting = _suffice(desk, taken), not (time_is_up or all(question.votes.values()))
+    has_quorum = _suffice(desk, taken)
+    is_waiting = not (time_is_up or all(question.votes.values()))
     if has_quorum and question.universe:
         if is_waiting:  # every answer may change the weights
             return ()
@@ -201,7 +205,9 @@ def _conclude(desk: Desk, question_id: str, question: OpenQuestion, *, time_is_u
 
 def _supersede(desk: Desk, decided: OpenQuestion) -> Iterator[Result]:
     """End the older questions about the same instrument. Their late results would replace a vote on newer data."""
-    state, screen, name = desk.voting.consensus, desk.voting.screen, decided.instrument
+    state = desk.voting.consensus
+    screen = desk.voting.screen
+    name = decided.instrument
     ended: dict[str, tuple[Vote, ...]] = {}
     for key, question in [*state.open.items()] if state.due < decided.deadline_at else ():
         if question.instrument == name and question.deadline_at < decided.deadline_at:
@@ -211,7 +217,8 @@ def _supersede(desk: Desk, decided: OpenQuestion) -> Iterator[Result]:
         if request.instrument == name:
             del screen.asked[key]
             state.screening.pop(key, None)
-            screen.due, ended[key] = next_deadline(screen.asked.values(), screen.due), ()
+            screen.due = next_deadline(screen.asked.values(), screen.due)
+            ended[key] = ()
     for key, votes in ended.items():
         yield desk.emit(
             ConsensusFailed, name, desk.cause, instrument=name, question=key, reason="superseded", votes=votes
@@ -221,7 +228,8 @@ def _supersede(desk: Desk, decided: OpenQuestion) -> Iterator[Result]:
 def _agreeing(desk: Desk, taken: list[Vote]) -> list[Vote]:
     """Return the votes for the action that has won, if any."""
     for action in ACTIONS:
-        if _suffice(desk, agreeing := [vote for vote in taken if vote.action == action]):
+        agreeing = [vote for vote in taken if vote.action == action]
+        if _suffice(desk, agreeing):
             return agreeing
     return []
 
@@ -249,7 +257,8 @@ def _suffice(desk: Desk, votes: Sequence[Vote]) -> bool:
 def _failed(desk: Desk, question_id: str, question: OpenQuestion, taken: list[Vote]) -> Result:
     """Emit `ConsensusFailed`. The reason is `no_quorum` only if the models that failed could have made a quorum."""
     reason: Literal["disagreement", "no_quorum", "abstained"]
-    key, votes = question.instrument, _all_votes(question, SILENT)
+    key = question.instrument
+    votes = _all_votes(question, SILENT)
     if _suffice(desk, taken):
         reason = "disagreement"
     else:
@@ -265,7 +274,8 @@ def _failed(desk: Desk, question_id: str, question: OpenQuestion, taken: list[Vo
 def _may_alert(desk: Desk, failed: ConsensusFailed) -> bool:
     """Return whether the book wants disagreement alerts and the last one is old enough."""
     every = desk.book.consensus.disagreement_alert_min
-    now, last = failed.observed_at, desk.voting.consensus.alerted_at.get(failed.instrument)
+    now = failed.observed_at
+    last = desk.voting.consensus.alerted_at.get(failed.instrument)
     if every is None or (last is not None and now - last < every * NS_PER_MIN):
         return False
     desk.voting.consensus.alerted_at[failed.instrument] = now
@@ -276,7 +286,8 @@ def _reached(
     desk: Desk, question_id: str, question: OpenQuestion, agreeing: list[Vote], *, is_fallback: bool
 ) -> Result:
     """Emit the agreed action, with the weighted mean confidence and the most careful size, stop and take-profit."""
-    action, weights = agreeing[0].action, [v.weight or 1 for v in agreeing]
+    action = agreeing[0].action
+    weights = [v.weight or 1 for v in agreeing]
     directed = [question.verdicts[v.model] for v in agreeing] if action != "HOLD" else []
     hints = [v.size_hint for v in directed if v.size_hint is not None]
     stops = [v.stop_price for v in directed if v.stop_price is not None]
@@ -307,7 +318,8 @@ def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, 
 
     The last rebalance counts as done. Otherwise a vote for no change would undo it, and the next one would undo that.
     """
-    present, agree = expected_weights(desk), desk.book.consensus.agree
+    present = expected_weights(desk)
+    agree = desk.book.consensus.agree
     asked = {key: present.get(key, 0.0) for key in question.universe}
     answers = [(vote.weights or {}) | {key: asked.get(key, 0.0) for key in vote.keeps} for vote in taken]
     weights = present | agreed(asked, answers, agree)

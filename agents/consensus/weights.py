@@ -35,7 +35,8 @@ def agreed(present: Weights, answers: Sequence[Weights], agree: int) -> dict[str
     wanted = {key: _moved(now, [each.get(key, 0.0) for each in answers], agree) for key, now in present.items()}
     most = min(_moved(_gross(present), list(map(_gross, answers)), agree), _ALL)
     reduced = {key: without_increase(now, wanted[key]) for key, now in present.items()}
-    room, needed = max(most - _gross(reduced), 0.0), _gross(wanted) - _gross(reduced)
+    room = max(most - _gross(reduced), 0.0)
+    needed = _gross(wanted) - _gross(reduced)
     if needed <= room:
         return wanted
     # Different majorities back different increases, so together they can exceed what any voter would invest.

@@ -39,7 +39,8 @@ def awaits_split(state: ExecutorState, inst: TradedInstrument, placed: Placed, s
     After a downtime the data feed may be behind, so an old fill far from its trigger waits a minute for news of a
     split.
     """
-    trade, trigger = seen.trade, placed.placement.trigger_price
+    trade = seen.trade
+    trigger = placed.placement.trigger_price
     is_stop = inst.has_shares and placed.order.role == "stop" and placed.placement.id in inst.live
     if not (is_stop and trigger) or inst.releases or state.is_read_only:
         return False
@@ -100,7 +101,10 @@ def settle(state: ExecutorState, inst: TradedInstrument) -> None:
         quantity=change,
         reason="action",
     )
-    inst.first_bid, inst.is_confirmed, state.round, state.reconcile_at = None, False, [], 0
+    inst.first_bid = None
+    inst.is_confirmed = False
+    state.round = []
+    state.reconcile_at = 0
     inst.doubt()
 
 

@@ -42,7 +42,8 @@ def is_due(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) 
 
 def may_join(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether to send an order to its opening or closing auction now. Each order gets only one attempt."""
-    request, left_ns = order.request, _cutoff(order) - state.now
+    request = order.request
+    left_ns = _cutoff(order) - state.now
     has_auctions = inst.market.has_auctions and state.account.uses_auctions
     if left_ns < 2 * SEND_WITHIN_NS or not has_auctions or state.is_stopping:
         return False
@@ -54,7 +55,8 @@ def may_join(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder
 
 def _is_in_the_way(inst: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether an order in the auction would hold up a stop, a target or the other half of a reversal."""
-    side, others = order.request.side, [each for each in inst.orders.values() if each is not order and each.is_wanted]
+    side = order.request.side
+    others = [each for each in inst.orders.values() if each is not order and each.is_wanted]
     guards = [each for each in others if each.role in PROTECTIVE and each.lot not in inst.orders and inst.position]
     if order.role == "entry":
         return inst.position * SIGN[side] < 0 or (inst.market.is_one_sided and bool(guards))
@@ -83,7 +85,8 @@ def settle(state: ExecutorState, inst: TradedInstrument) -> None:
     for order in [each for each in inst.orders.values() if _has_missed_its_time(state, each)]:
         end(state, order, OrderExpired)
     for order in [each for each in inst.orders.values() if each.request.auction]:
-        request, placements = order.request, inst.placed(order)
+        request = order.request
+        placements = inst.placed(order)
         if request.auction == "close" and state.now >= request.auction_at and not placements:
             end(state, order, OrderExpired)
         elif not (order.is_wanted or order.is_reported_binding) and any(is_binding(state, p) for p in placements):

@@ -58,7 +58,8 @@ from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
 from quorum.schemas.venue import Market, Quote, Refusal
 
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.25, 4.0
+FIRST_PAUSE_S = 0.25
+LONGEST_PAUSE_S = 4.0
 """Time without any call after one failure, and after many. The call that failed waits twice as long, so that one
 broken endpoint does not starve the others. Longer pauses would leave a position without its stop after an outage."""
 URGENT_PAUSE_S = 0.5
@@ -137,7 +138,8 @@ def step(state: ExecutorState, given: m.Input) -> tuple[ExecutorState, list[Even
                 trades.on_push(state.instruments[key])
             commands = _on_tick(state)
         elif isinstance(given, m.VenueAnswer):
-            state.now, state.turn = given.now, state.turn + 1
+            state.now = given.now
+            state.turn = state.turn + 1
             _on_answer(state, given)
         elif isinstance(given, m.BookPause):
             state.paused_at = max(state.paused_at, given.at)
@@ -145,7 +147,8 @@ def step(state: ExecutorState, given: m.Input) -> tuple[ExecutorState, list[Even
             state.killed_at = max(state.killed_at, given.at)
         else:
             log.take(state, given)
-    events, state.outbox = state.outbox, []
+    events = state.outbox
+    state.outbox = []
     return state, events, commands
 
 
@@ -270,7 +273,8 @@ def _changes(state: ExecutorState, inst: TradedInstrument) -> list[VenueCall]:
 
 def _needs_look(state: ExecutorState, look: m.ReadOrders, task: VenueCall) -> bool:
     """Return whether a task depends on the owner's open orders. Only an entry waits for a list that fails."""
-    what, has_failed = task.what, _endpoint(state, look) in state.backoffs
+    what = task.what
+    has_failed = _endpoint(state, look) in state.backoffs
     if isinstance(what, list):
         return what[0].order.role == "entry" or (what[0].order.retry_at > 0 and not has_failed)
     return isinstance(what, Placed) and (what.order.role, what.status) == ("stop", "open") and not has_failed
@@ -322,7 +326,8 @@ def _in_turn(state: ExecutorState, tasks: list[VenueCall]) -> list[VenueCall]:
 
 def _awaits_lookup(state: ExecutorState, placed: Placed) -> bool:
     """Return whether repeating a cancel that the venue has served would only take the turn of its lookup."""
-    name, inst = placed.placement.id, state.instruments[placed.placement.instrument]
+    name = placed.placement.id
+    inst = state.instruments[placed.placement.instrument]
     is_served = placed.cancels >= (protection.MAX_CANCELS if inst.is_guarded else 1)  # so many let an exit go ahead
     return is_served and (m.Cancel, name) not in state.backoffs and 0 < state.times_put_off(m.Find, name) < URGENT_TRIES
 
@@ -356,7 +361,8 @@ def _place(state: ExecutorState, drafts: list[PlannedOrder]) -> m.Place:
     is_repeatable = drafts[0].order_type == "stop" and inst.may_repeat_stop and is_alone and not order.unplaced
     if state.cut_off_at:
         series = unlogged.own_series(state, inst, order)
-        names, order.unsought = [order.unlogged_id(state.book, series)], [series]
+        names = [order.unlogged_id(state.book, series)]
+        order.unsought = [series]
     for draft, name, partner in zip(drafts, names, reversed(names), strict=True):
         send_by = min(state.now + SEND_WITHIN_NS, draft.order.place_by)
         log.start(state, draft, name, send_by, "" if partner == name else partner)
@@ -368,7 +374,8 @@ def _cancel(state: ExecutorState, placed: Placed) -> m.Cancel:
     for leg in (placed, state.instruments[placed.placement.instrument].live.get(placed.partner)):
         if leg:
             log.signal(state, leg, "cancel")
-            leg.find_at, leg.amendment = 0, None
+            leg.find_at = 0
+            leg.amendment = None
     return m.Cancel(placed.placement, placed.venue_orders[-1] if placed.venue_orders else "")
 
 
@@ -380,7 +387,8 @@ def _may_amend(state: ExecutorState, placed: Placed) -> bool:
 def _amend(state: ExecutorState, placed: Placed, new: Amendment) -> m.Amend:
     """Record a cancel, but first ask for the terms that make it unnecessary."""
     log.signal(state, placed, "cancel", quantity=plain(max(new.quantity, placed.placement.quantity)))
-    placed.find_at, placed.amendment = 0, new
+    placed.find_at = 0
+    placed.amendment = new
     return m.Amend(replace(placed.placement, quantity=new.quantity, trigger_price=new.trigger_price))
 
 
@@ -388,7 +396,8 @@ def _amend(state: ExecutorState, placed: Placed, new: Amendment) -> m.Amend:
 
 
 def _on_answer(state: ExecutorState, answer: m.VenueAnswer) -> None:
-    command, result = answer.command, answer.result
+    command = answer.command
+    result = answer.result
     if isinstance(result, Quote) and min(result.bid, result.ask) <= 0:  # an empty order book is no price
         result = m.VenueFailure()
     _pace(state, command, result)
@@ -444,18 +453,23 @@ def _learn(state: ExecutorState, answer: m.VenueAnswer) -> None:  # noqa: C901 #
         case m.ReadFunding(instrument):
             trades.on_funding(state, state.instruments[instrument], result)
         case m.ReadHoldings():
-            state.buying_power, state.buying_power_at = result.buying_power, state.now
+            state.buying_power_at = state.now
+            state.buying_power = result.buying_power
             for key, inst in state.instruments.items():
-                inst.held, inst.held_turn = result.positions.get(key, ZERO), state.turn
+                inst.held = result.positions.get(key, ZERO)
+                inst.held_turn = state.turn
                 share_count.on_holdings(state, inst)
         case m.ReadQuote(instrument):
             inst = state.instruments[instrument]
-            inst.quote, inst.quoted_at, inst.last_price = result, state.now, result.bid
+            inst.quote = result
+            inst.quoted_at = state.now
+            inst.last_price = result.bid
 
 
 def _pace(state: ExecutorState, command: m.Command, result: object) -> None:
     """Back off after a failure or a rate limit, and bring the next reconciliation forward."""
-    now, endpoint = state.now, _endpoint(state, command)
+    now = state.now
+    endpoint = _endpoint(state, command)
     if isinstance(result, m.VenueFailure | Refusal):
         state.reconcile_at = min(state.reconcile_at, now + POLL_NS)
         if isinstance(result, m.VenueFailure) or result.kind in ("busy", "late"):

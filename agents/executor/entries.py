@@ -297,7 +297,8 @@ def _is_too_small(inst: TradedInstrument, quantity: Decimal, unit: Decimal) -> b
 def _draft(
     inst: TradedInstrument, order: RequestedOrder, quantity: Decimal, price: Decimal, held: Decimal, cash: Decimal
 ) -> PlannedOrder:
-    request, market = order.request, inst.market
+    request = order.request
+    market = inst.market
     if request.limit_price is None and request.side == "buy" and request.max_notional is not None:
         most = min(request.max_notional / ((held + quantity) * market.multiplier), price * (1 + market.price_band))
         most = min(most, cash / quantity)  # the venue locks the quantity at its limit
@@ -310,7 +311,9 @@ def _with_stop(inst: TradedInstrument, draft: PlannedOrder, price: Decimal) -> P
     """Attach its stop to an entry that will rest. Beside those of partial fills it is one too many, so there must be
     no other position that it could close. In a one-sided market, it leaves with its entry before those are placed.
     """
-    entry, limit, tick = draft.order, draft.limit_price, inst.market.tick_size
+    entry = draft.order
+    limit = draft.limit_price
+    tick = inst.market.tick_size
     is_alone = not inst.position and all(each is entry or each.role != "entry" for each in inst.orders.values())
     will_rest = limit and (price - limit) * SIGN[entry.request.side] > ZERO
     is_safe = inst.is_guarded or (inst.market.is_one_sided and inst.takes_unlogged_stops)
@@ -376,7 +379,8 @@ def _stops(inst: TradedInstrument, entry: RequestedOrder) -> list[RequestedOrder
 
 def _objection(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> str:
     """Return why an entry is ruled out at any price, or an empty string."""
-    request, market = order.request, inst.market
+    request = order.request
+    market = inst.market
     if ban := state.entry_ban or _ban(state, inst, order):
         return ban
     if request.order_type in ("stop", "take_profit") and not (request.is_stop_entry and request.trigger_price):
@@ -409,7 +413,8 @@ def _breach(
     state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, quantity: Decimal, unit: Decimal, held: Decimal
 ) -> str:
     """Return the limit that an entry would break, or an empty string. `unit` is the notional of one unit."""
-    account, market = state.account, inst.market
+    account = state.account
+    market = inst.market
     if inst.position * SIGN[order.request.side] < ZERO:
         return "the position on the other side is still open"
     if any(each.order.role == "entry" and each.placement.side != order.request.side for each in inst.live.values()):

@@ -102,7 +102,8 @@ def start(state: ExecutorState, draft: PlannedOrder, name: str, send_by: int, pa
 def accept(state: ExecutorState, order: RequestedOrder, venue_order: str = "") -> None:
     """Emit `OrderAccepted`, unless the order was accepted before or has ended."""
     if not (order.is_accepted or order.is_ended):
-        name, key = order.request.id, order.request.instrument
+        name = order.request.id
+        key = order.request.instrument
         write(state, OrderAccepted, f"{name}/accepted", key, cause=name, order=name, venue_order=venue_order)
 
 
@@ -118,7 +119,8 @@ def end(
     """
     if kind is OrderRejected and order.is_accepted:
         kind = OrderCanceled
-    name, why = order.request.id, {} if kind is OrderExpired else {"reason": as_name(reason)}
+    name = order.request.id
+    why = {} if kind is OrderExpired else {"reason": as_name(reason)}
     write(state, kind, f"{name}/end", order.request.instrument, 0, cause=name, order=name, **why)
 
 
@@ -126,7 +128,8 @@ def signal(
     state: ExecutorState, placed: Placed, what: Signal, venue_order: str = "", reason: str = "", **terms: object
 ) -> None:
     """Advance the status of an order at the venue by its state machine, and log any new status or venue order id."""
-    status, name = TRANSITIONS.get((placed.status, what), placed.status), placed.placement.id
+    status = TRANSITIONS.get((placed.status, what), placed.status)
+    name = placed.placement.id
     if venue_order in placed.venue_orders:
         venue_order = ""
     if status != placed.status or venue_order:
@@ -148,7 +151,8 @@ def signal(
 
 def report(state: ExecutorState, found: VenueMismatch) -> None:
     """Log a mismatch between the book and the venue, which then becomes an alert."""
-    name, text = derived_id(f"{found.instrument}/{found.text}", state.book, state.now), as_name(found.text)
+    name = derived_id(f"{found.instrument}/{found.text}", state.book, state.now)
+    text = as_name(found.text)
     write(
         state,
         DifferenceFound,
@@ -252,7 +256,9 @@ def _apply_to_instrument(state: ExecutorState, inst: TradedInstrument, event: Ev
 def turn_day(state: ExecutorState, now: int) -> None:
     """Reset the daily limits at midnight UTC."""
     if now // NS_PER_DAY > state.day:
-        state.day, state.entries_today, state.pnl_today = now // NS_PER_DAY, 0, ZERO
+        state.day = now // NS_PER_DAY
+        state.entries_today = 0
+        state.pnl_today = ZERO
 
 
 def margined_cost(state: ExecutorState) -> Decimal:
@@ -265,8 +271,11 @@ def margined_cost(state: ExecutorState) -> Decimal:
 
 def _agree(state: ExecutorState, inst: TradedInstrument, event: AccountReconciled) -> None:
     at = event.occurred_at
-    inst.opened_at, inst.agreed_at, inst.may_lack_trades = inst.opened_at or at, at, False
-    inst.trades_until, inst.funding_until = max(inst.trades_until, at), max(inst.funding_until, at)
+    inst.opened_at = inst.opened_at or at
+    inst.agreed_at = at
+    inst.may_lack_trades = False
+    inst.trades_until = max(inst.trades_until, at)
+    inst.funding_until = max(inst.funding_until, at)
     inst.leeway = ZERO if inst.position else UNLIMITED
     if event.balance is not None:
         state.balance = event.balance - margined_cost(state)
@@ -288,7 +297,8 @@ def _close(state: ExecutorState, inst: TradedInstrument, order_id: str) -> None:
         if order.role == "stop":
             inst.ended_stops[order_id] = order
             if order.lot in inst.inherited and inst.market.has_harmless_stops:
-                inst.bygone[order], order.unsought = state.now + SEND_WITHIN_NS, []
+                inst.bygone[order] = state.now + SEND_WITHIN_NS
+                order.unsought = []
         if len(inst.ended_stops) > MAX_PAST:
             inst.bygone.pop(inst.ended_stops.pop(next(iter(inst.ended_stops))), None)
     if order_id in inst.lots and not inst.lots[order_id].quantity:
@@ -296,7 +306,8 @@ def _close(state: ExecutorState, inst: TradedInstrument, order_id: str) -> None:
 
 
 def _start(state: ExecutorState, inst: TradedInstrument, event: PlacementStarted) -> None:
-    order, stop = inst.orders.get(event.order) or inst.ended_stops[event.order], inst.orders.get(event.stop)
+    order = inst.orders.get(event.order) or inst.ended_stops[event.order]
+    stop = inst.orders.get(event.stop)
     earlier = (*inst.live.values(), *reversed(inst.past.values())) if inst.market.attaches_stops else ()
     placement = Placement(
         id=event.id,
@@ -331,7 +342,9 @@ def _change(inst: TradedInstrument, event: PlacementChanged) -> None:
         return
     if event.status in ("open", "ending", "missing"):
         _count_outcome(inst, placed, event)
-    placed.status, placed.changed_at, placed.reported = event.status, event.observed_at, event.filled
+    placed.status = event.status
+    placed.changed_at = event.observed_at
+    placed.reported = event.filled
     placed.changes += 1
     if event.venue_order:
         placed.venue_orders += (event.venue_order,)
@@ -365,7 +378,9 @@ def _count_outcome(inst: TradedInstrument, placed: Placed, event: PlacementChang
 def _fill(state: ExecutorState, inst: TradedInstrument, event: OrderFilled) -> None:
     if not (event.cause or event.order in inst.orders or event.order.startswith(EXTERNAL)):
         return  # no executor writes this
-    inst.booked[event.id], inst.last_price, inst.leeway = event.occurred_at, event.price, ZERO
+    inst.booked[event.id] = event.occurred_at
+    inst.last_price = event.price
+    inst.leeway = ZERO
     others = (placed for placed in inst.live.values() if placed.placement.id != event.cause)
     if not (inst.may_lack_trades or any(placed.reported > placed.booked for placed in others)):
         inst.trades_until = max(inst.trades_until, event.occurred_at)
@@ -394,7 +409,10 @@ def _adjust(state: ExecutorState, inst: TradedInstrument, event: PositionAdjuste
         inst.write_offs += 1
         inst.other -= event.quantity
     if inst.releases.pop(event.order, None):  # whatever these placements still do is the owner's
-        inst.live, inst.past, inst.shortfall, inst.leeway = {}, {}, ZERO, UNLIMITED
+        inst.live = {}
+        inst.past = {}
+        inst.shortfall = ZERO
+        inst.leeway = UNLIMITED
     order = inst.orders.get(event.order)
     _trade(state, inst, event.quantity, event.price, order.lot if order else event.order)
 
@@ -406,9 +424,13 @@ def _follow(inst: TradedInstrument, cause: str) -> None:
     action, last = inst.actions.pop(cause)
     position = BookedPosition(quantity=inst.position, cost=inst.cost)
     book_action(position, action)
-    inst.position, inst.cost, inst.last_price = position.quantity, position.cost, action.price
-    inst.live, inst.shortfall = {}, ZERO
-    inst.leeway, inst.count = action.lot_size if inst.position else UNLIMITED, "due"
+    inst.position = position.quantity
+    inst.cost = position.cost
+    inst.last_price = action.price
+    inst.live = {}
+    inst.shortfall = ZERO
+    inst.leeway = action.lot_size if inst.position else UNLIMITED
+    inst.count = "due"
     left = abs(inst.position)
     for lot in inst.lots.values():
         lot.first_price, lot.quantity = (
@@ -428,13 +450,16 @@ def _trade(state: ExecutorState, inst: TradedInstrument, change: Decimal, price:
     for name in (own_lot, *inst.lots):
         if lot := inst.lots.get(name):
             taken = min(lot.quantity, closed)
-            lot.quantity, closed = lot.quantity - taken, closed - taken
+            lot.quantity = lot.quantity - taken
+            closed = closed - taken
     if own_lot in inst.lots:
         inst.lots[own_lot].quantity += opened
     inst.lots = {name: lot for name, lot in inst.lots.items() if lot.quantity or name in inst.orders}
-    position, notional = BookedPosition(quantity=inst.position, cost=inst.cost), change * price * inst.market.multiplier
+    position = BookedPosition(quantity=inst.position, cost=inst.cost)
+    notional = change * price * inst.market.multiplier
     _pay(state, notional, -change_position(position, change, notional))
-    inst.position, inst.cost = position.quantity, position.cost
+    inst.position = position.quantity
+    inst.cost = position.cost
 
 
 def _pay(state: ExecutorState, cash: Decimal, loss: Decimal) -> None:

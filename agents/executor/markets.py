@@ -57,19 +57,23 @@ def on_markets(state: ExecutorState, listed: Sequence[Market]) -> None:
     """Store the venue's current lot sizes, ticks and minimums. If they changed, retry the rejected orders at once."""
     known = {market.instrument: market for market in listed}
     for key, inst in state.instruments.items():
-        old, new = inst.market, known.get(key) or replace(inst.market, status="delisted")
+        old = inst.market
+        new = known.get(key) or replace(inst.market, status="delisted")
         if new == old:
             continue
         changes = [f"{name} {plain(getattr(new, name))}" for name in LIMITS if getattr(new, name) != getattr(old, name)]
         if changes and inst.is_listed:
             advice = "Stops and exits follow it. Run `quorum venue check`, or entries may be rejected."
             report(state, VenueMismatch("market", key, f"the venue now has {', '.join(changes)}", advice, halts=False))
-        inst.market, inst.forgotten = new, inst.forgotten if inst.is_listed else None
+        inst.forgotten = inst.forgotten if inst.is_listed else None
+        inst.market = new
         inst.doubt()
-        state.round, state.reconcile_at = [], 0
+        state.round = []
+        state.reconcile_at = 0
         for order in inst.orders.values():
             order.failures = order.unplaced = order.retry_at = 0
-    state.markets_read_at, state.markets_at = state.now, NEVER
+    state.markets_read_at = state.now
+    state.markets_at = NEVER
 
 
 def on_unreadable(state: ExecutorState, instrument: str, answer: str) -> None:
@@ -89,7 +93,8 @@ def trouble(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueMisma
     """Yield a report for each problem that keeps an instrument from trading, such as a halt or a delisting at the
     venue.
     """
-    key, status = inst.market.instrument, inst.market.status
+    key = inst.market.instrument
+    status = inst.market.status
     if status != "trading":
         advice = f"Its stops and exits wait, and the other instruments trade on. {WRITE_OFF}"
         text = f"the venue has {status} it"
@@ -129,4 +134,5 @@ def release(state: ExecutorState, inst: TradedInstrument) -> None:
     write(state, PositionAdjusted, f"{request.id}/released", request.instrument, 0, cause=request.id, **change)
     for order in list(inst.orders.values()):
         end(state, order, OrderCanceled, "written off")
-    inst.forgotten, state.reconcile_at = None, 0
+    inst.forgotten = None
+    state.reconcile_at = 0

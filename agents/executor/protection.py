@@ -77,8 +77,14 @@ def covers(inst: TradedInstrument) -> list[Cover]:
     latest = {(o.lot, o.role): o for o in inst.orders.values() if o.role in PROTECTIVE and o.is_wanted}
     found: list[Cover] = []
     for order in latest.values():
-        request, lot = order.request, inst.lots.get(order.lot)
-        held = lot.quantity if lot else ZERO if request.protects else order.left
+        request = order.request
+        lot = inst.lots.get(order.lot)
+        if lot:
+            held = lot.quantity
+        elif request.protects:
+            held = ZERO
+        else:
+            held = order.left
         taken = total(cover.quantity for cover in found if cover.order.role == order.role)
         quantity = min(held, order.left, inst.closable(request.side) - taken)
         trigger = level_of(request, lot.first_price if lot else None, inst.market.tick_size)
@@ -239,7 +245,8 @@ def _settle_small_lots(state: ExecutorState, inst: TradedInstrument, active: lis
     if not due or not inst.is_steady or _is_closing(inst):
         return
     order = due[0]
-    held, lots = inst.closable(order.request.side), {cover.order.lot: cover.quantity for cover in active}.values()
+    held = inst.closable(order.request.side)
+    lots = {cover.order.lot: cover.quantity for cover in active}.values()
     if any(_tradable(inst, quantity) for quantity in (*lots, held - total(lots))):
         return
     if _tradable(inst, held):
@@ -293,7 +300,8 @@ def _is_dust(inst: TradedInstrument, quantity: Decimal) -> bool:
 
 def _write_off(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, quantity: Decimal) -> None:
     """Write off a whole position that should be sold and is below the venue's minimum."""
-    market, worth = inst.market, to_cent(quantity * inst.last_price)
+    market = inst.market
+    worth = to_cent(quantity * inst.last_price)
     if worth > max(2 * market.min_notional, state.account.max_order_notional * NOTABLE_DUST):
         text = f"{plain(quantity)}, worth {worth} {market.quote}, is less than the venue trades, and is booked as lost"
         advice = "It stays in the account without a stop. Have fees charged in another currency, or use larger orders."
@@ -414,7 +422,8 @@ def _after_a_look(state: ExecutorState, inst: TradedInstrument, task: VenueCall)
 
     Coins also come without trades, so on spot they are counted first. Trades that keep failing hold nothing up.
     """
-    key, is_spot = inst.market.instrument, inst.market.kind == "spot"
+    key = inst.market.instrument
+    is_spot = inst.market.kind == "spot"
     can_read = state.backoffs.get((ReadTrades, key), CallBackoff()).failures < MAX_FAILURES
     if is_spot and any(p.is_lost_close and inst.held_turn < p.found_turn for p in inst.live.values()):
         yield task._replace(what=ReadHoldings())
@@ -445,7 +454,8 @@ def _rest_limits(
     if is_needed or closer or not inst.may_close or inst.market.status != "trading":
         return
     for order in _held_limits(state, inst):
-        limit, free = order.request.limit_price, max(_free(inst, order.request.side), ZERO)
+        limit = order.request.limit_price
+        free = max(_free(inst, order.request.side), ZERO)
         if order.retry_at <= state.now and (quantity := _tradable(inst, min(order.left, free), limit)):
             yield VenueCall(Rank.ENTER, [PlannedOrder(order, "limit", quantity, limit)], order.arrival)
 

@@ -85,7 +85,8 @@ def reads(state: ExecutorState) -> list[Command]:
             commands.append(ReadTrades(key, inst.trades_until - OVERLAP_NS))
             if inst.market.kind == "perpetual":
                 commands.append(ReadFunding(key, inst.funding_until - OVERLAP_NS))
-    state.failed_reads, state.skipped = 0, set()
+    state.failed_reads = 0
+    state.skipped = set()
     return [*commands, ReadHoldings()]
 
 
@@ -133,7 +134,8 @@ def _compare(state: ExecutorState, holdings: Holdings) -> None:
             report(state, each)
     if drift in state.lasting:  # a deposit is reported once; the new balance is then the reference
         del state.differences[drift]
-        state.balance, drift = None, None
+        state.balance = None
+        drift = None
     for inst in () if is_halted else state.instruments.values():
         _agree(state, inst, None if drift else balance)
     is_in_doubt = 1 in state.differences.values()
@@ -149,11 +151,13 @@ def _compare(state: ExecutorState, holdings: Holdings) -> None:
 
 def _agree(state: ExecutorState, inst: TradedInstrument, balance: Decimal | None) -> None:
     """Record an agreement every day, and whenever it settles something that a restart must know."""
-    key, is_new_balance = inst.market.instrument, state.balance is None and balance is not None
+    key = inst.market.instrument
+    is_new_balance = state.balance is None and balance is not None
     is_due = state.now - inst.agreed_at >= NS_PER_DAY or is_new_balance or _has_lost_placement(inst)
     is_due |= inst.has_shares and inst.leeway != (ZERO if inst.position else UNLIMITED)
     if is_due and _is_comparable(inst) and not inst.unexplained and inst.count != "differs":
-        name, other = derived_id(key, f"{state.book}/reconciled", state.now), plain(inst.held - inst.position)
+        name = derived_id(key, f"{state.book}/reconciled", state.now)
+        other = plain(inst.held - inst.position)
         write(state, AccountReconciled, name, key, inst.trades_until, balance=balance, other_holding=other)
 
 
@@ -169,7 +173,8 @@ def _has_lost_placement(inst: TradedInstrument) -> bool:
 
 def _position(state: ExecutorState, inst: TradedInstrument, locked: Decimal) -> Iterator[VenueMismatch]:
     """Yield a difference if the account lacks some of the position, or holds more that may be the book's."""
-    key, change = inst.market.instrument, inst.held - inst.other - inst.position
+    key = inst.market.instrument
+    change = inst.held - inst.other - inst.position
     if not inst.opened_at:
         inst.is_confirmed = True
         is_undeclared = abs(inst.held) - covered(inst.other, inst.held) >= inst.market.lot_size
@@ -208,7 +213,8 @@ def _position(state: ExecutorState, inst: TradedInstrument, locked: Decimal) -> 
         advice = MAY_HAVE_FILLED if may_be_ours else advice
         text = f"the book holds {plain(inst.position)}, the venue {plain(held)}"
         if by_owner:
-            text, advice = f"{text} that other orders do not lock", "Cancel those orders at the venue."
+            text = f"{text} that other orders do not lock"
+            advice = "Cancel those orders at the venue."
         found = VenueMismatch("position", key, text, advice)
         _confirm_shortfall(state, inst, found, shortfall)
         yield found
@@ -216,7 +222,8 @@ def _position(state: ExecutorState, inst: TradedInstrument, locked: Decimal) -> 
         if change and change == inst.unexplained:
             name = derived_id(key, f"{state.book}/transfer", state.now)
             write(state, OtherHoldingChanged, name, key, 0, quantity=plain(change), reason="transfer")
-        inst.shortfall, inst.unexplained = ZERO, inst.held - inst.other - inst.position
+        inst.unexplained = inst.held - inst.other - inst.position
+        inst.shortfall = ZERO
 
 
 def _confirm_shortfall(state: ExecutorState, inst: TradedInstrument, found: VenueMismatch, shortfall: Decimal) -> None:
@@ -226,7 +233,8 @@ def _confirm_shortfall(state: ExecutorState, inst: TradedInstrument, found: Venu
     elif found in state.differences:
         for order in inst.orders.values() if shortfall > inst.shortfall else ():
             order.failures = 0  # they were too large
-        inst.is_confirmed, inst.shortfall = True, shortfall
+        inst.is_confirmed = True
+        inst.shortfall = shortfall
 
 
 def _altered(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueMismatch]:
@@ -310,7 +318,8 @@ def record_cancel(state: ExecutorState, cancel: Cancel) -> None:
     inst = state.instruments[cancel.placement.instrument]
     order = next(each for each in inst.forgotten or () if each.venue_order == cancel.venue_order)
     del state.differences[_not_in_log(order, CANCEL_IT)]
-    inst.orders_at, state.reconcile_at = 0, min(state.reconcile_at, state.now + WATCH_NS)
+    inst.orders_at = 0
+    state.reconcile_at = min(state.reconcile_at, state.now + WATCH_NS)
     text = f"the kill cancels order {order.venue_order}, which the log lacks"
     report(state, VenueMismatch("order", order.instrument, text, "Check that the position closes.", halts=False))
 
@@ -322,7 +331,8 @@ def _awaited_since(placed: Placed) -> int:
 
 
 def _stuck(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueMismatch]:
-    key, long_ago = inst.market.instrument, state.now - inst.market.in_flight_s * NS_PER_S
+    key = inst.market.instrument
+    long_ago = state.now - inst.market.in_flight_s * NS_PER_S
     is_brief_outage = inst.failing_since > state.now - RECONCILE_NS  # trades that were not read are not missing
     for name, placed in inst.live.items():
         if inst.unlisted(placed) and ((placed.changed_at < long_ago and not is_brief_outage) or state.is_read_only):
@@ -373,7 +383,8 @@ def _drift(state: ExecutorState, balance: Decimal) -> VenueMismatch | None:
     if abs(balance - expected) <= size * BALANCE_TOLERANCE:
         return None
     state.payable = [each for each in state.payable if each.observed_at > state.now - PAYABLE_NS]
-    owed, change = [each.cash for each in state.payable], balance - expected
+    owed = [each.cash for each in state.payable]
+    change = balance - expected
     if abs(change) <= abs(total(cash for cash in owed if cash * change > ZERO)) + size * BALANCE_TOLERANCE:
         state.balance = None  # any part counts, since tax may be withheld; the new balance is the reference
         return None

@@ -60,7 +60,8 @@ def on_asked(state: ExecutorState, command: Cancel | Amend) -> None:
 
     The repeat is dropped once a status lookup shows that the order has ended or has its new terms.
     """
-    inst, name = state.instruments[command.placement.instrument], command.placement.id
+    inst = state.instruments[command.placement.instrument]
+    name = command.placement.id
     if (placed := inst.known(name)) is None:  # a forgotten order: the list of open ones shows its end
         return
     placed.cancels += isinstance(command, Cancel)
@@ -77,7 +78,8 @@ def on_found(state: ExecutorState, placement: Placement, listed: OrderReport | N
     placed = inst.live.get(placement.id) or inst.past[placement.id]
     if listed is None and placed.seems_refused and placed.status == "sent" and not placed.found_at:
         _fail(state, placed)
-    placed.found_at, placed.found_turn = state.asked_at, state.turn
+    placed.found_at = state.asked_at
+    placed.found_turn = state.turn
     deadline = _deadline(inst, placement)
     if listed is not None:
         _see(state, inst, placed, listed)
@@ -91,7 +93,8 @@ def on_identified(state: ExecutorState, inst: TradedInstrument, venue_order: str
     """Link a venue's order id to its client order id, so that an entry's fills can be booked even if status lookups
     fail.
     """
-    inst.client_ids[venue_order], inst.attributed_at = name, state.now
+    inst.client_ids[venue_order] = name
+    inst.attributed_at = state.now
     if sealed(state.book, name) == name:
         inst.seek()
     if (placed := inst.live.get(name)) and (placed.order.role, placed.status) == ("entry", "sent"):
@@ -117,12 +120,15 @@ def on_open_orders(state: ExecutorState, inst: TradedInstrument, listing: Sequen
     If lookups fail, an order that is missing from two lists counts as ended, and the trades show how much of it filled.
     An order of ours that is not in the log and disappears from the list may have filled too.
     """
-    inst.orders_at, inst.listed_turn, forgotten = state.now + POLL_NS, state.turn, []
+    inst.orders_at = state.now + POLL_NS
+    inst.listed_turn = state.turn
+    forgotten = []
     _note_listing(inst, listing)
     unknown: list[OrderReport] = []
     for placed in inst.live.values():
         if _should_be_listed(state, inst, placed):
-            placed.find_at, placed.unlisted_at = 0, placed.unlisted_at or state.now
+            placed.find_at = 0
+            placed.unlisted_at = placed.unlisted_at or state.now
     for listed in listing:
         # A MetaTrader broker may overwrite the client id, and Alpaca chooses that of an attached stop.
         unnamed = (each for each in inst.live.values() if each.placement.parent or not listed.id)
@@ -156,7 +162,8 @@ def _note_listing(inst: TradedInstrument, listing: Sequence[OrderReport]) -> Non
 def _note_foreign(inst: TradedInstrument, unknown: list[OrderReport]) -> None:
     """Keep the owner's orders. An attached stop is known only by its terms until its entry's fill is booked."""
     stops = (p.placement.attached for p in (*inst.live.values(), *inst.past.values()) if p.placement.stop_id)
-    attached, was_blocked = {(stop.side, stop.trigger_price) for stop in stops}, inst.blocker
+    attached = {(stop.side, stop.trigger_price) for stop in stops}
+    was_blocked = inst.blocker
     inst.foreign = [order for order in unknown if (order.side, order.trigger_price) not in attached]
     for order in inst.orders.values() if was_blocked and not inst.blocker else ():
         order.retry_at = order.rest_at = 0
@@ -173,7 +180,8 @@ def _recount(state: ExecutorState, inst: TradedInstrument) -> None:
     """Have trades and holdings read before anything is closed."""
     inst.doubt()
     inst.count_again()
-    inst.is_confirmed, state.reconcile_at = False, min(state.reconcile_at, state.now)
+    inst.is_confirmed = False
+    state.reconcile_at = min(state.reconcile_at, state.now)
 
 
 def _deadline(inst: TradedInstrument, placement: Placement) -> int:
@@ -231,16 +239,15 @@ def _report_inactive(state: ExecutorState, order: RequestedOrder) -> None:
     """Alert once if the venue holds back a closing order. A second one could reverse the position."""
     if order.role != "entry" and not order.is_reported_inactive:
         order.is_reported_inactive = True
-        text, advice = (
-            f"the venue lists the {role_name(order.role)} as inactive, so it may not trade",
-            "Check it there now.",
-        )
+        text = f"the venue lists the {role_name(order.role)} as inactive, so it may not trade"
+        advice = "Check it there now."
         report(state, VenueMismatch("stop", order.request.instrument, text, advice, halts=False))
 
 
 def _compare_terms(state: ExecutorState, inst: TradedInstrument, placed: Placed, listed: OrderReport) -> None:
     """Record an amendment that has taken effect, and notice one that someone else has made."""
-    before, placed.altered = placed.altered, None
+    before = placed.altered
+    placed.altered = None
     if listed.status != "open" or listed.filled or placed.booked or placed.placement.order_type != "stop":
         return
     if placed.status == "open" and (is_edited(inst, placed, listed) or 0 < listed.quantity < placed.left):
@@ -249,13 +256,16 @@ def _compare_terms(state: ExecutorState, inst: TradedInstrument, placed: Placed,
             state.reconcile_at = min(state.reconcile_at, state.now)
     if not (listed.trigger_price and inst.market.amends_stops):
         return
-    new, terms = placed.amendment, (listed.quantity, listed.trigger_price)
+    new = placed.amendment
+    terms = (listed.quantity, listed.trigger_price)
     if placed.status == "open":
         inst.is_contested |= terms != (placed.placement.quantity, placed.placement.trigger_price)
     elif placed.status == "canceling" and new and new.order.is_wanted and terms == (new.quantity, new.trigger_price):
-        quantity, trigger = plain(new.quantity), plain(new.trigger_price)
+        quantity = plain(new.quantity)
+        trigger = plain(new.trigger_price)
         signal(state, placed, "amended", order=new.order.request.id, quantity=quantity, trigger_price=trigger)
-        placed.amendment, placed.cancel_at = None, 0
+        placed.amendment = None
+        placed.cancel_at = 0
 
 
 def is_edited(inst: TradedInstrument, placed: Placed, listed: OrderReport) -> bool:
@@ -263,7 +273,8 @@ def is_edited(inst: TradedInstrument, placed: Placed, listed: OrderReport) -> bo
 
     A stock broker's own adjustments for splits and dividends are allowed for.
     """
-    sent, shown = placed.placement.trigger_price, listed.trigger_price
+    sent = placed.placement.trigger_price
+    shown = listed.trigger_price
     has_moved = bool(sent and shown and abs(shown - sent) > max(inst.market.tick_size, sent * ROUNDING))
     if inst.market.kind != "margin":
         return has_moved or listed.quantity > placed.placement.quantity
@@ -334,7 +345,8 @@ def _reject_entry(state: ExecutorState, order: RequestedOrder, refusal: Refusal)
         return
     end(state, order, OrderRejected, refusal.reason)
     if refusal.kind == "funds":
-        text, advice = "the account cannot pay for an entry", "Fund it, or lower the book's `cash`."
+        text = "the account cannot pay for an entry"
+        advice = "Fund it, or lower the book's `cash`."
         report(state, VenueMismatch("balance", order.request.instrument, text, advice, halts=False))
 
 

@@ -49,7 +49,8 @@ def _has_split_stop(inst: TradedInstrument) -> bool:
     sent = {number: each.placement for each in inst.live.values() if each.is_steady for number in each.venue_orders}
     for shown in inst.listing:
         if (stop := sent.get(shown.venue_order)) and stop.trigger_price and shown.trigger_price:
-            shares, price = shown.quantity / stop.quantity, shown.trigger_price / stop.trigger_price
+            shares = shown.quantity / stop.quantity
+            price = shown.trigger_price / stop.trigger_price
             if abs(shares * price - 1) < SAME_VALUE < min(abs(shares - 1), abs(price - 1)):
                 return True
     return False
@@ -63,7 +64,8 @@ def on_holdings(state: ExecutorState, inst: TradedInstrument) -> None:
     inst.counted_at = state.now
     may_have_traded = any(each.status == "sent" or each.reported > each.booked for each in inst.live.values())
     if inst.count == "due" and differs(inst) and not may_have_traded:
-        inst.count, state.reconcile_at = "differs", min(state.reconcile_at, state.now)
+        inst.count = "differs"
+        state.reconcile_at = min(state.reconcile_at, state.now)
     elif inst.count == "due" or not differs(inst):
         inst.count = "agrees"
 
@@ -107,7 +109,8 @@ def settle(state: ExecutorState, inst: TradedInstrument) -> None:
     Post-split prices may have caused them by mistake. Exits are kept until the halt ends.
     """
     for order in list(inst.orders.values()) if reported(state, inst) else ():
-        order.is_triggered, order.passed_at = order.is_triggered and bool(order.filled), 0
+        order.is_triggered = order.is_triggered and bool(order.filled)
+        order.passed_at = 0
         if order.role == "entry" and inst.placed(order):
             order.cancel_reason = order.cancel_reason or HALTED
         elif order.request.replaces and not (order.is_accepted or inst.placed(order)):

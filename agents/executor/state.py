@@ -45,7 +45,9 @@ MAX_UNPLACED = 5
 URGENT_TRIES = 60
 """Number of failures in a row for which a missing stop waits at most a second. Venues ban clients that never relent."""
 CLOSE_BY_HAND = "Close it at the venue now. If the book still shows it then, run `quorum control write-off`."
-_SENDER_AT, _NUMBER_AT, _SEAL_AT = 10, 18, 24
+_SENDER_AT = 10
+_NUMBER_AT = 18
+_SEAL_AT = 24
 """An unlogged stop's id names the stop order and the sender, which together are its series, and then its number."""
 
 
@@ -415,7 +417,9 @@ class TradedInstrument(Struct):
 
     def doubt(self) -> None:
         """Mark the position as possibly out of date, so that the venue's trades are read before it is used."""
-        self.is_stale, self.is_counted, self.trades_at = True, False, 0
+        self.is_stale = True
+        self.is_counted = False
+        self.trades_at = 0
 
     def count_again(self) -> None:
         """Require a fresh share count from the broker before any order acts on the position."""
@@ -433,7 +437,8 @@ class TradedInstrument(Struct):
 
         Such ids are numbered in sequence. If `placed` has the next one, the counter advances past all that are known.
         """
-        stop, series = placed.order, series_of(placed.placement.id)
+        stop = placed.order
+        series = series_of(placed.placement.id)
         if stop.is_unlogged(series) and placed.placement.id == stop.unlogged_id(book, series):
             while self.known(stop.unlogged_id(book, series)):
                 stop.unlogged[series] = stop.unlogged.get(series, 0) + 1
@@ -448,7 +453,9 @@ class TradedInstrument(Struct):
 
         Its retry delay is cleared, and the position is checked at the venue again.
         """
-        order.is_triggered, order.failures, order.retry_at = True, 0, 0
+        order.is_triggered = True
+        order.failures = 0
+        order.retry_at = 0
         self.doubt()
         self.count_again()
 

@@ -27,7 +27,7 @@ from quorum.agents.executor.state import (
 )
 from quorum.agents.executor.tasks import PlannedOrder
 from quorum.agents.state.snapshot import NEVER
-from quorum.ledger.money import COST_STEP, ZERO, plain, quantize, total
+from quorum.ledger.money import COST_STEP, ONE, ZERO, plain, quantize, total
 from quorum.ledger.order_states import SIGN
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.execution import EXTERNAL, FundingPaid, OrderFilled, PositionAdjusted
@@ -46,7 +46,8 @@ def on_push(inst: TradedInstrument) -> None:
     The announcement itself is never booked, so a lost or false one costs only time.
     """
     if inst.live:
-        inst.is_pushed, inst.trades_at = True, min(inst.trades_at, inst.traded_at + PUSHED_NS)
+        inst.trades_at = min(inst.trades_at, inst.traded_at + PUSHED_NS)
+        inst.is_pushed = True
 
 
 def on_trades(state: ExecutorState, inst: TradedInstrument, trades: Sequence[TradeReport]) -> None:
@@ -55,7 +56,9 @@ def on_trades(state: ExecutorState, inst: TradedInstrument, trades: Sequence[Tra
     """
     _sight(state, inst, trades)
     is_behind = inst.is_pushed and not inst.unbooked and any(p.order.role == "entry" for p in inst.live.values())
-    inst.traded_at, inst.traded_turn, inst.is_pushed = state.now, state.turn, False
+    inst.traded_at = state.now
+    inst.traded_turn = state.turn
+    inst.is_pushed = False
     book_trades(state, inst)
     inst.is_stale = False
     waiting = [placed.changed_at for placed in inst.live.values() if placed.reported > placed.booked]
@@ -77,7 +80,8 @@ def on_incomplete(state: ExecutorState, inst: TradedInstrument, trades: Sequence
     if trades:  # a stop may be waiting for the holdings, so the reconciliation does not try this list again
         state.skipped.add(inst.market.instrument)
     for trade in trades:
-        placed, name = _placement_of(inst, trade), _event_id(state, inst, "fill", trade.id)
+        placed = _placement_of(inst, trade)
+        name = _event_id(state, inst, "fill", trade.id)
         if not placed or (placed.order.role != "entry" and trade.quantity > inst.closable(trade.side)):
             continue
         was_seen = name in inst.unbooked
@@ -164,7 +168,8 @@ def record_attached(state: ExecutorState, inst: TradedInstrument, entry: Placed,
 
     Nothing is logged if the entry has no attached stop, or if that stop is already known.
     """
-    stop, name = entry.stop, entry.placement.stop_id
+    stop = entry.stop
+    name = entry.placement.stop_id
     if stop and not inst.known(name) and (not stop.is_ended or stop.request.id in inst.ended_stops):
         start(state, PlannedOrder(stop, "stop", quantity, trigger_price=entry.placement.stop_price), name, state.now)
 
@@ -200,7 +205,8 @@ def to_count(state: ExecutorState, inst: TradedInstrument) -> Iterator[Command]:
 
 
 def _needs_client_id(state: ExecutorState, inst: TradedInstrument, seen: Sighting) -> bool:
-    trade, may_be_forgotten_until = seen.trade, state.started_at + inst.market.in_flight_s * NS_PER_S
+    trade = seen.trade
+    may_be_forgotten_until = state.started_at + inst.market.in_flight_s * NS_PER_S
     is_unknown = trade.venue_order not in inst.client_ids and _placement_of(inst, trade) is None
     has_stop = any(order.role == "stop" and order.request.side == trade.side for order in inst.orders.values())
     may_be_unlogged = has_stop and inst.market.has_unlogged_stops
@@ -280,7 +286,8 @@ def _change(inst: TradedInstrument, trade: TradeReport) -> Decimal:
 
 def _book_foreign(state: ExecutorState, inst: TradedInstrument, name: str, seen: Sighting) -> None:
     """Book a trade that no known placement made: as a fill what it has closed, and the rest as the owner's."""
-    trade, client_id = seen.trade, inst.client_ids.get(seen.trade.venue_order, "")
+    trade = seen.trade
+    client_id = inst.client_ids.get(seen.trade.venue_order, "")
     inst.is_contested = True
     if sealed(state.book, client_id) == client_id:
         taken = min(trade.quantity, inst.closable(trade.side))
@@ -303,7 +310,12 @@ def _book_foreign(state: ExecutorState, inst: TradedInstrument, name: str, seen:
 
 def _book(state: ExecutorState, inst: TradedInstrument, name: str, trade: TradeReport, placed: Placed | None) -> None:
     is_third = bool(trade.fee) and trade.fee_currency != inst.market.quote and not _is_in_coin(inst, trade)
-    rate = (trade.fee_price or ZERO) if is_third else trade.price if _is_in_coin(inst, trade) else 1
+    if is_third:
+        rate = trade.fee_price or ZERO
+    elif _is_in_coin(inst, trade):
+        rate = trade.price
+    else:
+        rate = ONE
     write(
         state,
         OrderFilled,

@@ -65,7 +65,8 @@ def cut_off(copy: ExecutorState, unsent: Sequence[Command], sent: Sequence[Comma
         if not (live := copy.instruments[placement.instrument].live)[placement.id].is_repeated:
             del live[placement.id]
     for inst in copy.instruments.values():
-        inst.is_contested, inst.bygone = False, {}
+        inst.is_contested = False
+        inst.bygone = {}
     suspect(copy, sent)
     return copy
 
@@ -106,7 +107,8 @@ def _stops(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueCall]:
         return
     protection.keep_stops(inst)
     for cover in protection.covers(inst):
-        stop, series = cover.order, own_series(state, inst, cover.order)
+        stop = cover.order
+        series = own_series(state, inst, cover.order)
         if stop.role != "stop" or not _free_next_id(state, inst, stop, series):
             continue
         if inst.takes_unlogged_stops:
@@ -159,7 +161,8 @@ def follow_up(state: ExecutorState, inst: TradedInstrument) -> None:
     """
     for stop, due in list(inst.bygone.items()):
         if due <= state.now:
-            inst.bygone[stop], inst.orders_at = NEVER, 0
+            inst.bygone[stop] = NEVER
+            inst.orders_at = 0
             stop.unsought = list(dict.fromkeys((stop.series(), *stop.unlogged)))
         elif due == NEVER and not stop.unsought:
             del inst.bygone[stop]
@@ -199,7 +202,8 @@ def _sought(state: ExecutorState, inst: TradedInstrument) -> dict[str, Requested
 
 def _trigger(inst: TradedInstrument, stop: RequestedOrder) -> Decimal:
     """Return a stop's trigger, or one tick if that can no longer be known."""
-    tick, lot = inst.market.tick_size, inst.lots.get(stop.lot)
+    tick = inst.market.tick_size
+    lot = inst.lots.get(stop.lot)
     earlier = (each.placement.trigger_price for each in inst.past.values() if each.order is stop)
     level = level_of(stop.request, lot.first_price if lot else None, tick) or next(filter(None, earlier), tick)
     return to_tick(level, tick)
@@ -211,8 +215,10 @@ def on_found(state: ExecutorState, placement: Placement, listed: OrderReport | N
     """
     inst = state.instruments[placement.instrument]
     if order := _sought(state, inst).get(placement.id):
-        own, series = inst.unrecorded.pop(placement.id, None), series_of(placement.id)
-        placement, names = own or placement, (*inst.client_ids.values(), *inst.unrecorded)
+        own = inst.unrecorded.pop(placement.id, None)
+        series = series_of(placement.id)
+        placement = own or placement
+        names = (*inst.client_ids.values(), *inst.unrecorded)
         is_used = any(series_of(name) == series and name >= placement.id for name in names)
         known = inst.known(placement.id)
         is_new = bool(listed or is_used or own) and not known

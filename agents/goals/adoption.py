@@ -279,7 +279,8 @@ def _keep_entering(instrument: InstrumentState, before: SizedLeg | None) -> None
 
 def rescale(instrument: InstrumentState, stated: StatedTarget, scale: float) -> None:
     """Apply a new scale factor to a target weight, unless the size of its entry is already approved."""
-    goal, stated.scale = instrument.goal, scale
+    goal = instrument.goal
+    stated.scale = scale
     if goal.unit == "weight" and goal.market_leg and not goal.market_leg.is_approved and stated.target.legs:
         goal.market_leg.size = abs(stated.target.legs[0].size) * scale
 
@@ -400,8 +401,11 @@ def _keep_approved(instrument: InstrumentState, old: Goal) -> None:
     for leg in instrument.goal.resting_entries:
         before = approved.get(leg.key)
         if before and before.levels == leg.levels and old.full_quantity == instrument.goal.full_quantity:
-            leg.quantity, leg.is_approved, leg.price = before.quantity, True, before.price
-            leg.stop, leg.take_profit = before.stop, before.take_profit
+            leg.quantity = before.quantity
+            leg.is_approved = True
+            leg.price = before.price
+            leg.stop = before.stop
+            leg.take_profit = before.take_profit
             leg.vote_factor = before.vote_factor
 
 

@@ -161,7 +161,8 @@ def _is_forced(desk: Desk, instrument: InstrumentState) -> bool:
 
 def point_out_missed_close(desk: Desk, instrument: InstrumentState, order: OrderRequested) -> None:
     """Warn that an order has missed the closing auction, and will trade at the next open."""
-    timing, calendar = instrument.goal.timing, instrument.calendar
+    timing = instrument.goal.timing
+    calendar = instrument.calendar
     if not (timing and timing.auction == "close" and calendar) or _is_forced(desk, instrument):
         return
     if order.place_from == calendar.next_open(timing.at):

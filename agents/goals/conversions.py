@@ -45,8 +45,11 @@ def split_goal(desk: Desk, instrument: InstrumentState, split: CorporateActionAp
 
 def move_to_listing(old: InstrumentState, new: InstrumentState) -> None:
     """Move a wanted position to another venue's listing of the same asset, when orders are routed there."""
-    new.goal, new.ending, old.goal = old.goal, old.ending, Goal()
-    old.lead.routed_to, new.goal.sized_at = old.listings.index(new), 0
+    new.goal = old.goal
+    new.ending = old.ending
+    old.goal = Goal()
+    old.lead.routed_to = old.listings.index(new)
+    new.goal.sized_at = 0
 
 
 def find_trading_listings(desk: Desk) -> None:
@@ -71,7 +74,8 @@ def tried_at(listing: InstrumentState, goal: Goal) -> Iterator[None]:
 
 def round_legs(desk: Desk, instrument: InstrumentState) -> None:
     """Round the limits and triggers of wanted orders to a new tick size, always away from the market."""
-    goal, tick = instrument.goal, instrument.spec.at(desk.now).tick_size
+    goal = instrument.goal
+    tick = instrument.spec.at(desk.now).tick_size
     for leg in (*goal.resting_entries, *goal.filled_entries):
         leg.limit, leg.trigger = level_on_tick(leg.limit, tick, -leg.side), level_on_tick(leg.trigger, tick, leg.side)
     for leg in goal.scale_outs:
@@ -141,12 +145,14 @@ def _convert(desk: Desk, instrument: InstrumentState, price: Conversion, quantit
         full = old.full_quantity and float(quantity(exact(old.full_quantity)))
         return replace(old, legs=tuple(legs), full_quantity=full or old.full_quantity)
 
-    goal, trade = instrument.goal, instrument.trade
+    goal = instrument.goal
+    trade = instrument.trade
     goal.target = goal.target and target(goal.target)  # so that it is recognized when it is stated again
     if instrument is instrument.lead:  # the listings of a symbol share its targets
         for stated in filter(None, (instrument.signal.stated, *desk.scheduled.get(instrument.name, ()))):
             stated.target = target(stated.target)
-    goal.max_quantity, goal.sized_at = quantity(goal.max_quantity), 0
+    goal.max_quantity = quantity(goal.max_quantity)
+    goal.sized_at = 0
     goal.levels, goal.new_levels = levels(goal.levels), levels(goal.new_levels)
     for leg in filter(None, (goal.market_leg, *goal.resting_entries, *goal.filled_entries, *goal.scale_outs)):
         leg.quantity, leg.price, leg.levels = quantity(leg.quantity), price(leg.price), levels(leg.levels)

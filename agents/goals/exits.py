@@ -46,8 +46,10 @@ def follow(desk: Desk, instrument: InstrumentState) -> None:
         return
     exit_state = trade.exit_state
     exit_state.atr = exit_state.atr or measured_atr(desk, instrument)
-    last, best = following.last_price(desk, instrument, trade), following.best_price(desk, instrument, trade)
-    price, current = nan if last is None else trade.side * last, describe(desk, instrument, trade, exit_state)
+    last = following.last_price(desk, instrument, trade)
+    best = following.best_price(desk, instrument, trade)
+    price = nan if last is None else trade.side * last
+    current = describe(desk, instrument, trade, exit_state)
     if best is not None:
         at_best = current._replace(price=trade.side * exact(best) or exit_state.first_price)
         current = current._replace(stop=_follow_with_stop(desk, trade, at_best))
@@ -70,8 +72,11 @@ def _follow_with_stop(desk: Desk, trade: Trade, at_best: OpenPosition) -> Decima
 
 def describe(desk: Desk, instrument: InstrumentState, trade: Trade, exit_state: ExitState) -> OpenPosition:
     """Build the view of a position that exit rules receive."""
-    side, spec, fees = trade.side, instrument.spec, desk.book.venue.at(instrument.name)
-    first, stop = float(exit_state.first_price), tightest(side, trade.stop, trade.widest_stop)
+    side = trade.side
+    spec = instrument.spec
+    fees = desk.book.venue.at(instrument.name)
+    first = float(exit_state.first_price)
+    stop = tightest(side, trade.stop, trade.widest_stop)
     paid, due = (side * exact(min(fees.in_bps(spec, first, way), 5_000.0)) / 10_000 for way in (side, -side))
     return OpenPosition(
         position=exit_state,
@@ -112,9 +117,11 @@ def _kind(move: Tighten | Close) -> ExitKind:
 def _tighten(trade: Trade, move: Tighten) -> None:
     if trade.side < 0 and move.stop > ZERO:
         raise ValueError(f"an exit moves a short's stop to {move.stop}; multiply prices by the position's side")
-    trade.widest_stop, trade.widest_kind = plain(abs(move.stop)), _kind(move)
+    trade.widest_stop = plain(abs(move.stop))
+    trade.widest_kind = _kind(move)
 
 
 def _close(desk: Desk, instrument: InstrumentState, exit_state: ExitState, move: Close) -> None:
-    exit_state.exit_kind, exit_state.reason = _kind(move), move.reason
+    exit_state.exit_kind = _kind(move)
+    exit_state.reason = move.reason
     give_up(desk, instrument, exit_state.side, "exit")

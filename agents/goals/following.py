@@ -39,7 +39,8 @@ def note_price(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Record the most favorable price of the latest market event, so that the trailing stop's next update cannot miss
     it.
     """
-    trade.best_price, row = best_price(desk, instrument, trade), instrument.market.row
+    trade.best_price = best_price(desk, instrument, trade)
+    row = instrument.market.row
     if follows_ticks(desk) and row and row[0] == BAR:
         _, _, _, ended_at, _, (_, high, low, _, _, length_ns), _ = row
         held_ns = instrument.clock.age(trade.opened_at, ended_at)
@@ -68,7 +69,8 @@ def trails_of(desk: Desk, instrument: InstrumentState, rules_pct: float | None, 
     """Return the trailing distances of a stop that follows ticks, from the rule's `trail_pct` and the
     `exits` settings.
     """
-    settings, tick = desk.book.exits, instrument.spec.at(desk.now).tick_size
+    settings = desk.book.exits
+    tick = instrument.spec.at(desk.now).tick_size
     distance, gain = (
         plain(to_tick(exact(atrs) * atr, tick)) if atrs and atr else None
         for atrs in (settings.trail_atr, settings.trail_after_atr)

@@ -43,7 +43,8 @@ def set_own_levels(desk: Desk, instrument: InstrumentState, leg: SizedLeg, price
     Of several stops, the nearest is used. An approved resting entry keeps its values, so its order need not be
     replaced.
     """
-    goal, side = instrument.goal, leg.side
+    goal = instrument.goal
+    side = leg.side
     if leg.is_approved and leg.price and leg is not goal.market_leg:
         return
 
@@ -118,7 +119,8 @@ def _in_percent(percent: float, price: Decimal, tick: Decimal | None) -> PriceLe
 
 
 def _nearer(leg: SizedLeg, stop: PriceLevel | None, other: PriceLevel) -> PriceLevel:
-    own, others = price_of(stop, leg.price, -leg.side), price_of(other, leg.price, -leg.side)
+    own = price_of(stop, leg.price, -leg.side)
+    others = price_of(other, leg.price, -leg.side)
     return stop if stop and tightest(leg.side, others, own) == own else other
 
 
@@ -167,7 +169,8 @@ def wanted_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> Decima
 
     If a stop entry in the opposite direction would reverse the position, the stop is no farther away than its trigger.
     """
-    goal, side = instrument.goal, trade.side
+    goal = instrument.goal
+    side = trade.side
     if goal.new_levels:
         _take_levels(instrument, trade, goal.new_levels, instrument.spec.at(desk.now).tick_size)
         goal.new_levels = None
@@ -217,7 +220,8 @@ def _take_levels(instrument: InstrumentState, trade: Trade, levels: Levels, tick
     if levels.take_profit is not None or levels.take_profit_pct is not None:
         trade.take_profit = level(levels.take_profit, levels.take_profit_pct, trade.side)
     if levels.trail_pct is not None and levels.trail_pct != trade.trail_pct:
-        trade.trail_pct, trade.best_price = levels.trail_pct, None
+        trade.trail_pct = levels.trail_pct
+        trade.best_price = None
 
 
 def _trail(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
@@ -246,12 +250,14 @@ def _point_out_waiting_stop(desk: Desk, instrument: InstrumentState, trade: Trad
     """Alert once if a position has no stop because the strategy put its stop only on an order that has
     not filled yet.
     """
-    goal, signal = instrument.goal, instrument.signal
+    goal = instrument.goal
+    signal = instrument.signal
     waiting = (
         leg.levels
         for leg in (*goal.resting_entries, *goal.scale_outs)
         if leg.levels and leg.size and leg.side == trade.side
     )
     if not signal.was_told_of_stop and any(each.stop or each.stop_pct for each in waiting):
-        signal.was_told_of_stop, advice = True, "to have one now, also return Want(side * fraction, stop=...)"
+        signal.was_told_of_stop = True
+        advice = "to have one now, also return Want(side * fraction, stop=...)"
         desk.alert("info", f"A position in {instrument.name} {STOP_WAITS}; {advice}", instrument.name)

@@ -120,14 +120,16 @@ def drop_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, why: EndRea
 
     If nothing is held yet, give up that whole direction.
     """
-    goal, trade = instrument.goal, instrument.trade
+    goal = instrument.goal
+    trade = instrument.trade
     if trade and trade.side != leg.side:  # a reversal that may not enter still leaves at its trigger
         trade.stated_stop = tightest(trade.side, trade.stated_stop, leg.trigger)
     if not instrument.held_or_ordered(leg.side):
         give_up(desk, instrument, leg.side, why)
         return
     if leg is goal.market_leg:
-        leg.quantity, leg.is_approved = min(leg.quantity, instrument.held(leg.side)), True
+        leg.quantity = min(leg.quantity, instrument.held(leg.side))
+        leg.is_approved = True
     goal.resting_entries = [each for each in goal.resting_entries if each.side != leg.side or each.size < leg.size]
 
 
@@ -252,7 +254,8 @@ def follow_adjustment(desk: Desk, instrument: InstrumentState, before: Decimal) 
 
     Causes are a fee paid in the traded coin, a write-off, and a trade by someone else.
     """
-    side, goal = 1 if before > ZERO else -1, instrument.goal
+    side = 1 if before > ZERO else -1
+    goal = instrument.goal
     if not instrument.held(side):
         give_up(desk, instrument, side, "closed")
     elif goal.side == side:
@@ -360,7 +363,8 @@ def _is_abandoned(instrument: InstrumentState, trade: Trade, held: Decimal) -> b
     """
     if instrument.goal.unit == "weight" or trade.rolled:
         return False
-    at_market, orders = OrderTerms("exit", -trade.side), instrument.orders.working.values()
+    at_market = OrderTerms("exit", -trade.side)
+    orders = instrument.orders.working.values()
     is_recalled = any(x.is_canceling and x.terms == at_market and x.open >= held for x in orders)
     return is_recalled or instrument.goal.side != trade.side
 

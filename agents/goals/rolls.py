@@ -16,7 +16,9 @@ def end_if_over(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
             give_up(desk, instrument, trade.side, "time limit")
             return
         desk.set_timer(due, instrument)
-    before, market, side = desk.predecessors.get(instrument.name), instrument.market, trade.side
+    before = desk.predecessors.get(instrument.name)
+    market = instrument.market
+    side = trade.side
     if before and not instrument.held_or_ordered(side):
         instrument.watch_next_price()
     if not (before and market.row) or instrument.held_or_ordered(side) or market.priced_at <= before.spec.closes_at:

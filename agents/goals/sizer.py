@@ -230,7 +230,8 @@ def _scalings(desk: Desk, instrument: InstrumentState, side: int, part: float) -
     """Yield the name, the value and the factor of everything that scales a full position down."""
     limits = desk.limits
     if desk.has_voters and limits.order_quantity is None:
-        convinced, vote = conviction(desk, instrument, side), backing(desk, instrument, side)
+        convinced = conviction(desk, instrument, side)
+        vote = backing(desk, instrument, side)
         if limits.scale_by_conviction and convinced < 1.0:
             yield "conviction", convinced, convinced
         # The mean of three votes of 0.7 is 0.6999999999999998, which is not meant to be below 0.7.
@@ -302,7 +303,8 @@ def kelly(totals: Totals, min_trades: int) -> float:
         return 0.0
     rate = totals.wins / count
     rate -= sqrt(rate * (1.0 - rate) / count)
-    win, loss = totals.won_pct / totals.wins / 100.0, totals.lost_pct / totals.losses / 100.0
+    win = totals.won_pct / totals.wins / 100.0
+    loss = totals.lost_pct / totals.losses / 100.0
     return max(0.0, rate / max(loss, MIN_DISTANCE) - (1.0 - rate) / win)
 
 
@@ -316,7 +318,8 @@ def _doubt(totals: Totals, limits: RiskSettings) -> str:
 
 def _yearly_volatility(desk: Desk, instrument: InstrumentState) -> float | Denial:
     """Return the annualized standard deviation of the price."""
-    per_bar, calendar = sqrt(instrument.market.variance) * instrument.market.price, instrument.calendar
+    per_bar = sqrt(instrument.market.variance) * instrument.market.price
+    calendar = instrument.calendar
     days = desk.book.periods_per_year if desk.bar_s <= DAY_S else 365
     day_s = calendar.usual_day // NS_PER_S if calendar and desk.bar_s < DAY_S else DAY_S
     return _unmeasured(instrument, VOLATILITY_BARS, per_bar) or per_bar * sqrt(days * day_s / desk.bar_s)

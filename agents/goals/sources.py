@@ -247,9 +247,13 @@ def record_vote(desk: Desk, vote: ConsensusReached) -> None:
     As a new signal, it allows re-entry after a stop.
     """
     instrument = desk.instruments[vote.instrument].trading
-    signal, lifetime = instrument.signal, desk.book.strategy.bias_ttl_min * NS_PER_MIN
-    signal.vote, signal.vote_ends_at = vote, instrument.lead.clock.after(desk.now, lifetime)
-    signal.is_vote_followed, signal.locked_side, instrument.goal.sized_at = False, 0, 0
+    signal = instrument.signal
+    lifetime = desk.book.strategy.bias_ttl_min * NS_PER_MIN
+    signal.vote_ends_at = instrument.lead.clock.after(desk.now, lifetime)
+    signal.vote = vote
+    signal.is_vote_followed = False
+    signal.locked_side = 0
+    instrument.goal.sized_at = 0
     desk.mark_dirty(instrument)
 
 
@@ -265,7 +269,9 @@ def overrules(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether the models' vote sets the position: there is no rule, or the vote is confident enough to override
     it.
     """
-    vote, settings, stated = votes.vote_on(desk, instrument), desk.book.strategy, instrument.signal.stated
+    vote = votes.vote_on(desk, instrument)
+    settings = desk.book.strategy
+    stated = instrument.signal.stated
     if vote is None or vote.action == "HOLD" or settings.mode == "advisory" or NOT_CURRENT in instrument.restrictions:
         return False
     if settings.rule == "none":
@@ -321,7 +327,8 @@ def voted_weights(desk: Desk, vote: ConsensusReached) -> dict[str, float]:
     A weight that they left unchanged may have drifted above the position limit. It is clipped without scaling the
     others.
     """
-    expected, most = votes.expected_weights(desk), (desk.limits.max_position_pct or inf) / 100
+    expected = votes.expected_weights(desk)
+    most = (desk.limits.max_position_pct or inf) / 100
     return {key: max(-most, min(x, most)) if x == expected.get(key) else x for key, x in (vote.weights or {}).items()}
 
 

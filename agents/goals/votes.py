@@ -38,7 +38,8 @@ def backing(desk: Desk, instrument: InstrumentState, side: int) -> ConsensusReac
     """Return the models' current vote if it supports this direction and may affect the entry's size and stop; else
     None.
     """
-    vote, goal = vote_on(desk, instrument), instrument.goal
+    vote = vote_on(desk, instrument)
+    goal = instrument.goal
     return vote if vote and SIDES[vote.action] == side and goal.unit == "fraction" and not goal.request else None
 
 

@@ -16,7 +16,10 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.zones import DAY_S
 
-FROM_SHORTER_BARS, FROM_QUOTES, FROM_TRADES, FROM_BARS = 1, 2, 3, 4
+FROM_SHORTER_BARS = 1
+FROM_QUOTES = 2
+FROM_TRADES = 3
+FROM_BARS = 4
 """What an instrument's bars can be built from, worst first. The best source counts until it falls silent."""
 
 
@@ -31,7 +34,8 @@ def period_of(calendar: Calendar | None, at: int, part_s: int, length_s: int) ->
         start, end = periods.period_of(periods.periods_of((calendar,), length_s).sessions, at, part_s, length_s)
         return int(start), int(end)
     session = int(calendar.closes.searchsorted(at * NS_PER_S, "right"))
-    opens, closes = calendar.opens.item(session) // NS_PER_S, calendar.closes.item(session) // NS_PER_S
+    opens = calendar.opens.item(session) // NS_PER_S
+    closes = calendar.closes.item(session) // NS_PER_S
     if at + part_s <= opens:
         start = at - at % length_s
         return max(start, calendar.closes.item(session - 1) // NS_PER_S), min(start + length_s, opens)
@@ -62,8 +66,10 @@ def extend(
         closed.append(forming)
         forming = None
     if forming:
-        forming.high, forming.low = max(forming.high, part.high), min(forming.low, part.low)
-        forming.close, forming.volume = part.close, forming.volume + part.volume
+        forming.high = max(forming.high, part.high)
+        forming.low = min(forming.low, part.low)
+        forming.close = part.close
+        forming.volume = forming.volume + part.volume
     else:
         forming = Candle(start, end, part.open, part.high, part.low, part.close, part.volume)
     if part.end < forming.end:
@@ -86,7 +92,8 @@ def add_part(market: MarketState, part: Candle, source: int, calendar: Calendar 
         if source == FROM_QUOTES or part.start < heard_at + 2 * bar_s + LATE_BAR_S:
             return []
     if source != market.source:
-        market.source, market.forming = source, None
+        market.source = source
+        market.forming = None
     closed: list[Candle] = []
     market.forming = extend(market.forming, part, calendar, bar_s, closed)
     return [bar for bar in closed if bar.end > market.closed_until]

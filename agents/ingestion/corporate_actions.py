@@ -25,7 +25,8 @@ def record_action(
     Return None if the action is a duplicate, predates the book's data, or concerns a derivative or a delisted
     instrument. A rename, or an action that cannot be applied, also gives None and raises an alert.
     """
-    market, name = instrument.market, instrument.name
+    market = instrument.market
+    name = instrument.name
     is_new = event.occurred_at // NS_PER_DAY > market.actions.get(event.action, 0) // NS_PER_DAY
     is_history = event.occurred_at <= (market.adjusted_until or desk.began_at - 1)
     if not is_new or is_history or instrument.spec.kind != "spot" or is_delisted(instrument):
@@ -55,7 +56,8 @@ def record_action(
 
 
 def _problem(instrument: InstrumentState, event: CorporateActionTaken) -> str:
-    price, is_late = instrument.market.price, instrument.market.priced_at > event.occurred_at
+    price = instrument.market.price
+    is_late = instrument.market.priced_at > event.occurred_at
     if event.action in ("split", "dividend") and is_late and instrument.filled_at > event.occurred_at:
         return "the book has traded since it took effect"
     if price < 0.0 or (event.action == "dividend" and not is_late and 0.0 < price <= event.per_share):
@@ -64,17 +66,24 @@ def _problem(instrument: InstrumentState, event: CorporateActionTaken) -> str:
 
 
 def _effects(desk: Desk, instrument: InstrumentState, event: CorporateActionTaken) -> CorporateActionApplied:
-    spec, held, last = instrument.spec.at(desk.now), instrument.position.quantity, exact(instrument.market.price)
-    value, (new, old) = exact(event.per_share), event.ratio.as_integer_ratio()
+    spec = instrument.spec.at(desk.now)
+    held = instrument.position.quantity
+    last = exact(instrument.market.price)
+    value = exact(event.per_share)
+    new, old = event.ratio.as_integer_ratio()
     is_in_price = instrument.market.priced_at > event.occurred_at
     if event.action == "dividend":
-        price, quantity, cash = last if is_in_price or not last else last - value, held, held * value
+        price = last if is_in_price or not last else last - value
+        quantity = held
+        cash = held * value
     elif event.action == "split":
-        price, shares = last if is_in_price else last * old / new, held * new / old
+        price = last if is_in_price else last * old / new
+        shares = held * new / old
         quantity = floor_to_step(shares, spec.lot_size)
         cash = (shares - quantity) * price
     else:
-        price, quantity = ZERO if event.action == "bankruptcy" else value or last, ZERO
+        price = ZERO if event.action == "bankruptcy" else value or last
+        quantity = ZERO
         cash = held * price
     return desk.emit(
         CorporateActionApplied,

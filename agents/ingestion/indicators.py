@@ -59,7 +59,9 @@ def swings(start: float, high: float, low: float, price: float) -> tuple[float, 
 
 def _measure(market: MarketState, bar: Candle | Bar, count: int, periods: FeatureSettings) -> None:
     """Add the bar after `count` others. The first has no true range, so its range stands in until the second."""
-    close, before, move = bar.close, market.close_before, market.move
+    close = bar.close
+    before = market.close_before
+    move = market.move
     if not count % ANCHOR_BARS:
         market.anchor_before = market.anchor if count else close
         market.anchor = close
@@ -67,7 +69,9 @@ def _measure(market: MarketState, bar: Candle | Bar, count: int, periods: Featur
         market.ema_fast = market.ema_slow = market.peak = close
         market.atr = bar.high - bar.low
         return
-    fast, slow, change = periods.ema_fast, periods.ema_slow, close - before
+    fast = periods.ema_fast
+    slow = periods.ema_slow
+    change = close - before
     market.ema_fast += (close - market.ema_fast) * (1.0 / (count + 1) if count < fast else 2.0 / (fast + 1.0))
     market.ema_slow += (close - market.ema_slow) * (1.0 / (count + 1) if count < slow else 2.0 / (slow + 1.0))
     gain, loss = (change, 0.0) if change > 0.0 else (0.0, -change)
@@ -88,7 +92,10 @@ def learn(desk: Desk, market: MarketState, bars: Iterable[Candle]) -> None:
     The last price is left alone, so no order uses an old price.
     """
     scale(market, 0.0)
-    market.bars, market.closed_at, market.variance, market.usual_variance = 0, 0, 0.0, 0.0
+    market.bars = 0
+    market.closed_at = 0
+    market.variance = 0.0
+    market.usual_variance = 0.0
     for bar in bars:
         count_bar(desk, market, bar)
 
@@ -106,7 +113,8 @@ def bars_needed(book: Book) -> int:
 
 def measured_atr(desk: Desk, instrument: InstrumentState) -> Decimal:
     """Return an instrument's average true range, or 0 if it is based on too few bars or is far below one tick."""
-    market, tick = instrument.lead.market, float(instrument.spec.tick_size or 0)
+    market = instrument.lead.market
+    tick = float(instrument.spec.tick_size or 0)
     return (
         exact(market.atr) if market.bars >= desk.book.features.atr and market.atr >= LEAST_MOVE_TICKS * tick else ZERO
     )
@@ -122,5 +130,6 @@ def regime_of(market: MarketState) -> Regime:
         return "calm"
     if market.variance > TURBULENT_RATIO * TURBULENT_RATIO * market.usual_variance > 0.0:
         return "turbulent"
-    move, bars = market.close / market.anchor_before - 1.0, ANCHOR_BARS + (market.bars - 1) % ANCHOR_BARS
+    move = market.close / market.anchor_before - 1.0
+    bars = ANCHOR_BARS + (market.bars - 1) % ANCHOR_BARS
     return "trending" if move * move > bars * market.variance else "calm"

@@ -19,10 +19,13 @@ def is_bar_due(desk: Desk, instrument: InstrumentState) -> bool:
 
     A bar built from ticks needs one more tick.
     """
-    market, now, calendar = instrument.market, desk.now, instrument.calendar
+    market = instrument.market
+    now = desk.now
+    calendar = instrument.calendar
     if not market.row or (market.row[0] == BAR and not market.bar_delay):
         return False
-    bar_ns, grace = desk.bar_s * NS_PER_S, grace_ns(desk.bar_s)
+    bar_ns = desk.bar_s * NS_PER_S
+    grace = grace_ns(desk.bar_s)
     start = (market.forming.start if market.forming else market.closed_until) * NS_PER_S
     end = now - (now - start) % bar_ns
     if start < end and now - end < grace and instrument.clock.age(end - bar_ns, end) > 0:
@@ -40,11 +43,13 @@ def are_bars_due(desk: Desk, instruments: Iterable[str]) -> bool:
     ended_at, observed_at = desk.live_bar
     if not ended_at:
         return False
-    bar_ns, has_just_come = desk.bar_s * NS_PER_S, desk.now - observed_at < grace_ns(desk.bar_s)
+    bar_ns = desk.bar_s * NS_PER_S
+    has_just_come = desk.now - observed_at < grace_ns(desk.bar_s)
     back_at = desk.breakers.catching_up_until
     is_just_back = 0 <= desk.now - back_at < grace_ns(desk.bar_s)
     for instrument in map(desk.instruments.__getitem__, instruments):
-        market, age = instrument.market, instrument.clock.age
+        market = instrument.market
+        age = instrument.clock.age
         if is_just_back and market.closed_until and age(market.closed_until * NS_PER_S, back_at) >= bar_ns:
             return True
         is_alive = market.bar_delay and age(market.priced_at, desk.now) < 2 * bar_ns
@@ -64,7 +69,8 @@ def are_fills_due(desk: Desk) -> bool:
     if not ended_at or len(desk.active) <= 1:
         return False
     for instrument in map(desk.instruments.__getitem__, desk.active):
-        length_ns, orders = _length_ns(instrument), instrument.orders.working.values()
+        length_ns = _length_ns(instrument)
+        orders = instrument.orders.working.values()
         ages = (instrument.clock.age(x.placed_at, ended_at) for x in orders if not (x.terms.limit or x.terms.trigger))
         if any(0 < age <= length_ns for age in ages) and desk.now - observed_at < grace_ns(length_ns // NS_PER_S):
             return True

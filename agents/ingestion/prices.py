@@ -24,18 +24,21 @@ def record_row(desk: Desk, instrument: InstrumentState, row: Row) -> Sequence[Ca
     Return the bars of the book's own length that it completes. A bar for a period that has already closed is not used.
     """
     kind, _, number, occurred_at, observed_at, values, _ = row
-    market, bar_s = instrument.market, desk.bar_s
+    market = instrument.market
+    bar_s = desk.bar_s
     closed: Sequence[Candle]
     if kind == BAR:
         first, high, low, price, volume, length_ns = values
-        start, delay = number // NS_PER_S, observed_at - occurred_at
+        start = number // NS_PER_S
+        delay = observed_at - occurred_at
         if delay and occurred_at > desk.live_bar[0]:
             desk.live_bar = occurred_at, observed_at
         if length_ns == bar_s * NS_PER_S:
             if bar_s >= DAY_S and start % DAY_S and instrument.calendar:
                 start = date_of(instrument.calendar, start, bar_s)
             if start + bar_s >= market.closed_until:  # a feed that lags must not interrupt the bars of ticks
-                market.source, market.forming = FROM_BARS, None
+                market.source = FROM_BARS
+                market.forming = None
             if start + bar_s // 2 < market.closed_until:  # it is repeated, or ticks have already built it
                 market.priced_at = min(market.priced_at, occurred_at)  # no entry until the feed is in order again
                 return ()
@@ -47,12 +50,18 @@ def record_row(desk: Desk, instrument: InstrumentState, row: Row) -> Sequence[Ca
         price, volume = values[:2] if kind == TRADE else (0.5 * (values[0] + values[1]), 0.0)
         if kind == QUOTE:
             market.quote = row
-        at, delay, source = occurred_at // NS_PER_S, 0, FROM_TRADES if kind == TRADE else FROM_QUOTES
+        at = occurred_at // NS_PER_S
+        delay = 0
+        source = FROM_TRADES if kind == TRADE else FROM_QUOTES
         closed = add_part(
             market, Candle(at, at, price, price, price, price, volume), source, instrument.calendar, bar_s
         )
-    market.price_before, market.seen_at, market.row = market.price, observed_at, row
-    market.price, market.priced_at, market.bar_delay = price, occurred_at, delay
+    market.price_before = market.price
+    market.seen_at = observed_at
+    market.row = row
+    market.price = price
+    market.priced_at = occurred_at
+    market.bar_delay = delay
     if desk.predecessors:
         _note_spreads(desk, instrument)
     for bar in closed:

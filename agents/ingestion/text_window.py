@@ -17,7 +17,8 @@ from quorum.schemas.events.decisions import NewsVetted
 from quorum.schemas.events.texts import NewsPublished
 
 MAX_TEXTS = 512
-TEXTS_PER_INSTRUMENT, MOST_TEXTS = 32, 4_096
+TEXTS_PER_INSTRUMENT = 32
+MOST_TEXTS = 4_096
 """A book with many instruments keeps the wording of more than `MAX_TEXTS`."""
 SAME_STORY_PCT = 75
 """Similarity in meaning from which two headlines tell one story, unless they differ in stance, names or numbers."""
@@ -91,7 +92,8 @@ def mark_read(desk: Desk, instrument: str) -> None:
 
 def include(desk: Desk, event: NewsVetted) -> None:
     """Add a news item or a tweet that passed the filters to the sentiment average, and allow prompts to quote it."""
-    tones, weight = desk.texts.tones, desk.book.text.source_weights.get(event.source.casefold(), 1.0)
+    tones = desk.texts.tones
+    weight = desk.book.text.source_weights.get(event.source.casefold(), 1.0)
     tones.append(Tone(event.observed_at, event.key, event.sentiment, weight))
     while tones and (_is_too_old(desk, tones[0].observed_at, desk.book.text.window_min) or len(tones) > MAX_TEXTS):
         tones.pop(0)
@@ -121,7 +123,8 @@ def _story_of(desk: Desk, new: SeenText) -> int:
 
 def exclude(desk: Desk, entry: ComparedText) -> None:
     """Remove a news item or a tweet from the sentiment average and from prompts, after it was first accepted."""
-    tones, own = desk.texts.tones, (entry.observed_at, entry.key, entry.sentiment)
+    tones = desk.texts.tones
+    own = (entry.observed_at, entry.key, entry.sentiment)
     if found := next((each for each in tones if (each.observed_at, each.key, each.score) == own), None):
         tones.remove(found)
     unquote(desk, entry.id)
@@ -140,9 +143,12 @@ def tone(desk: Desk, instrument: str) -> tuple[int, float]:
     A text is weighted by its source, and by half / (half + age). That is 1/2 at the half-life, like exponential
     decay, but exact on every machine. If all weights are 0, so is the mean.
     """
-    settings, clock = desk.book.text, desk.instruments[instrument].clock
-    window, half = settings.window_min * NS_PER_MIN, (settings.half_life_min or 0) * NS_PER_MIN
-    weights, scores = [], []
+    settings = desk.book.text
+    clock = desk.instruments[instrument].clock
+    window = settings.window_min * NS_PER_MIN
+    half = (settings.half_life_min or 0) * NS_PER_MIN
+    weights = []
+    scores = []
     for observed_at, key, score, source_weight in desk.texts.tones:
         if instrument in concerned(desk, key) and (age := clock.age(observed_at, desk.now)) <= window:
             weight = source_weight if settings.source_weights else 1.0
@@ -156,6 +162,7 @@ def tone(desk: Desk, instrument: str) -> tuple[int, float]:
 
 def newest_texts(desk: Desk, instrument: str) -> list[str]:
     """Return the wording of up to `max_texts` vetted texts about an instrument within the window, newest first."""
-    clock, window = desk.instruments[instrument].clock, desk.book.text.window_min * NS_PER_MIN
+    clock = desk.instruments[instrument].clock
+    window = desk.book.text.window_min * NS_PER_MIN
     own = (each for each in reversed(desk.texts.quoted) if each.vetted and instrument in concerned(desk, each.key))
     return [each.text for each in own if clock.age(each.observed_at, desk.now) <= window][: desk.book.text.max_texts]

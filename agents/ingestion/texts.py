@@ -41,9 +41,13 @@ def vet(desk: Desk, event: TweetPosted | NewsPublished) -> list[NewsVetted]:
     If it is accepted, return the `NewsVetted` events of any held items that it confirms, followed by its own.
     """
     if isinstance(event, TweetPosted):
-        source, headline, text = event.author, event.text, event.text
+        source = event.author
+        headline = event.text
+        text = event.text
     else:
-        source, headline, text = event.source, event.title, f"{event.title}. {event.text}"
+        source = event.source
+        headline = event.title
+        text = f"{event.title}. {event.text}"
     recheck(desk)  # this text may cause a question
     decisions = [*_vet(desk, event, source, text, headline=headline)]
     if desk.has_voters and type(decisions[-1]) is not NewsDiscarded:
@@ -199,7 +203,8 @@ def _is_copy(desk: Desk, entry: ComparedText, others: list[ComparedText]) -> boo
 def _forget(desk: Desk, now: int) -> None:
     """Forget texts that are too old to count. A claim that found no second source in time may be made again."""
     oldest = now - desk.book.text.dedupe_hours * 3600 * NS_PER_S
-    vetted, waiting = desk.texts.vetted, desk.texts.waiting
+    vetted = desk.texts.vetted
+    waiting = desk.texts.waiting
     while vetted and (len(vetted) > MAX_COMPARED or vetted[0].observed_at < oldest):
         del vetted[0]
     for text in [text for text, entry in waiting.items() if entry.expires_at < now]:
@@ -231,7 +236,8 @@ def recheck(desk: Desk) -> None:
     texts = desk.texts
     if not texts.unpriced:
         return
-    unpriced, texts.unpriced = texts.unpriced, []
+    unpriced = texts.unpriced
+    texts.unpriced = []
     for each in unpriced:
         entry, excerpt, move = each
         if move.instrument not in desk.instruments or (shown := price_check.shown_pct(desk, move)) >= move.needed_pct:
@@ -251,7 +257,8 @@ def _has_same_claims(known: ComparedText, new: ComparedText) -> bool:
 
 def _claiming_the_same(desk: Desk, entry: ComparedText, others: Iterable[ComparedText]) -> list[ComparedText]:
     """Return the recent texts that make the same claim and come from other sources that the book lists."""
-    gist, is_listed = entry.gist, entry.source.casefold() in desk.derived(_sources)
+    gist = entry.gist
+    is_listed = entry.source.casefold() in desk.derived(_sources)
     if not (desk.book.text.corroborate_min and entry.claims and gist and is_listed) or entry.is_repost:
         return []
     oldest = entry.observed_at - desk.book.text.corroborate_min * NS_PER_MIN
@@ -279,7 +286,8 @@ def _claiming_the_same(desk: Desk, entry: ComparedText, others: Iterable[Compare
 def _pass(desk: Desk, cause: Event, entry: ComparedText, text: str = "") -> NewsVetted:
     """Vet a text, and remember it for comparison."""
     if compares(desk):
-        entry.reason, entry.expires_at = "", 0
+        entry.reason = ""
+        entry.expires_at = 0
         desk.texts.vetted.append(entry)
     if not desk.derived(_sources):
         names = desk.texts.names
@@ -311,7 +319,8 @@ def _flag(
         alike = [each for each in desk.texts.waiting.values() if each.reason == reason]
         if reason == "injection" and _is_copy(desk, entry, alike):
             return desk.emit(NewsDiscarded, entry.key, entry.id, source=entry.source, reason="duplicate")
-        entry.reason, entry.expires_at = reason, (desk.now if was_vetted else entry.observed_at) + patience
+        entry.expires_at = (desk.now if was_vetted else entry.observed_at) + patience
+        entry.reason = reason
         desk.texts.waiting[entry.id] = entry
         while len(desk.texts.waiting) > MAX_WAITING:
             del desk.texts.waiting[next(iter(desk.texts.waiting))]
@@ -340,7 +349,8 @@ def review(desk: Desk, event: TextAccepted | TextRejected) -> list[NewsVetted]:
     if entry is None:
         desk.refuse(f"text {event.text} does not wait for a person: it was decided, came too late, or is unknown")
     elif isinstance(event, TextAccepted):
-        text_window.include(desk, vetted := _pass(desk, event, entry, text=entry.id))
+        vetted = _pass(desk, event, entry, text=entry.id)
+        text_window.include(desk, vetted)
         return [vetted]
     else:
         desk.emit(NewsDiscarded, entry.key, event.id, source=entry.source, reason="rejected", text=entry.id)

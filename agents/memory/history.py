@@ -31,7 +31,8 @@ class TradeHistory:
 
     def __init__(self, stored: StoredTrades, most: int) -> None:
         """Keep at most `most` trades in `stored`. Its arrays become views of buffers with room to grow."""
-        self.stored, self._most = stored, most
+        self.stored = stored
+        self._most = most
         self._facts = stored.facts = stored.facts.view(FACTS)[-most:]  # a snapshot omits the names of the fields
         self._columns = stored.vectors[-most:].T.copy()
         stored.vectors = self._columns.T
@@ -40,7 +41,8 @@ class TradeHistory:
 
     def add(self, trade: TradeClosed) -> None:
         """Append a trade, and drop the oldest if there are too many."""
-        stored, s = self.stored, trade.situation
+        stored = self.stored
+        s = trade.situation
         if self._end == len(self._facts):
             self._end = len(self)
             self._facts = np.concatenate([stored.facts, np.zeros(self._end + 1, FACTS)])
@@ -51,10 +53,13 @@ class TradeHistory:
         if index == len(stored.labels):
             stored.labels.append(labels)
         facts = trade.opened_at, trade.observed_at, float(trade.pnl), trade.return_pct, index, s.hour, s.weekday
-        self._facts[self._end], self._columns[:, self._end] = facts, np.frombuffer(s.vector, np.int8)
+        self._facts[self._end] = facts
+        self._columns[:, self._end] = np.frombuffer(s.vector, np.int8)
         self._end += 1
         kept = slice(max(0, self._end - self._most), self._end)
-        stored.count, stored.facts, stored.vectors = stored.count + 1, self._facts[kept], self._columns.T[kept]
+        stored.count = stored.count + 1
+        stored.facts = self._facts[kept]
+        stored.vectors = self._columns.T[kept]
 
     def near(self, vector: bytes, since: int, most: int, within: int) -> list[tuple[PastTrade, int]]:
         """Return up to `most` past trades whose market conditions are nearest to `vector`, with squared distances.

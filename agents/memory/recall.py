@@ -34,8 +34,12 @@ def _history(desk: Desk) -> TradeHistory:
 
 def situation_now(desk: Desk, instrument: InstrumentState, side: int) -> Situation:
     """Describe the current market for a proposed entry, so that it can be compared with past trades."""
-    name, market, now = instrument.lead.name, instrument.lead.market, desk.now
-    vote, regime, texts = vote_on(desk, instrument), regime_of(market), newest_texts(desk, name)
+    name = instrument.lead.name
+    market = instrument.lead.market
+    now = desk.now
+    vote = vote_on(desk, instrument)
+    regime = regime_of(market)
+    texts = newest_texts(desk, name)
     return Situation(
         regime=regime,
         hour=now % NS_PER_DAY * 24 // NS_PER_DAY,
@@ -84,12 +88,15 @@ def check_entry(desk: Desk, instrument: InstrumentState, side: int, passed: list
         neighbours = similar(history_of(desk), situation.vector, desk.now, rag)
         rate = win_rate(neighbours, rag)
         if not _is_gathering(desk, rag):
-            limit, least, count = "rag.min_similar_trades", str(rag.min_similar_trades), str(len(neighbours))
+            limit = "rag.min_similar_trades"
+            least = str(rag.min_similar_trades)
+            count = str(len(neighbours))
             if rate is None:
                 return Denial("too few similar trades", limit, least, count)
             passed.append(Checked(limit=limit, limit_value=least, value=count))
         if rate is not None:
-            limit, least = "rag.min_weighted_win_rate", str(rag.min_weighted_win_rate)
+            limit = "rag.min_weighted_win_rate"
+            least = str(rag.min_weighted_win_rate)
             if rate < rag.min_weighted_win_rate:
                 return Denial("similar trades lost", limit, least, str(rate))
             passed.append(Checked(limit=limit, limit_value=least, value=str(rate)))

@@ -69,14 +69,16 @@ def search(
     split = len(cases) * 2 // 3
     later = [case for case in cases[split:] if case.opened_at >= cases[split - 1].closed_at]
     tried, candidates = _candidates(without(cases[:split], known), settings.min_trades)
-    findings, taken = [], list(known)
+    findings = []
+    taken = list(known)
     for conditions, found in candidates:
         period = _Period(without(later, taken))
         group = [case for case in period.cases if matches(conditions, case.conditions)]
         if not period.supports(group, settings.min_trades):
             findings.append(LosingPattern(conditions, (found,), 1.0, "too few later trades can test it"))
             continue
-        tested, p_value = period.sample(group), min(1.0, len(candidates) * normal_tail(period.score(group)))
+        tested = period.sample(group)
+        p_value = min(1.0, len(candidates) * normal_tail(period.score(group)))
         if tested.mean_pct >= 0.0:
             objection = "the later trades did not lose"
         elif p_value > settings.max_p_value:
@@ -102,7 +104,8 @@ def groups_of(cases: Iterable[TradeCase]) -> dict[Conditions, list[TradeCase]]:
 
 def _candidates(cases: list[TradeCase], min_trades: int) -> tuple[int, list[tuple[Conditions, Sample]]]:
     """Pick the worst group, remove its trades, and repeat. Also return how many groups there were to pick from."""
-    tried, picked = 0, list[tuple[Conditions, Sample]]()
+    tried = 0
+    picked = list[tuple[Conditions, Sample]]()
     while len(picked) < MAX_TESTED:
         period = _Period(cases)
         groups = {key: group for key, group in groups_of(cases).items() if period.supports(group, min_trades)}
@@ -142,7 +145,8 @@ class _Period:
 
     def score(self, group: list[TradeCase]) -> float:
         """Return the gap, or less if it comes from few days. One bad day counts once, however many trades it had."""
-        share, own = len(group) / len(self.cases), self._excess_by_day(group)
+        share = len(group) / len(self.cases)
+        own = self._excess_by_day(group)
         daily = [own.get(day, 0.0) - share * excess for day, excess in self._days.items()]
         variance = _sum_of_squares(daily)
         return min(self.gap(group), -fsum(daily) / sqrt(variance)) if variance else 0.0

@@ -27,7 +27,8 @@ def vector_of(side: int, market: MarketState, regime: str, tone: tuple[int, floa
 
     `tone` is the news count and mean sentiment.
     """
-    price, atr = market.price, market.atr
+    price = market.price
+    atr = market.atr
     values = (
         LIMIT * side,  # so far apart that a long is never similar to a short
         16 * _ratio(market.ema_fast - market.ema_slow, atr),
@@ -71,7 +72,8 @@ def _meaning(texts: Sequence[str]) -> list[float]:
 
 def _strength(market: MarketState) -> float:
     """Return the RSI on a scale from -1 to 1."""
-    gain, loss = market.gain, market.loss
+    gain = market.gain
+    loss = market.loss
     return _ratio(gain - loss, gain + loss)
 
 

@@ -25,7 +25,8 @@ MAX_PENDING = 256
 def show_recalled(desk: Desk, instrument: InstrumentState, side: int, proposal: str) -> None:
     """Log the similar past trades that were used to judge a proposed entry."""
     if rag := desk.book.rag:
-        name, found = instrument.name, similar_trades(desk, instrument, side)
+        name = instrument.name
+        found = similar_trades(desk, instrument, side)
         desk.emit(TradesRecalled, name, proposal, instrument=name, neighbours=found, win_rate=win_rate(found, rag))
 
 
@@ -79,7 +80,9 @@ def close(desk: Desk, instrument: InstrumentState, side: int, pnl: Decimal) -> N
     history_of(desk).add(trade)
     totals = desk.memory.totals
     if pnl > ZERO:
-        totals.wins, totals.won_pct = totals.wins + 1, totals.won_pct + trade.return_pct
+        totals.wins = totals.wins + 1
+        totals.won_pct = totals.won_pct + trade.return_pct
     else:
-        totals.losses, totals.lost_pct = totals.losses + 1, totals.lost_pct - trade.return_pct
+        totals.losses = totals.losses + 1
+        totals.lost_pct = totals.lost_pct - trade.return_pct
     lessons.schedule_review(desk)

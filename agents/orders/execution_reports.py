@@ -18,7 +18,8 @@ from quorum.schemas.events.execution import NO_CASH, OrderFilled
 
 MAX_ENDED = 32
 """Number of an instrument's ended orders that are remembered. A fill of an older one halts the book."""
-LONGEST_BACKOFF_S, LONGEST_EXIT_BACKOFF_S = 3_600, 60
+LONGEST_BACKOFF_S = 3_600
+LONGEST_EXIT_BACKOFF_S = 60
 
 
 def record_acceptance(desk: Desk, instrument: InstrumentState, id: str) -> None:
@@ -164,7 +165,8 @@ def split_orders(instrument: InstrumentState, split: CorporateActionApplied) -> 
     orders = instrument.orders
     orders.ended.clear()
     for order in (*orders.working.values(), *orders.protective.values()):
-        terms, order.market_price = order.terms, order.market_price * split.factor
+        terms = order.terms
+        order.market_price = order.market_price * split.factor
         order.open, order.level = (
             new_lots(order.open, split, opens=terms.role == "entry"),
             split_level(order.level, split),

@@ -74,7 +74,8 @@ def wanted_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms, De
 
 def _being_stopped(instrument: InstrumentState) -> Decimal:
     """Return what is held by the lots whose stop has begun to fill. Such a stop goes on as a market order."""
-    lots, orders = instrument.orders.lots, instrument.orders.protective.values()
+    lots = instrument.orders.lots
+    orders = instrument.orders.protective.values()
     stopped = [x.protects for x in orders if x.has_filled and not x.is_canceling and x.terms.role == "stop"]
     return sum((lot.held for entry, lot in lots.items() if entry in stopped), ZERO)
 

@@ -20,7 +20,8 @@ def plausible(verdict: VerdictGiven, price: float, atr: float) -> tuple[VerdictG
     """
     if verdict.action == "HOLD":
         return verdict, ""
-    side, ignored = 1 if verdict.action == "BUY" else -1, []
+    side = 1 if verdict.action == "BUY" else -1
+    ignored = []
     for name, level, beyond in (
         ("stop_price", verdict.stop_price, -side),
         ("target_price", verdict.target_price, side),

@@ -72,7 +72,8 @@ def _without_person(desk: Desk, instrument: InstrumentState, side: int, cut: App
     """
     most = desk.exact.get("confirm_above_notional", ZERO)
     quantity = min(cut.quantity, floor_to_step(most / cut.unit, instrument.spec.lot_size))
-    before, after = to_cent(cut.quantity * cut.unit), to_cent(most)
+    before = to_cent(cut.quantity * cut.unit)
+    after = to_cent(most)
     clamp = Clamp(limit="confirm_above_notional", value=plain(most), before=before, after=after)
     smaller = replace(cut, quantity=quantity, clamps=[*cut.clamps, clamp])
     return (
@@ -90,9 +91,10 @@ def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
     """End the pending confirmations and custom risk checks that have timed out, or whose entries are no
     longer wanted.
     """
-    approvals, legs = instrument.pending, {leg.key for leg in instrument.goal.entries}
+    approvals = instrument.pending
+    wanted = {leg.key for leg in instrument.goal.entries}
     for pending in list(approvals.confirmations):
-        if pending.leg not in legs:
+        if pending.leg not in wanted:
             _end(desk, instrument, pending, Denial("a newer proposal takes its place"))
         elif votes.vetoes(desk, instrument, pending.leg.side):
             _end(desk, instrument, pending, Denial(VETOED))
@@ -114,7 +116,9 @@ def _answered_check(
     desk: Desk, instrument: InstrumentState, entry: OrderIntent, cut: ApprovedSize
 ) -> PendingApproval | None:
     """Return the risk file's answer about an entry. If there is none, ask once it has no other question."""
-    check, leg, name = _find(instrument.pending.checks, entry), entry.leg, instrument.name
+    check = _find(instrument.pending.checks, entry)
+    leg = entry.leg
+    name = instrument.name
     if check and check.is_answered:
         if desk.approval_counts.checking == (name, check.id):
             _next_turn(desk)
@@ -122,7 +126,8 @@ def _answered_check(
     if desk.approval_counts.checking:
         desk.postpone(instrument)
         return None
-    stop, notional = price_of(entry.stop, leg.price, -leg.side), float(cut.quantity * cut.unit)
+    stop = price_of(entry.stop, leg.price, -leg.side)
+    notional = float(cut.quantity * cut.unit)
     desk.approval_counts.checking = (
         name,
         _request_check(desk, instrument, leg.key, cut.quantity, notional, leg.price, stop),
@@ -163,7 +168,9 @@ def _request_check(
     stop: Decimal | None,
 ) -> str:
     """Ask the risk file about a position, and return the id of the request."""
-    side, goal, expires_at = key.side, instrument.goal.cause, desk.now + ANSWER_WITHIN_NS
+    side = key.side
+    goal = instrument.goal.cause
+    expires_at = desk.now + ANSWER_WITHIN_NS
     terms = {"price": float(price), "notional": notional, "stop_price": None if stop is None else float(stop)}
     id = desk.emit(CheckRequested, instrument.name, goal, side="buy" if side > 0 else "sell", **terms).id
     pending = PendingApproval(
@@ -177,7 +184,9 @@ def _request_check(
 def _expire_checks(desk: Desk, instrument: InstrumentState) -> None:
     for check in list(instrument.pending.checks):
         if not check.is_answered and check.expires_at <= desk.now:
-            check.is_answered, check.caps, check.bars = True, (_SILENCE,), instrument.market.bars
+            check.is_answered = True
+            check.caps = (_SILENCE,)
+            check.bars = instrument.market.bars
             desk.alert(
                 "warning", f"{instrument.name}: more risk is refused, because {_SILENCE.reason}", instrument.name
             )
@@ -189,7 +198,9 @@ def record_check(desk: Desk, instrument: InstrumentState, event: EntryChecked) -
     """Store the result of the user's custom risk checks on an entry, unless it is late or a duplicate."""
     for check in instrument.pending.checks:
         if check.id == event.request and not check.is_answered:
-            check.is_answered, check.caps, check.bars = True, event.caps, instrument.market.bars
+            check.is_answered = True
+            check.caps = event.caps
+            check.bars = instrument.market.bars
             desk.mark_dirty(instrument)
 
 
@@ -330,12 +341,11 @@ def awaiting_person(instrument: InstrumentState) -> list[PendingApproval]:
 
 def refuse(desk: Desk, instrument: InstrumentState, pending: PendingApproval, denial: Denial) -> None:
     """Reject a trade that a person has not confirmed. It is not proposed again before a new signal."""
-    legs = [
-        leg for leg in instrument.goal.entries if leg.key == pending.leg and pending in instrument.pending.confirmations
-    ]
+    is_about_goal = pending in instrument.pending.confirmations  # a manual trade that waits is not the goal yet
     _end(desk, instrument, pending, denial)
-    for leg in legs:
-        drop_leg(desk, instrument, leg)
+    if is_about_goal:
+        for leg in [leg for leg in instrument.goal.entries if leg.key == pending.leg]:
+            drop_leg(desk, instrument, leg)
 
 
 def end_all(desk: Desk, instrument: InstrumentState, reason: Reason) -> None:

@@ -186,7 +186,8 @@ def collar_price(desk: Desk, instrument: InstrumentState, terms: OrderTerms) -> 
     """Return the worst price that the price collars allow for an order; None without collars, or if the venue cannot
     apply them.
     """
-    limits, side = desk.limits, terms.side
+    limits = desk.limits
+    side = terms.side
     if not (limits.collar_last_bps or limits.collar_mid_bps):
         return None
     account = desk.book.accounts.get(venue_of(instrument.name))
@@ -209,13 +210,15 @@ def _stop(_: Desk, __: InstrumentState, entry: OrderIntent) -> Reading | None:
 
 def _stop_distance(_: Desk, __: InstrumentState, entry: OrderIntent) -> Reading | None:
     """Refuse a long entry whose stop would lie at or below zero."""
-    distance, leg = entry.stop and entry.stop.distance, entry.leg
+    distance = entry.stop and entry.stop.distance
+    leg = entry.leg
     return (False, figure(leg.price), figure(distance)) if distance and leg.side > 0 and distance >= leg.price else None
 
 
 def _take_profit(_: Desk, __: InstrumentState, entry: OrderIntent) -> Reading | None:
     """Refuse an entry whose price is already beyond its take-profit."""
-    profit, leg = entry.take_profit and entry.take_profit.price, entry.leg
+    profit = entry.take_profit and entry.take_profit.price
+    leg = entry.leg
     return (False, profit, leg.price) if profit and leg.side * (profit - leg.price) < ZERO else None
 
 
@@ -242,16 +245,20 @@ def reward_to_risk(
 
     An entry does not fail merely because those prices were rounded to a tick.
     """
-    least, tick = desk.exact["min_reward_to_risk"], price_step(price, instrument.spec.tick_size)
+    least = desk.exact["min_reward_to_risk"]
+    tick = price_step(price, instrument.spec.tick_size)
     if stop is None or profit is None:
         return not least, figure(least), "no stop" if stop is None else "no take-profit"
-    reward, risk = abs(profit - price), abs(price - stop)
+    reward = abs(profit - price)
+    risk = abs(price - stop)
     return reward + tick > least * (risk - tick), figure(least), figure(reward / (risk or tick))
 
 
 def _isolated_distance(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading | None:
     """Measure the move that liquidates an isolated position, in percent. Only its leverage matters, not its size."""
-    spec, side, price = instrument.spec, entry.terms.side, exact(instrument.market.price)
+    spec = instrument.spec
+    side = entry.terms.side
+    price = exact(instrument.market.price)
     if spec.kind == "spot" or spec.margin_mode == "cross":
         return None
     parts = [margin.MarkedPosition(spec, Decimal(side), side * price * spec.multiplier, price)]
@@ -263,15 +270,14 @@ def _isolated_distance(desk: Desk, instrument: InstrumentState, entry: OrderInte
 
 
 def _orders_today(desk: Desk, _: InstrumentState, __: OrderIntent) -> Reading:
-    count, most = (
-        desk.approval_counts.count if desk.now < desk.approval_counts.day_end else 0,
-        desk.exact["max_orders_per_day"],
-    )
+    count = desk.approval_counts.count if desk.now < desk.approval_counts.day_end else 0
+    most = desk.exact["max_orders_per_day"]
     return count < most, most, count
 
 
 def _open_orders(desk: Desk, _: InstrumentState, __: OrderIntent) -> Reading:
-    count, most = len(desk.open_entries), desk.exact["max_open_orders"]
+    count = len(desk.open_entries)
+    most = desk.exact["max_open_orders"]
     return count < most, most, count
 
 

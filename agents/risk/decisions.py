@@ -126,7 +126,8 @@ def propose_exit(
 
 def approve_exit(desk: Desk, instrument: InstrumentState, terms: OrderTerms, quantity: Decimal) -> TradeApproved:
     """Approve an exit. No limit ever holds one back."""
-    proposal, name = propose_exit(desk, instrument, terms), instrument.name
+    proposal = propose_exit(desk, instrument, terms)
+    name = instrument.name
     return desk.emit(
         TradeApproved,
         name,
@@ -158,7 +159,10 @@ def propose(desk: Desk, instrument: InstrumentState, entry: OrderIntent, *, need
     """
     if entry.proposal:
         return entry.proposal
-    goal, trade, terms, name = instrument.goal, instrument.trade, entry.terms, instrument.name
+    goal = instrument.goal
+    trade = instrument.trade
+    terms = entry.terms
+    name = instrument.name
     reason = _why_entry(desk, instrument)
     vote = votes.backing(desk, instrument, terms.side) if instrument.signal.vote else None
     adds = instrument.held_or_ordered(terms.side)
@@ -368,7 +372,8 @@ def log_rejection(
     `request` is the id of the operator's request if it is a manual trade. `adds_to` is the quantity that the entry
     would have added to, or 0 for a new position.
     """
-    name, why = instrument.name, asdict(denial)
+    name = instrument.name
+    why = asdict(denial)
     desk.emit(
         TradeRejected, name, proposal, instrument=name, proposal=proposal, adds=bool(adds_to), request=request, **why
     )

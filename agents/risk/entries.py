@@ -157,7 +157,8 @@ def _leave_out(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> N
     is_rounding = leg is instrument.goal.market_leg and not entry.quantity and is_many_lots
     if instrument.goal.unit == "fraction" and not (leg.is_approved or leg.has_filled or is_rounding):
         name = "min_notional" if entry.quantity else "lot_size"
-        least, notional = plain(getattr(instrument.spec, name)), entry.quantity * desk.unit(instrument, leg.price)
+        least = plain(getattr(instrument.spec, name))
+        notional = entry.quantity * desk.unit(instrument, leg.price)
         decisions.log_rejected_entry(
             desk, instrument, entry, Denial("too small", name, f"{least:f}", str(to_cent(notional)))
         )

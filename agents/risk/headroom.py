@@ -51,7 +51,9 @@ class Headroom:
     """The unused capacity under each risk limit, tracked while simultaneous entries are approved."""
 
     def __init__(self, desk: Desk, equity: Decimal) -> None:
-        self.desk, self.equity, self.limits = desk, equity, limits_of(desk)
+        self.desk = desk
+        self.equity = equity
+        self.limits = limits_of(desk)
         self._used: dict[Limit, dict[str, Decimal]] = {limit: {} for limit in self.limits if limit.is_shared}
         self._totals = dict.fromkeys(self._used, ZERO)
         self._stale = dict.fromkeys(desk.active)

@@ -76,7 +76,10 @@ class Limit:
     """Whether a higher price at the fill could break it."""
 
     def __init__(self, desk: Desk, name: str, value: Decimal) -> None:
-        self.desk, self.name, self.value, self.text = desk, name, value, figure(value)
+        self.desk = desk
+        self.name = name
+        self.value = value
+        self.text = figure(value)
 
     def most(self, equity: Decimal) -> Decimal:
         """Return the total usage that this risk limit allows at the given equity."""
@@ -137,7 +140,8 @@ class Quantity(Weighted):
 class OrderSize(Limit):
     """A risk limit on the notional of a single order."""
 
-    is_shared, is_passing = False, True
+    is_shared = False
+    is_passing = True
 
     def most(self, equity: Decimal) -> Decimal:
         return self.value

@@ -75,10 +75,8 @@ def _too_wide(
 ) -> Denial | None:
     if desk.limits.sizing == "risk_per_trade":
         loss = loss_at_stop(desk, instrument, trade.side, entry, PriceLevel(stop)) if stop else float(entry)
-        most, quantity = (
-            desk.exact["risk_per_trade_pct"],
-            max(kept(instrument, trade.side).quantity, instrument.held_or_ordered(trade.side)),
-        )
+        most = desk.exact["risk_per_trade_pct"]
+        quantity = max(kept(instrument, trade.side).quantity, instrument.held_or_ordered(trade.side))
         if isinstance(loss, Denial) or quantity * desk.unit(instrument, exact(loss)) * 100 > desk.equity() * most:
             return Denial("the stop is too wide", "risk_per_trade_pct", figure(most))
     if desk.limits.min_reward_to_risk:

@@ -33,10 +33,12 @@ def add_question(desk: Desk, event: QuestionAsked) -> None:
 
 def _add_question(desk: Desk, event: QuestionAsked, model: str) -> None:
     """Open a candidate's round, or add a question to one that has just begun."""
-    trial, now = desk.rollout.trials[model], event.observed_at
+    trial = desk.rollout.trials[model]
+    now = event.observed_at
     instrument = desk.instruments[event.instrument]
     if not trial.rounds or now >= trial.rounds[-1].deadline_at:
-        weight, trial.asked_at = min(1.0, instrument.clock.age(trial.asked_at, now) / _horizon(desk, instrument)), now
+        weight = min(1.0, instrument.clock.age(trial.asked_at, now) / _horizon(desk, instrument))
+        trial.asked_at = now
         trial.rounds.append(
             Round(incumbent=incumbent_of(desk, model), deadline_at=event.deadline_at, ends_at=now, weight=weight)
         )
@@ -125,7 +127,9 @@ def _start_answers(desk: Desk) -> None:
 
 
 def _close(desk: Desk, name: str, trial: Trial, ended: Round) -> Iterator[ModelStageChanged]:
-    record, settings, questions = trial.record, desk.book.rollout, ended.questions.values()
+    record = trial.record
+    settings = desk.book.rollout
+    questions = ended.questions.values()
     has_answered = all(name in each.answers for each in questions)
     if has_answered or all(ended.incumbent in each.answers for each in questions):
         record.attend(has_answered=has_answered)
@@ -134,7 +138,8 @@ def _close(desk: Desk, name: str, trial: Trial, ended: Round) -> Iterator[ModelS
     if ended.incumbent == incumbent_of(desk, name):
         record.compare(results, ended.weight)
         trial.in_stage += added
-    now, against = record.performance(), objection_to(desk, name)
+    now = record.performance()
+    against = objection_to(desk, name)
     desk.emit(
         CandidateScored,
         desk.book.name,

@@ -65,7 +65,9 @@ def adapt(desk: Desk, before: Book) -> Iterator[ModelStageChanged]:
 
     A removed model's trial ends, and a changed model starts again.
     """
-    book, trials, known = desk.book, trials_of(desk), [each.model for each in before.rollout.candidates]
+    book = desk.book
+    trials = trials_of(desk)
+    known = [each.model for each in before.rollout.candidates]
     for name, trial in list(trials.items()):
         trial.rounds = [
             x for x in trial.rounds if all(one.instrument in desk.instruments for one in x.questions.values())
@@ -97,9 +99,12 @@ def incumbent_of(desk: Desk, model: str) -> str:
 def _follow_incumbents(desk: Desk) -> None:
     """Start a comparison again if its incumbent has changed: a lead over one model says nothing about another."""
     for name in desk.derived(_replaces):
-        trial, incumbent = desk.rollout.trials[name], incumbent_of(desk, name)
+        trial = desk.rollout.trials[name]
+        incumbent = incumbent_of(desk, name)
         if trial.rival != (rival := f"{incumbent} {version_of(desk.book, incumbent)}"):
-            trial.rival, trial.in_stage, trial.is_announced = rival, 0.0, False
+            trial.rival = rival
+            trial.in_stage = 0.0
+            trial.is_announced = False
             trial.record.lead = trial.record.lag = 0.0
 
 
@@ -122,7 +127,8 @@ def follow_request(desk: Desk, event: PromotionRequested | DemotionRequested) ->
     A promotion is by one stage, and only if the track record allows it. A demoted model loses its vote but keeps its
     record.
     """
-    trial, verb = trials_of(desk).get(event.model), "promoted" if type(event) is PromotionRequested else "demoted"
+    trial = trials_of(desk).get(event.model)
+    verb = "promoted" if type(event) is PromotionRequested else "demoted"
     if trial is None:
         reason = "it is not among rollout.candidates"
     elif verb == "promoted":
@@ -141,7 +147,10 @@ def follow_request(desk: Desk, event: PromotionRequested | DemotionRequested) ->
 def move(desk: Desk, name: str, stage: Stage, reason: str, operator: str = "") -> ModelStageChanged:
     """Move a model on trial to another rollout stage, such as shadow mode or a full vote, and log the change."""
     trial = desk.rollout.trials[name]
-    trial.stage, trial.in_stage, trial.is_announced, trial.is_held_back = stage, 0.0, False, False
+    trial.stage = stage
+    trial.in_stage = 0.0
+    trial.is_announced = False
+    trial.is_held_back = False
     _follow_incumbents(desk)
     fields = {"model": name, "version": trial.version, "performance": trial.record.performance(), "stage": stage}
     return desk.emit(ModelStageChanged, desk.book.name, desk.cause, **fields, reason=reason, operator=operator)
@@ -152,7 +161,9 @@ def panel_of(desk: Desk, question: str) -> Panel:
 
     A model on trial takes over the vote of the model that it replaces on none, some or all questions, by its stage.
     """
-    book, trials, replaces = desk.book, trials_of(desk), desk.derived(_replaces)
+    book = desk.book
+    trials = trials_of(desk)
+    replaces = desk.derived(_replaces)
     holders = {
         replaced: name for name, replaced in replaces.items() if _votes_on(book, name, trials[name].stage, question)
     }

@@ -56,7 +56,8 @@ def weights_of(models: Sequence[str], known: Mapping[str, Accuracy], prior: int)
     for part in below:
         common *= part
     shares = [(2 * sum(one.hits, WHOLE) + prior) * common // part for one, part in zip(records, below, strict=True)]
-    rest, total = (EQUAL - 1) * len(models), sum(shares, WHOLE)
+    rest = (EQUAL - 1) * len(models)
+    total = sum(shares, WHOLE)
     whole = [rest * share // total for share in shares]
     by_fraction = sorted(range(len(models)), key=lambda i: (-(rest * shares[i] % total), i))
     for i in by_fraction[: rest - sum(whole, WHOLE)]:

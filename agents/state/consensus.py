@@ -131,7 +131,8 @@ class ConsensusState(Timed, kw_only=True):
 
     def counted(self, event: VerdictGiven, book: Book) -> tuple[Action, float]:
         """Return the action and confidence that a verdict counts as. Below the book's minimum, it counts as HOLD."""
-        settings, confidence = book.consensus, event.confidence
+        settings = book.consensus
+        confidence = event.confidence
         if settings.calibrate and event.action != "HOLD":  # HOLD predicts nothing to calibrate by
             confidence = calibrated(confidence, self.accuracy.get(event.model, NO_OUTCOMES), settings.prior_outcomes)
         return event.action if confidence >= settings.min_confidence else "HOLD", confidence

@@ -47,5 +47,6 @@ class SeenEntries(msgspec.Struct):
             return False
         self.newer[name] = None
         if len(self.newer) >= MAX_SEEN:
-            self.older, self.newer = self.newer, {}
+            self.older = self.newer
+            self.newer = {}
         return True

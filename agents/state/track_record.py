@@ -121,7 +121,8 @@ def objection(record: TrackRecord, in_stage: int, settings: RolloutSettings) -> 
 
     `in_stage` is the number of its predictions that were scored in its current stage.
     """
-    now, needed = record.performance(), settings.min_outcomes
+    now = record.performance()
+    needed = settings.min_outcomes
     rules = (
         (
             in_stage < needed,

@@ -92,7 +92,9 @@ def gist_of(headline: str) -> Gist:
 def _gist_of(headline: str) -> Gist:
     whole = normalized(headline)
     text = whole[:MAX_CHARS]
-    stances, names, numbers = ["maybe"] if "?" in text else [], [], []
+    stances = ["maybe"] if "?" in text else []
+    names = []
+    numbers = []
     tokens = _TOKEN.findall(_NOT.sub("not", text).replace("u.s.", "us "))
     for sign, digits, fraction, scale, word in tokens:
         if digits or word in _COUNTS:
@@ -157,7 +159,8 @@ def numbers_in(headline: str) -> list[str]:
 def doubts_in(text: str) -> tuple[str, ...]:
     """Return the kinds of claims that share a sentence with a denial or a doubt, sorted, as in `not hack`."""
     text = _NOT.sub("not", text.lower()).replace("?", " might. ")
-    found, throughout = set[str](), ["not"] if _REFUTES.search(text) else []
+    found = set[str]()
+    throughout = ["not"] if _REFUTES.search(text) else []
     for tokens in map(words, _SENTENCE_END.split(text)):
         for kind in claims(tokens):
             found.update(f"{each} {kind}" for each in (*map(_stance, tokens), *throughout) if each in ("not", "maybe"))

@@ -262,7 +262,8 @@ def screen(text: str) -> InjectionScore:
 
 def _readings(clean: str) -> list[str]:
     """Return the ways to read a clean text: folded, in lower case, and with digits replaced by letters."""
-    lower, plain = clean.casefold(), folded(clean)
+    lower = clean.casefold()
+    plain = folded(clean)
     readings = [plain] if lower == plain else [plain, lower]
     if _DIGIT_IN_WORD.search(plain):
         readings.append(_DIGIT_IN_WORD.sub(lambda match: match[0].translate(_LEET), plain))

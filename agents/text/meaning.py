@@ -41,9 +41,12 @@ def embed(text: str) -> bytes:
 @lru_cache(maxsize=65_536)
 def _pieces(word: str) -> tuple[int, ...]:
     """Return the rows of a word, taking the longest piece first (WordPiece). Every letter and digit has a row."""
-    rows, found, mark = table().rows, [], ""
+    rows = table().rows
+    found = []
+    mark = ""
     while word:
         end = next(end for end in range(len(word), 0, -1) if mark + word[:end] in rows)
         found.append(rows[mark + word[:end]])
-        word, mark = word[end:], "##"
+        word = word[end:]
+        mark = "##"
     return tuple(found)

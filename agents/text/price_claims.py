@@ -98,7 +98,8 @@ def _is_about_price(found: re.Match[str], *, is_company: bool) -> bool:
 def _is_present(found: re.Match[str], *, is_headline: bool) -> bool:
     """Return whether a move is stated as a fact of today. Below the headline, the past tense usually tells history."""
     sentence = found.string
-    before, after = sentence[: found.end()], _CAUSE.split(sentence[found.end() :], maxsplit=1)[0]
+    before = sentence[: found.end()]
+    after = _CAUSE.split(sentence[found.end() :], maxsplit=1)[0]
     if "?" in after or _UNSURE.search(before + after) or _ANOTHER_TIME.search(before + after):
         return False
     return is_headline or found["ending"] != "ed" or bool(_NOW.search(before + after))

@@ -15,7 +15,9 @@ import numpy as np
 DIMENSIONS = 512
 MAX_WORDS = 80
 """Number of words that are compared. The rest of a longer text is ignored."""
-WORD, PAIR, TRIPLE = 3, 2, 1
+WORD = 3
+PAIR = 2
+TRIPLE = 1
 """Weights of a word, of two words in a row, and of three letters in a row."""
 _LARGEST = 127
 

@@ -30,7 +30,8 @@ MARKET_WORDS = (
     "bitcoin btc crypto cryptocurrency cryptocurrencies blockchain ethereum eth nft nfts defi altcoin altcoins"
 ).split()
 """Frequent words that the vocabulary lacks. In pieces, each would weigh as much as three rare words."""
-MARKET_RANK, CHARACTER_RANK = 200, 10
+MARKET_RANK = 200
+CHARACTER_RANK = 10
 HALF_WEIGHT_RANK = 300
 """Frequency rank at which a word has half the full weight (smooth inverse frequency, assuming Zipf's law)."""
 STEPS_PER_DEVIATION = 2.8

@@ -27,17 +27,21 @@ class AppriseChannel:
         for name in _QUOTING_LOGGERS:
             logging.getLogger(name).propagate = False
         self._service = service = _service_in(variable)
-        service.retry, service.optional = 0, False  # the outbox retries, and must see every failure
+        # The outbox retries, and must see every failure.
+        service.retry = 0
+        service.optional = False
         service.socket_connect_timeout = max(service.socket_connect_timeout, TIMEOUT_S)
         service.socket_read_timeout = max(service.socket_read_timeout, TIMEOUT_S)
         if service.overflow_mode == OverflowMode.UPSTREAM:  # a message that is too long would be refused forever
             service.overflow_mode = OverflowMode.SPLIT
         if isinstance(service, NotifyPagerDuty):  # one event per notice, and a success resolves the incident
-            service.overflow_mode, service.action = OverflowMode.TRUNCATE, PagerDutyAction.MAP
+            service.overflow_mode = OverflowMode.TRUNCATE
+            service.action = PagerDutyAction.MAP
 
     def __call__(self, message: AlertMessage) -> None:
         """Send a message. Raises DeliveryError unless the service accepts it."""
-        notice, service = message.notice, self._service
+        notice = message.notice
+        service = self._service
         if isinstance(service, NotifyPagerDuty):
             service.dedup = notice.incident or notice.id
         body = without_markup(message.body)

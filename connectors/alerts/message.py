@@ -88,7 +88,8 @@ def fitted(lines: Sequence[str], max_chars: int) -> str:
 
     If they are too long, drop the last ones and add a note that says so.
     """
-    text, note = "\n".join(lines), "\n… quorum status shows the rest"
+    text = "\n".join(lines)
+    note = "\n… quorum status shows the rest"
     return text if len(text) <= max_chars else text[: max_chars - len(note)].rsplit("\n", 1)[0] + note
 
 

@@ -138,7 +138,8 @@ class SummaryTime(Section, frozen=True, kw_only=True):
 
     def last_before(self, now: int) -> int:
         """Return the latest time at or before `now` at which a daily summary was due. Both times are in ns."""
-        zone, at = zone_of(self.zone), time.fromisoformat(self.at)
+        zone = zone_of(self.zone)
+        at = time.fromisoformat(self.at)
         today = datetime.fromtimestamp(now // NS_PER_S, zone).date()
         times = (int(datetime.combine(today - timedelta(n), at, zone).timestamp()) * NS_PER_S for n in count())
         return next(each for each in times if each <= now)

@@ -64,7 +64,8 @@ class TelegramBot:
 
     def __init__(self, variable: str) -> None:
         """Raises SecretError if the token is missing or malformed, and ProxyError if the proxy is."""
-        self._variable, self._token = variable, secret_in(variable)
+        self._variable = variable
+        self._token = secret_in(variable)
         if not re.fullmatch(r"\d+:[\w-]+", self._token, re.ASCII):
             raise SecretError(f"{variable} must contain the token that @BotFather gave you; see docs/guides/phone.md")
         self._api = url_in(API_ENV).rstrip("/") if VARIABLES.get(API_ENV) else "https://api.telegram.org"
@@ -89,7 +90,8 @@ class TelegramBot:
     def send(self, chat: int, text: str, buttons: Buttons = ()) -> None:
         """Send plain text of up to `MAX_CHARS` characters."""
         row = [InlineKeyboardButton(label, callback_data=data) for label, data in buttons]
-        markup, preview = InlineKeyboardMarkup([row]) if row else None, LinkPreviewOptions(is_disabled=True)
+        markup = InlineKeyboardMarkup([row]) if row else None
+        preview = LinkPreviewOptions(is_disabled=True)
         self._call(lambda bot: bot.send_message(chat, text, reply_markup=markup, link_preview_options=preview))
 
     def acknowledge(self, press: str) -> None:
@@ -101,7 +103,8 @@ class TelegramBot:
 
         Only the next call acknowledges them. Until then, Telegram would deliver them again to a restarted process.
         """
-        began, kinds = time.time_ns(), ["message", "edited_message", "callback_query"]
+        began = time.time_ns()
+        kinds = ["message", "edited_message", "callback_query"]
         query = {"offset": self._offset, "limit": MAX_UPDATES, "timeout": wait_s, "allowed_updates": kinds}
         # `get_updates` fails as a whole for one update that it cannot parse, so a stranger could block the queue.
         # Telegram ignores the case of a method's name; in this spelling, the library does not warn of the bypass.
@@ -127,7 +130,8 @@ class TelegramBot:
         if not (message and message.from_user and message.text) or message.sender_chat:
             return None
         is_copy = update.edited_message or message.forward_origin or message.via_bot or message.is_from_offline
-        id, sent_at = f"{bot}/{message.chat.id}/{message.id}", int(message.date.timestamp()) * NS_PER_S
+        id = f"{bot}/{message.chat.id}/{message.id}"
+        sent_at = int(message.date.timestamp()) * NS_PER_S
         return BotRequest(id, message.from_user.id, message.chat.id, message.text, sent_at, is_original=not is_copy)
 
     def _call(self, method: Callable[[Bot], Awaitable[T]]) -> T:

@@ -88,7 +88,8 @@ class SnsTopic:
 
     def __init__(self, arn: str) -> None:
         """Raises QuorumError if AWS's credentials are missing."""
-        self._arn, self._client = arn, aws.client("sns", "SNS", TIMEOUT_S, region=arn.split(":")[3])
+        self._arn = arn
+        self._client = aws.client("sns", "SNS", TIMEOUT_S, region=arn.split(":")[3])
 
     def publish(self, **fields: Any) -> None:  # noqa: ANN401 - the SDK's own
         """Publish a message. Raises DeliveryError unless SNS accepts it."""

@@ -32,7 +32,8 @@ WIDTH = 384
 BATCH = 128
 MAX_TOKENS = 256
 """Maximum number of tokens of a text that MiniLM reads, the same limit as in sentence-transformers."""
-TITAN, TITAN_WAIT_S = "amazon.titan-embed-text-v2:0", 10.0
+TITAN = "amazon.titan-embed-text-v2:0"
+TITAN_WAIT_S = 10.0
 TITAN_USD_PER_TOKEN = Decimal("0.00000002")
 """Bedrock's price on demand in the United States."""
 Embed = Callable[[str], npt.NDArray[np.float64]]

@@ -36,7 +36,8 @@ class DocumentFields(msgspec.Struct, frozen=True):
 
 def read_documents(path: Path, stated: DocumentFields) -> Iterator[Document]:
     """Yield a file's documents, filling missing fields from `stated`. Raises ArchiveError if the file is unusable."""
-    place, name = str(path), path.name.lower()
+    place = str(path)
+    name = path.name.lower()
     try:
         if not name.endswith(_LINES):
             yield _document(DocumentFields(title=path.stem, text=_text_of(path)), stated)
@@ -114,7 +115,8 @@ class _Page(HTMLParser):
 
     def __init__(self, html: str) -> None:
         super().__init__()
-        self.pieces, self._hidden_by = list[str](), ""
+        self.pieces = list[str]()
+        self._hidden_by = ""
         self.feed(html)
         self.close()
 

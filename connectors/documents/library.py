@@ -29,7 +29,8 @@ from quorum.schemas.events.parts import Passage
 
 UNIT = 32_767
 """Euclidean norm to which an embedding is scaled before it is stored as integers."""
-NEWNESS, HALF_LIFE_NS = 0.2, 90 * NS_PER_DAY
+NEWNESS = 0.2
+HALF_LIFE_NS = 90 * NS_PER_DAY
 """The recency bonus in a search: a new passage gains 0.2 in cosine similarity, and one that is 90 days old half of
 that. A company's filings read so much alike that similarity alone would not favor the latest.
 """
@@ -69,9 +70,12 @@ class Library:
 
         `per_day_usd` caps what the embeddings of queries cost.
         """
-        self._path, self._lock, self._sources = path, threading.RLock(), {each.casefold() for each in sources}
+        self._path = path
+        self._lock = threading.RLock()
+        self._sources = {each.casefold() for each in sources}
         self._filed: dict[str, tuple[list[Passage], np.ndarray, np.ndarray]] = {}
-        self._version, self._per_day_usd = None, per_day_usd
+        self._version = None
+        self._per_day_usd = per_day_usd
         with self._using():
             self._db = sqlite3.connect(path, check_same_thread=False)
             weakref.finalize(self, self._db.close)
@@ -132,9 +136,11 @@ class Library:
     def _under(self, key: str) -> tuple[list[Passage], np.ndarray, np.ndarray]:
         """Return a key's passages, oldest first, with their times and embeddings. An import may add some meanwhile."""
         if self._version != (version := self._db.execute("pragma data_version").fetchone()):
-            self._filed, self._version = {}, version
+            self._filed = {}
+            self._version = version
         if key not in self._filed:
-            passages, vectors = [], []
+            passages = []
+            vectors = []
             rows = self._db.execute("select * from passages where key = ? collate nocase order by known_at", (key,))
             for id, n, _, at, source, title, text, vector in rows:
                 if not self._sources or source.casefold() in self._sources:
@@ -170,7 +176,8 @@ def library_of(book: Book) -> Library | None:
     """
     if book.documents is None:
         return None
-    if not os.path.isfile(path := book.documents.library):  # noqa: PTH113 - Path's raises if access is denied
+    path = book.documents.library
+    if not os.path.isfile(path):  # noqa: PTH113 - Path's raises if access is denied
         raise ArchiveError(f"{path}: no such library; create it with `quorum import documents`")
     library = _opened(path, book.text.sources, book.documents.per_day_usd, Path(path).stat().st_ino, os.getpid())
     if not library.holds(key for each in book.instruments for key in keys_of(each.id)):
@@ -215,7 +222,8 @@ def passages_for(book: Book, request: PassagesRequested) -> tuple[Passage, ...]:
     """
     if not (book.documents and (library := library_of(book))):
         return ()
-    limit, (market, *keys) = book.documents.passages, keys_of(request.key)
+    limit = book.documents.passages
+    (market, *keys) = keys_of(request.key)
     own = library.search(request.query, request.observed_at, keys, limit)
     general = library.search(request.query.partition("\n")[0], request.observed_at, [market], limit)
     return tuple(each for pair in zip_longest(own, general) for each in pair if each)[:limit]

@@ -68,7 +68,8 @@ class AlpacaStocks(_Coins):  # type: ignore[misc]
 
     async def fetch_ohlcv(self, symbol: str, timeframe: str, since: int, limit: int) -> list[list[float]]:
         """Return the first page of candles from `since` on. A day starts at midnight UTC, as an imported one does."""
-        ticker, step = self._tickers[symbol], self.parse_timeframe(timeframe) * 1000
+        ticker = self._tickers[symbol]
+        step = self.parse_timeframe(timeframe) * 1000
         query = {
             "symbols": ticker,
             "timeframe": self.timeframes[timeframe],
@@ -81,8 +82,10 @@ class AlpacaStocks(_Coins):  # type: ignore[misc]
 
     async def fetch_actions(self, symbols: Sequence[str], since: date) -> list[Announced]:
         """Return the corporate actions from an ex-date on, also those that are only announced."""
-        named, found = {self._tickers[symbol]: symbol for symbol in symbols}, list[Announced]()
-        start, end = since - PROCESSED_WITHIN, local_date(self.milliseconds() * NS_PER_MS) + PROCESSED_WITHIN
+        named = {self._tickers[symbol]: symbol for symbol in symbols}
+        found = list[Announced]()
+        start = since - PROCESSED_WITHIN
+        end = local_date(self.milliseconds() * NS_PER_MS) + PROCESSED_WITHIN
         query = {"symbols": ",".join(named), "start": str(start), "end": str(end), "limit": ACTIONS_PAGE}
         while True:
             page = await self.request("v1/corporate-actions", ["market", "private"], "GET", query)
@@ -112,7 +115,8 @@ def _announced(rows_by_kind: dict[str, list[Row]], symbols: dict[str, str]) -> I
             ticker = next(filter(None, map(row.get, _SUBJECTS)), "")
             if ticker not in symbols:
                 continue
-            symbol, new = symbols[ticker], row.get("new_symbol") or ticker
+            symbol = symbols[ticker]
+            new = row.get("new_symbol") or ticker
             day = date.fromisoformat(row.get("ex_date") or row.get("effective_date") or row["process_date"])
             if kind == "cash_dividends":
                 yield Announced(symbol, day, "dividend", float(row["rate"]))

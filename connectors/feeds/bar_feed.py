@@ -46,19 +46,22 @@ SPARSE_ASK_AT_S = (2, 10, 32)
 
 There are fewer attempts than in `ASK_AT_S`, because most would find nothing.
 """
-RETRY_S, IDLE_RETRY_S = 30, 300
+RETRY_S = 30
+IDLE_RETRY_S = 300
 """Seconds between requests for a missing bar: at first, and once the bar is older than `LONGEST_LAG_NS`."""
 SETTLE_NS = 45 * NS_PER_S
 """Time in ns after its end at which a candle can count as final although no later candle exists.
 
 Alpaca adds late trades after 30 s, and a bar that is 60 s late can no longer open a position.
 """
-UNCHANGED_SHARE, MAX_UNCHANGED_NS = 0.6, 2 * NS_PER_MIN
+UNCHANGED_SHARE = 0.6
+MAX_UNCHANGED_NS = 2 * NS_PER_MIN
 """How long a revised candle must stay unchanged to count as final: a fraction of its delay, and a cap in ns.
 
 A candle that last changed 100 s after its end must stay the same for another 60 s.
 """
-GAP_WAIT_NS, MAX_GAP_WAIT_NS = 25 * NS_PER_S, 5 * NS_PER_MIN
+GAP_WAIT_NS = 25 * NS_PER_S
+MAX_GAP_WAIT_NS = 5 * NS_PER_MIN
 """Time in ns for which later bars are held back while an earlier bar is missing.
 
 The first limit applies if the venue's replies skip that bar, and the second if no reply has covered its time.
@@ -105,8 +108,14 @@ class BarPublisher:
         per_page: int = 0,
     ) -> None:
         """`per_page` is the venue's limit of candles in a response; 0 if each response reaches the present."""
-        self._venue, self._symbol, self._key, self._sink, self._watch = venue, symbol, key, sink, watch
-        self._timeframe, self._per_page, self._traits = timeframe, per_page, traits_of(venue)
+        self._venue = venue
+        self._symbol = symbol
+        self._key = key
+        self._sink = sink
+        self._watch = watch
+        self._timeframe = timeframe
+        self._per_page = per_page
+        self._traits = traits_of(venue)
         self._interval_ns = interval_ns_of(timeframe)
         self._grid_ns = min(self._interval_ns, self._longest_grid_ns or self._interval_ns)
         """Bars end at multiples of this."""
@@ -192,7 +201,9 @@ class BarPublisher:
 
         Runs forever. If `beat_s` is not 0, also send a request when no candle has arrived for about that many seconds.
         """
-        began, stream, failures = self._sink.now(), self._watch.bars, 0
+        began = self._sink.now()
+        stream = self._watch.bars
+        failures = 0
         is_due = bool(self._next_ms) or not stream.is_subscribed
         while True:
             self._wanted.clear()
@@ -229,8 +240,10 @@ class BarPublisher:
 
     def _wait_s(self) -> float:
         """Return the time until the next request may be needed."""
-        now, overdue_ns = self._sink.now(), self._overdue_ns() if self._next_ms else -1
-        age_s, grid_s = now % self._grid_ns / NS_PER_S, self._grid_ns / NS_PER_S
+        now = self._sink.now()
+        overdue_ns = self._overdue_ns() if self._next_ms else -1
+        age_s = now % self._grid_ns / NS_PER_S
+        grid_s = self._grid_ns / NS_PER_S
         pending = self._fetched if self._fetched and self._fetched.candle[0] >= self._next_ms else None
         ask_at_s = ASK_AT_S if self._traits.gapless else SPARSE_ASK_AT_S
         if overdue_ns < 0:
@@ -245,8 +258,11 @@ class BarPublisher:
 
     async def repair(self) -> None:
         """Fetch by REST the candles that have not been published yet, and publish those that are final."""
-        stream, known, before = self._watch.bars, self._streamed or self._fetched, self._fetched
-        heard_at, listed = stream.heard_at, list[Candle]()
+        stream = self._watch.bars
+        known = self._streamed or self._fetched
+        before = self._fetched
+        heard_at = stream.heard_at
+        listed = list[Candle]()
         for _ in range(MAX_PAGES):
             previous = self._next_ms
             listed = await self._fetch() or listed
@@ -264,7 +280,8 @@ class BarPublisher:
 
     async def _page(self) -> Any:  # noqa: ANN401 - ccxt's candles
         """Fetch the next candles, also if nobody has traded for longer than a page."""
-        fetch, step = partial(self._venue.fetch_ohlcv, self._symbol, self._timeframe), self._interval_ns // NS_PER_MS
+        fetch = partial(self._venue.fetch_ohlcv, self._symbol, self._timeframe)
+        step = self._interval_ns // NS_PER_MS
         since = self._next_ms
         page = await fetch(since, BARS_PAGE)
         if len(page) > 1 or not self._per_page:
@@ -274,14 +291,16 @@ class BarPublisher:
 
     async def _fetch(self) -> list[Candle]:
         """Request a page, publish what it completes, and return it."""
-        asked_at, page = self._sink.now(), _in_order(await self._page())
+        asked_at = self._sink.now()
+        page = _in_order(await self._page())
         if not page or page[-1][0] < self._next_ms:
             return []
         if not self._fetched or self._fetched.candle != page[-1]:
             self._fetched = _Seen(page[-1], asked_at)
         for candle in page if await self._has_settled(self._fetched, asked_at) else page[:-1]:
             seen = self._final.setdefault(candle[0], _Seen(candle, asked_at))
-            seen.candle, seen.replies = candle, seen.replies + 1
+            seen.candle = candle
+            seen.replies = seen.replies + 1
         self._publish_final()
         return page
 
@@ -303,7 +322,9 @@ class BarPublisher:
 
     def _is_stalled(self) -> bool:
         """Return whether a market that usually has every bar is active, and yet the venue lists no new one."""
-        watch, overdue_ns, now = self._watch, self._overdue_ns(), self._sink.now()
+        watch = self._watch
+        overdue_ns = self._overdue_ns()
+        now = self._sink.now()
         if self._fetched and self._end_of(self._fetched.candle[0]) > now:
             return False
         if self._traits.gapless:
@@ -321,7 +342,8 @@ class BarPublisher:
                 if self._sink.now() - seen.at < (wait_ns if seen.replies > 1 else MAX_GAP_WAIT_NS):
                     return
                 self._report_gap(opened_ms)
-                self._next_ms, self._in_a_row = opened_ms, 0
+                self._next_ms = opened_ms
+                self._in_a_row = 0
             del self._final[opened_ms]
             convert = partial(bar_of, seen.candle, self._key, self._interval_ns, self._sink.now())
             if opened_ms >= self._next_ms and (
@@ -331,7 +353,8 @@ class BarPublisher:
                     self._sink.alert(self._key, "info", widening)
                 self._sink.put(bar)
                 self._watch.on_bar(bar)
-                self._next_ms, self._in_a_row = bar.occurred_at // NS_PER_MS, self._in_a_row + 1
+                self._next_ms = bar.occurred_at // NS_PER_MS
+                self._in_a_row = self._in_a_row + 1
 
     def _is_surprising(self, after_gap: _Seen) -> bool:
         """Return whether a gap is worth a wait. Where gaps are normal, that must not make the next bar late."""
@@ -360,12 +383,14 @@ class JoinedBars(BarPublisher):
 
     async def _page(self) -> list[Candle]:
         """Fetch the next bars. One that lacks a part which the venue should have is left out while that may come."""
-        step, now = self._interval_ns // NS_PER_MS, self._sink.now()
+        step = self._interval_ns // NS_PER_MS
+        now = self._sink.now()
         _, part_s = timeframe_within(self._venue, self._symbol, step // 1000)
         parts = await candles_between(self._venue, self._symbol, part_s, self._next_ms, now // NS_PER_MS)
         if parts and self._interval_ns > NS_PER_DAY and self._venue.has.get("fetchActions"):
             parts = await self._in_closing_shares(parts, part_s)
-        bars, counts = joined_candles(parts, step), Counter(part[0] // step * step for part in parts)
+        bars = joined_candles(parts, step)
+        counts = Counter(part[0] // step * step for part in parts)
         for bar in bars[:-1] if self._traits.gapless else ():
             if counts[bar[0]] * part_s * 1000 < step:
                 if now < self._end_of(bar[0]) + SETTLE_NS:
@@ -376,7 +401,8 @@ class JoinedBars(BarPublisher):
     async def _in_closing_shares(self, parts: Sequence[Candle], part_s: int) -> list[Candle]:
         """Restate the days before a split that falls inside their bar."""
         listed = await self._venue.fetch_actions([self._symbol], local_date(parts[0][0] * NS_PER_MS))
-        actions, found = actions_of(listed, self._symbol, self._key), list[Candle]()
+        actions = actions_of(listed, self._symbol, self._key)
+        found = list[Candle]()
         for part in parts:
             end = self._end_of(self._opening_ms(part[0] * NS_PER_MS))
             found += restated([part], [each for each in actions if each.occurred_at < end], part_s)

@@ -217,7 +217,8 @@ def check_responses(venue: Any) -> None:  # noqa: ANN401
     For some venues ccxt treats the former as empty. It keeps only the headers of the last response, which may belong
     to a concurrent request that succeeded.
     """
-    on_response, venue.retry_at = venue.on_rest_response, 0.0
+    on_response = venue.on_rest_response
+    venue.retry_at = 0.0
 
     def checked(status: int, reason: str, url: str, method: str, headers: dict[str, str], *rest: Any) -> str:  # noqa: ANN401
         if status >= FIRST_ERROR_STATUS:
@@ -239,7 +240,9 @@ def mend_candles(venue: Any) -> None:  # noqa: ANN401
 
     Only the exchanges whose `Traits` call for it are changed.
     """
-    parse, fetch, traits = venue.parse_ohlcv, venue.fetch_ohlcv, traits_of(venue)
+    parse = venue.parse_ohlcv
+    fetch = venue.fetch_ohlcv
+    traits = traits_of(venue)
 
     def parsed(row: object, market: dict[str, Any] | None = None) -> Candle:
         candle: Candle = parse(row, market)

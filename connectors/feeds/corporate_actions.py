@@ -26,7 +26,8 @@ from quorum.schemas.events.notices import Severity
 from quorum.schemas.zones import zone_of
 
 ZONE = "America/New_York"
-POLL_NS, RETRY_NS = 15 * NS_PER_MIN, NS_PER_MIN
+POLL_NS = 15 * NS_PER_MIN
+RETRY_NS = NS_PER_MIN
 """Time in ns between requests for a stock's corporate actions: normally, and after a failure or while the stock's
 prices are held back.
 """
@@ -40,7 +41,9 @@ Prices and fills travel on other topics, and could otherwise arrive on the wrong
 """
 LATE = timedelta(days=14)
 """How long after its ex-date an action is still looked for."""
-USUAL_RATIOS, NEAR, NO_MARKET_MOVE = (1.5, 2.0, 3.0), 0.05, 3.5
+USUAL_RATIOS = (1.5, 2.0, 3.0)
+NEAR = 0.05
+NO_MARKET_MOVE = 3.5
 """Thresholds for suspecting an unannounced split.
 
 An overnight price jump is suspect if its factor is within `NEAR` of one of the `USUAL_RATIOS`, or above
@@ -92,13 +95,15 @@ def actions_of(listed: Iterable[Announced], symbol: str, key: str) -> list[Corpo
     A repeated row counts once, and different dividends of one day add up, as in an import. Raises ValueError if a
     figure is impossible.
     """
-    own, events = {each for each in listed if each.symbol == symbol}, []
+    own = {each for each in listed if each.symbol == symbol}
+    events = []
     for day in sorted({each.ex_date for each in own}):
         for kind in _FOLLOWED:
             if values := [float(each.per_share) for each in own if (each.ex_date, each.kind) == (day, kind)]:
                 if not all(each > 0 for each in values):
                     raise ValueError(f"the {kind} of {symbol} on {day} is not above 0")
-                at, value = _at(day), prod(values) if kind == "split" else round(fsum(values), 10)
+                at = _at(day)
+                value = prod(values) if kind == "split" else round(fsum(values), 10)
                 name = market_id(key, kind, at // NS_PER_DAY)
                 events.append(
                     CorporateActionTaken(id=name, key=key, occurred_at=at, observed_at=at, action=kind, per_share=value)
@@ -170,7 +175,8 @@ class ActionGate:
         `lists_ahead`, as a broker does, has a split in its list before the open; Yahoo has it only afterwards.
         """
         self._lists_ahead = lists_ahead
-        self._source, self._has_adjusted_bars = source, has_adjusted_bars
+        self._source = source
+        self._has_adjusted_bars = has_adjusted_bars
         self._stocks = {key: _Stock(symbol, key) for symbol, key in keys.items()}
         self.streams: list[Stream] = [(CorporateActionTaken, key) for key in self._stocks]
         self._is_down = False
@@ -182,12 +188,15 @@ class ActionGate:
         `since` has the newest published event of each stream. Prices that were still held back are dropped; such bars
         are not in `since`, so the feed fetches them again.
         """
-        self._sink, self._wanted, unknown = sink, asyncio.Event(), Newest(0, "")
+        self._sink = sink
+        self._wanted = asyncio.Event()
+        unknown = Newest(0, "")
         for key, stock in self._stocks.items():
             stock.held.clear()
             if not stock.priced_at:
                 last = max(since.get((kind, key), unknown) for kind in (BarClosed, QuoteTicked))
-                stock.price, stock.priced_at = last.price, last.occurred_at
+                stock.price = last.price
+                stock.priced_at = last.occurred_at
                 stock.counted_until = since.get((CorporateActionTaken, key), unknown).occurred_at
         return self if self._stocks else sink
 
@@ -265,7 +274,8 @@ class ActionGate:
                 self.refuse(f"a request for corporate actions has failed: {type(error).__name__}", str(error))
                 continue
             for stock, own in zip(stocks, actions, strict=True):
-                stock.listed, stock.listed_at = own, now
+                stock.listed = own
+                stock.listed_at = now
                 stock.ask_at = stock.ask_at and min(now + POLL_NS, _next_midnight(now))
                 self._report_revisions(stock, _at(first))
                 self._report_unfollowed(stock, listed)
@@ -326,7 +336,8 @@ class ActionGate:
 
     def _may_open_day(self, stock: _Stock, first: BarClosed | QuoteTicked) -> bool:
         """Return whether a day's first price may pass. One that looks like a split waits until that is settled."""
-        day, now = local_date(first.occurred_at - 1), self.now()
+        day = local_date(first.occurred_at - 1)
+        now = self.now()
         if self._looks_like_split(stock, first):
             move = f"the price went from {stock.price:g} to {price_of(first):g} on {day} as at a split"
             finding = self.check_split(stock.key, first.occurred_at)
@@ -346,7 +357,8 @@ class ActionGate:
         if stock.listed_at < _at(day) - NS_PER_DAY:
             text = f"{self._source} does not answer requests for corporate actions on {local_date(now)}"
             self._report(stock, "warning", f"{text}; prices go on, and a dividend may be booked late")
-        stock.doubted_at, stock.checked_until = 0, _next_midnight(first.occurred_at - 1)
+        stock.doubted_at = 0
+        stock.checked_until = _next_midnight(first.occurred_at - 1)
         return True
 
     def _looks_like_split(self, stock: _Stock, first: BarClosed | QuoteTicked) -> bool:
@@ -388,7 +400,8 @@ class ActionGate:
     def _pass(self, stock: _Stock, price: BarClosed | QuoteTicked) -> None:
         self._sink.put(price)
         if price.occurred_at >= stock.priced_at:
-            stock.price, stock.priced_at = price_of(price), price.occurred_at
+            stock.price = price_of(price)
+            stock.priced_at = price.occurred_at
 
     def _publish(self, stock: _Stock, action: CorporateActionTaken) -> None:
         self._sink.put(replace(action, observed_at=self.now()))

@@ -55,7 +55,8 @@ FUNDING_POLL_S = 30.0
 """Seconds between polls of funding rates: half the default `stale_s`, so a feed of only rates is never stale."""
 SAMPLE_CHECKS = 10
 """Number of times in `quote_every_s` that held quotes are looked at."""
-HOURS_PER_OPEN_HOUR, LONGEST_CLOSE_NS = 6, 5 * NS_PER_DAY
+HOURS_PER_OPEN_HOUR = 6
+LONGEST_CLOSE_NS = 5 * NS_PER_DAY
 """Factor and margin (in ns) by which a request for a stock's history is lengthened to allow for closed markets.
 
 A stock trades for only 32.5 of a week's 168 hours.
@@ -84,7 +85,8 @@ class CcxtFeed:
 
     def __init__(self, name: str, settings: ExchangeFeed) -> None:
         """Connects to nothing yet. Raises FeedError if the settings cannot be used."""
-        self._name, self._settings = name, settings
+        self._name = name
+        self._settings = settings
         self._keys = settings.key_by_symbol
         unknown = sorted(settings.keys.keys() - self._keys.keys())
         if unknown:
@@ -112,18 +114,21 @@ class CcxtFeed:
         newest bar is left out if it may still change, or if the running feed will publish it. Raises FeedError for an
         unknown symbol, and UnreachableError if a request fails.
         """
-        settings, bar_ns = self._settings, bar_s * NS_PER_S
+        settings = self._settings
+        bar_ns = bar_s * NS_PER_S
         venue = make_venue(settings, _PREPARED.get(msgspec.json.encode(settings)))
         symbols = {key: symbol for symbol, key in self._keys.items()}
         own = {symbols[each.id]: each for each in instruments if each.id in symbols}
         continues = "bars" in settings.publish and self._interval_ns == bar_ns and settings.backfill_s > 2 * bar_s
-        until, length = last_close(now, bar_ns), (count + continues) * bar_ns
+        until = last_close(now, bar_ns)
+        length = (count + continues) * bar_ns
         if settings.has_stocks:
             length = length * HOURS_PER_OPEN_HOUR + LONGEST_CLOSE_NS
         span = max(0, until - length) // NS_PER_MS, (until if continues else now) // NS_PER_MS
         found: dict[str, FetchedPast] = {}
         try:
-            self._require_symbols(markets := await venue.load_markets())
+            markets = await venue.load_markets()
+            self._require_symbols(markets)
             _PREPARED[msgspec.json.encode(settings)] = markets
             warnings = [text for symbol, each in own.items() for text in _unfit_filters(venue, symbol, each)]
             if count and own and not timeframe_within(venue, next(iter(own)), bar_s)[0]:
@@ -133,7 +138,8 @@ class CcxtFeed:
                 venue.options["adjustment"] = "split"
                 warnings.append(f"{venue.id} does not list its corporate actions now, so the history lacks dividends")
             for symbol, each in own.items() if count else ():
-                made, (_, part_s) = actions.get(symbol, []) if actions else [], timeframe_within(venue, symbol, bar_s)
+                made = actions.get(symbol, []) if actions else []
+                _, part_s = timeframe_within(venue, symbol, bar_s)
                 parts = restated(await candles_between(venue, symbol, part_s, *span), made, part_s)
                 rows = joined_candles(parts, bar_s * 1000)
                 final_at = rows[-1][0] * NS_PER_MS + bar_ns + LONGEST_LAG_NS if rows else 0
@@ -217,7 +223,8 @@ class CcxtFeed:
         settings = self._settings
         watches = {key: self._watchdog.watch(sink, key) for key in keys.values()}
         quotes = Quotes(keys, sink, watches, self._traits, settings.quote_every_s, settings.depth)
-        backfill_ns, polls = int(settings.backfill_s * NS_PER_S), settings.transport == "rest"
+        backfill_ns = int(settings.backfill_s * NS_PER_S)
+        polls = settings.transport == "rest"
         tap(venue, sink, quotes.process)
         for symbol, key in keys.items():
             last_bar = since.get((BarClosed, key))
@@ -227,7 +234,8 @@ class CcxtFeed:
                 yield from [] if polls else [trade_feed.watch()]
                 yield self._poll(trade_feed.fetch)
             if "bars" in settings.publish:
-                kind, per_page = JoinedBars if self._joins else BarPublisher, candles_per_page(venue, symbol)
+                kind = JoinedBars if self._joins else BarPublisher
+                per_page = candles_per_page(venue, symbol)
                 bars = quotes.bars[key] = kind(venue, symbol, key, sink, watches[key], settings.interval, per_page)
                 if last_bar is None and "quotes" in settings.publish:  # a bar must precede the first quote
                     last_bar = Newest(last_close(sink.now(), self._interval_ns) - self._interval_ns, "")
@@ -281,7 +289,8 @@ async def _poll_funding(venue: Any, symbol: str, key: str, sink: Sink, after_ns:
     """
     if problem := why_no_rates(venue, symbol):
         raise FeedError(problem)
-    fetch, traits = partial(venue.fetch_funding_rate_history, symbol), traits_of(venue)
+    fetch = partial(venue.fetch_funding_rate_history, symbol)
+    traits = traits_of(venue)
     while True:
         for at, rate in await rates_between(traits, fetch, after_ns // NS_PER_MS + 1, sink.now() // NS_PER_MS):
             after_ns = at * NS_PER_MS
@@ -312,7 +321,11 @@ class Quotes:
         every_s: float = 0.0,
         depth: int = 1,
     ) -> None:
-        self._keys, self._sink, self._traits, self._every_s, self._depth = keys, sink, traits, every_s, depth
+        self._keys = keys
+        self._sink = sink
+        self._traits = traits
+        self._every_s = every_s
+        self._depth = depth
         self._watches = watches
         self._follows_trades = False
         """Whether the stream is a ticker, which some venues send only after a trade."""
@@ -350,7 +363,8 @@ class Quotes:
 
     def _publish(self, quote: QuoteTicked, *, is_fetched: bool) -> None:
         watch = self._watches[quote.key]
-        stream, last = watch.quotes, watch.quote
+        stream = watch.quotes
+        last = watch.quote
         stands_in = is_fetched and stream.is_subscribed
         is_changed = watch.on_quote(quote)
         if stands_in and has_moved(last, quote) and (not self._follows_trades or watch.traded_at > stream.heard_at):
@@ -410,7 +424,8 @@ class Quotes:
         return not (self._needs_book(venue) or self._traits.polls_book)
 
     async def _request(self, venue: Any, streams: dict[str, StreamWatch]) -> None:  # noqa: ANN401
-        asked_at, first = self._sink.now(), next(iter(streams))
+        asked_at = self._sink.now()
+        first = next(iter(streams))
         if self._polls_ticker(venue) and venue.has.get("fetchBidsAsks"):
             tickers = await venue.fetch_bids_asks(list(streams))
         elif self._polls_ticker(venue) and venue.has.get("fetchTicker"):
@@ -426,7 +441,8 @@ class Quotes:
         """Return an order book as a ticker, which is empty if one side is."""
         if not (book["bids"] and book["asks"]):
             return {}
-        (bid, bid_size), (ask, ask_size) = book["bids"][0][:2], book["asks"][0][:2]
+        bid, bid_size = book["bids"][0][:2]
+        ask, ask_size = book["asks"][0][:2]
         if self._depth > 1 and bid > ask:  # a level whose removal was lost would stay forever
             raise FeedError(f"the order book of {symbol} is crossed")
         top = {"symbol": symbol, "bid": bid, "bidVolume": bid_size, "ask": ask, "askVolume": ask_size}

@@ -50,7 +50,8 @@ def implied_feeds(
     feed covers. `url` replaces the addresses of those venues, and exchanges are then polled. Sends no request. Raises
     FeedError if a venue's name looks like a misspelled exchange. `accounts` replace those of the book.
     """
-    missing, feeds = unfed(book, given), dict(given)
+    missing = unfed(book, given)
+    feeds = dict(given)
     groups: dict[tuple[str, str], list[Instrument]] = {}
     for instrument in book.instruments:
         if instrument.id in missing:
@@ -111,11 +112,9 @@ def exchange_feed(book: Book, exchange: str, instruments: Sequence[Instrument], 
         if near := exchange_like(exchange):
             raise FeedError(f"{instruments[0].id}: there is no exchange {exchange}; did you mean {near}?")
         return None
-    keys, bar_s, kind = (
-        {each.id.partition("@")[0]: each.id for each in instruments},
-        book.features.bar_s,
-        instruments[0].kind,
-    )
+    keys = {each.id.partition("@")[0]: each.id for each in instruments}
+    bar_s = book.features.bar_s
+    kind = instruments[0].kind
     feed = ExchangeFeed(exchange=exchange, symbols=tuple(keys), keys=keys, transport="rest")
     if exchange == "alpaca":
         feed = _of_stocks(feed, instruments, bar_s)
@@ -180,7 +179,8 @@ def _ib_feed(
     feed = IbFeed(contracts=contracts, publish=("quotes" if book.features.bar_s % 60 else "bars",))
     url = url or VARIABLES.get(f"QUORUM_VENUE_{account.name.upper()}_URL", "")
     try:
-        host, port = urlsplit(url).hostname or feed.host, urlsplit(url).port or feed.port
+        host = urlsplit(url).hostname or feed.host
+        port = urlsplit(url).port or feed.port
     except ValueError:
         raise FeedError(f"{url} is not an address of TWS; write it like tws://{feed.host}:{feed.port}") from None
     return replace(feed, host=host, port=port, client_id=feed.client_id + others, backfill_s=IB_BACKFILL_S)

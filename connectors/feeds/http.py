@@ -79,10 +79,15 @@ class HttpFeed:
             place = ""
         if not place or parts.scheme not in ("http", "https"):
             raise FeedError(f"feed {name}: `url` is not a valid address; write https://HOST/PATH")
-        self.name, self.streams, self._publisher, self._url = name, publisher.streams, publisher, url
+        self.name = name
+        self.streams = publisher.streams
+        self._publisher = publisher
+        self._url = url
         self._prefix = f"feed {name}: {parts.scheme}://{place}"
         self._secrets = [each for each in (secret, parts.query, parts.username, parts.password) if each]
-        self._headers, self._if_denied, self._poll_s = headers, if_denied, poll_s
+        self._headers = headers
+        self._if_denied = if_denied
+        self._poll_s = poll_s
 
     async def run(self, sink: Sink, since: Since) -> None:
         """Poll until canceled. Raises FeedError."""
@@ -138,7 +143,8 @@ class HttpFeed:
         return printable(text)
 
     def _refusal(self, sink: Sink, response: aiohttp.ClientResponse, body: bytes | None) -> FeedError:
-        status, problem = response.status, try_decode(body or b"", ServiceProblem) or ServiceProblem()
+        status = response.status
+        problem = try_decode(body or b"", ServiceProblem) or ServiceProblem()
         failure = self.FAILURES.get(str(problem.code)) or self.FAILURES.get(status)
         asked_s = retry_delay_s(response.headers, sink.now(), or_reset=failure == "limited")
         said = f"{status} {problem.summary}".strip()

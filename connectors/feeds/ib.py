@@ -33,7 +33,8 @@ UNSUBSCRIBED_CODES = (1101, 10182)
 """Codes after which TWS stays connected, but sends no more of the data that was subscribed to."""
 MIN_SPAN_S = 120
 """Shortest span of history that IB accepts, in seconds."""
-CONNECT_S, TIME_REQUEST_S = 10.0, 2.0
+CONNECT_S = 10.0
+TIME_REQUEST_S = 2.0
 US_EXCHANGES = "SMART", "NYSE", "NASDAQ", "ISLAND", "ARCA", "AMEX", "BATS", "IEX"
 STALE_S = 60.0
 """Silence after which a stream can be found dead, unless `stale_s` is set."""
@@ -53,7 +54,8 @@ class InteractiveBrokers:
                 f"feed {name}: IB has no bars of {settings.interval}; set interval to one of {', '.join(BAR_SIZES)}"
             )
         self._api: Any = ib_async
-        self._name, self._settings = name, settings
+        self._name = name
+        self._settings = settings
         self._interval_ns = interval_ns_of(settings.interval)
         self._watchdog = Watchdog(settings.publish, settings.stale_s or STALE_S)
         self.streams = [(EVENT_TYPES[what], key) for key in settings.contracts for what in settings.publish]
@@ -66,7 +68,8 @@ class InteractiveBrokers:
         while self._unfollowed:
             key, why = self._unfollowed.popitem()
             sink.alert(key, "warning", f"{key}: no splits or dividends are fetched, because {why}")
-        ib, sink = self._api.IB(), self._gate.before(sink, since)
+        ib = self._api.IB()
+        sink = self._gate.before(sink, since)
         disconnected = asyncio.Event()
         ib.disconnectedEvent += disconnected.set
         ib.errorEvent += lambda _request, code, text, _contract: self._report_error(sink, code, text)
@@ -102,7 +105,8 @@ class InteractiveBrokers:
             sink.refuse(f"{self._name}: IB reports error {code}", text)
 
     def _jobs(self, ib: Any, contracts: dict[str, Any], lost: asyncio.Event, sink: Sink, since: Since) -> Iterator[Job]:  # noqa: ANN401
-        settings, fed = self._settings, dict[str, BarPublisher]()
+        settings = self._settings
+        fed = dict[str, BarPublisher]()
         yield self._fail_on_disconnect(lost)
         for key, contract in contracts.items():
             watch = self._watchdog.watch(sink, key)
@@ -121,7 +125,8 @@ class InteractiveBrokers:
 
 def _yahoo_tickers(settings: IbFeed) -> tuple[dict[str, str], dict[str, str]]:
     """Return the stocks' keys by Yahoo's ticker, and by key why Yahoo cannot be asked about the other stocks."""
-    keys, reasons = {}, {}
+    keys = {}
+    reasons = {}
     for key, contract in settings.contracts.items():
         if contract.type != "stock":
             continue
@@ -138,9 +143,13 @@ class ContractBars:
     """Bars of one contract, through the methods that `BarPublisher` calls on a ccxt exchange."""
 
     def __init__(self, ib: Any, contract: Any, interval_ns: int, bar_size: str, sink: Sink) -> None:  # noqa: ANN401
-        self._ib, self._contract, self._sink = ib, contract, sink
-        self._interval_ns, self._bar_size = interval_ns, bar_size
-        self.id, self.has = "ib", {"fetchTime": True}
+        self._ib = ib
+        self._contract = contract
+        self._sink = sink
+        self._interval_ns = interval_ns
+        self._bar_size = bar_size
+        self.id = "ib"
+        self.has = {"fetchTime": True}
         self._live: Any = None
         self._changed = asyncio.Event()
         self._returned_count = 0
@@ -200,7 +209,8 @@ def _ms(at: datetime) -> int:
 
 async def _watch_quotes(ib: Any, contract: Any, key: str, sink: Sink, watch: InstrumentWatch) -> None:  # noqa: ANN401
     """Publish a contract's quotes forever. While they are silent, its minute bars show whether it trades."""
-    quotes, watch.quotes.is_subscribed = Quotes({key: key}, sink, {key: watch}, Traits()), True
+    quotes = Quotes({key: key}, sink, {key: watch}, Traits())
+    watch.quotes.is_subscribed = True
 
     def on_update(ticker: Any) -> None:  # noqa: ANN401
         for tick in ticker.tickByTicks:

@@ -62,7 +62,8 @@ def bar_of(candle: Sequence[Any], key: str, interval_ns: int, now: int) -> BarCl
 
     Its range is widened to include the open and the close; `widening_of` says whether it was.
     """
-    opened_at, named = _ns(candle[0]), dict(zip((*_OHLC, "volume"), candle[1:], strict=False))
+    opened_at = _ns(candle[0])
+    named = dict(zip((*_OHLC, "volume"), candle[1:], strict=False))
     envelope = _envelope(key, f"bar{interval_ns // NS_PER_S}", opened_at, opened_at + interval_ns, now)
     prices: Fields = {name: _float(named, name) for name in _OHLC}
     prices["high"], prices["low"] = widened_range(*prices.values())

@@ -77,7 +77,8 @@ class NewsApi(HttpFeed):
 
     def __init__(self, name: str, settings: NewsApiFeed) -> None:
         """Raises SecretError if the key is missing or not bound to `url`, and FeedError if there are too many words."""
-        key, url = key_for(settings.url, settings.api_key_env), f"{settings.url.rstrip('/')}/v2/{settings.endpoint}"
+        key = key_for(settings.url, settings.api_key_env)
+        url = f"{settings.url.rstrip('/')}/v2/{settings.endpoint}"
         super().__init__(
             name,
             url,
@@ -87,7 +88,8 @@ class NewsApi(HttpFeed):
             if_denied=f"check the key in {settings.api_key_env}",
             poll_s=settings.poll_s,
         )
-        self._settings, self._published = settings, RecentIds(REMEMBERED_TEXTS)
+        self._settings = settings
+        self._published = RecentIds(REMEMBERED_TEXTS)
         self._query = any_of(sorted({word for words in settings.keys.values() for word in words}))
         if len(self._query) > _MAX_QUERY_CHARS:
             found = f"its words make a query of {len(self._query):,} characters, but NewsAPI allows {_MAX_QUERY_CHARS}"

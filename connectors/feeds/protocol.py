@@ -128,5 +128,6 @@ class RecentIds:
             return False
         self._ids.add(id_)
         if len(self._ids) >= self._size:
-            self._older, self._ids = self._ids, set()
+            self._older = self._ids
+            self._ids = set()
         return True

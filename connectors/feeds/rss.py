@@ -56,15 +56,18 @@ class Rss(HttpFeed):
             name, settings.url, publisher, secret=secret, headers=headers, if_denied=advice, poll_s=settings.poll_s
         )
         parts = urlsplit(settings.url)
-        self._host, self._place = parts.hostname or "", f"{parts.hostname}{parts.path}"
-        self._settings, self._published = settings, RecentIds(REMEMBERED_TEXTS)
+        self._host = parts.hostname or ""
+        self._place = f"{parts.hostname}{parts.path}"
+        self._settings = settings
+        self._published = RecentIds(REMEMBERED_TEXTS)
         self._conditions: dict[str, str] = {}
 
     async def poll(self, sink: Sink, since: Since) -> None:
         async with self.request(sink, headers=self._conditions, allow_redirects=True, max_redirects=5) as response:
             if response.status == HTTPStatus.NOT_MODIFIED:
                 return
-            data, headers = await read_body(response, _MAX_BYTES), response.headers
+            data = await read_body(response, _MAX_BYTES)
+            headers = response.headers
         if data is None:
             raise self.error(f"the feed is longer than {_MAX_BYTES:,} bytes")
         self._publish(sink, *await self._entries(data, headers.get("Content-Type", ""), sink))
@@ -97,7 +100,8 @@ class Rss(HttpFeed):
     def _publish(self, sink: Sink, entries: Sequence[Any], source: str) -> None:
         found = []
         for entry in reversed(entries):  # feeds list the newest entry first
-            title, url = plain_text(_string(entry, "title")), _string(entry, "link")
+            title = plain_text(_string(entry, "title"))
+            url = _string(entry, "link")
             published_at = _published_ns(entry)
             id_ = self._id(_string(entry, "id"), url) or content_id(source, published_at, title)
             if id_ not in self._published:

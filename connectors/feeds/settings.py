@@ -264,7 +264,8 @@ class _File(Struct, frozen=True, forbid_unknown_fields=True):
 
 def load_feeds(path: Path) -> dict[str, Kind]:
     """Read a feeds.yaml. Raises FeedError with file, feed, setting and reason in one sentence."""
-    where, feeds = str(path), {}
+    where = str(path)
+    feeds = {}
     try:
         for name, value in msgspec.convert(read_yaml(path), _File).feeds.items():
             where = f"{path}: feed {name}"

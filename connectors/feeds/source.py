@@ -35,7 +35,9 @@ class PolledSource:
 
     def __init__(self, name: str, settings: SourceFeed) -> None:
         """Sends no request. Raises SecretError if a key is missing, or FeedError if the source cannot be searched."""
-        self._name, self._settings, self._key = name, settings, base_of(settings.instrument)
+        self._name = name
+        self._settings = settings
+        self._key = base_of(settings.instrument)
         self.streams: list[Stream] = [(NewsPublished, self._key)]
         self._fetch: Callable[[int, int], FetchedEvents[Event]]
         if settings.source == "edgar":
@@ -71,7 +73,9 @@ class _Filer:
     """A company at EDGAR."""
 
     def __init__(self, instrument: str) -> None:
-        self._edgar, self._instrument, self._read_at = Edgar(), instrument, 0
+        self._edgar = Edgar()
+        self._instrument = instrument
+        self._read_at = 0
 
     @cached_property
     def _company(self) -> Company:

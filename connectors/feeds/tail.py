@@ -32,7 +32,8 @@ class FileTail:
     def _reset(self) -> None:
         self.offset = self.line = 0
         """Number of bytes and of lines read."""
-        self._preceding, self._is_overlong = b"", False
+        self._preceding = b""
+        self._is_overlong = False
         self.header: list[str] = []
         self.separator = ","
 
@@ -70,7 +71,8 @@ class FileTail:
             if not found:
                 if len(block) < MAX_LINE_BYTES:
                     return
-                self._is_overlong, start = True, len(block)
+                self._is_overlong = True
+                start = len(block)
             self.offset += start
             self._preceding = (self._preceding + block[:start])[-_PRECEDING_BYTES:]
             yield found
@@ -87,12 +89,14 @@ class FileTail:
     def _end(self, block: bytes, start: int) -> int:
         """Return the end of the line that starts at `start`, or -1 if it is incomplete."""
         first = end = block.find(b"\n", start)
-        quotes, counted = 0, start
+        quotes = 0
+        counted = start
         while self.is_csv and end >= 0:
             quotes += block.count(b'"', counted, end)
             if quotes % 2 == 0:
                 return end
-            counted, end = end, block.find(b"\n", end + 1)
+            counted = end
+            end = block.find(b"\n", end + 1)
         is_stray = end < 0 <= first and start == 0 and len(block) == MAX_LINE_BYTES
         return first if is_stray else end
 

@@ -62,7 +62,8 @@ class TextPublisher:
 
     def __init__(self, kind: type[TextEvent], keys: Mapping[str, Sequence[str]]) -> None:
         self.streams: list[Stream] = [(kind, key) for key in keys]
-        self._kind, self._keys = kind, Keys(keys)
+        self._kind = kind
+        self._keys = Keys(keys)
         self._newest: dict[str, int] = {}
         self._mark: dict[str, int] = {}
 
@@ -93,7 +94,8 @@ class TextPublisher:
         matching = self._keys.of(*parts) if keys is None else keys
         if not matching:
             sink.skip("no key")
-        published, first_key = 0, dict[str, str | None]()
+        published = 0
+        first_key = dict[str, str | None]()
         for key in matching:
             keyed = msgspec.structs.replace(event, key=key, id=keyed_id(event.id, key, first_key))
             if is_resent and keyed.occurred_at < self._mark.get(key, 0) - OVERLAP_NS:

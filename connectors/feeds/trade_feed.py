@@ -30,8 +30,13 @@ class TradeFeed:
     """Publishes the trades of one symbol."""
 
     def __init__(self, venue: Any, symbol: str, key: str, sink: Sink, watch: InstrumentWatch, traits: Traits) -> None:  # noqa: ANN401
-        self._venue, self._symbol, self._key, self._sink, self._traits = venue, symbol, key, sink, traits
-        self._watch, self._began_ms = watch, sink.now() // NS_PER_MS
+        self._venue = venue
+        self._symbol = symbol
+        self._key = key
+        self._sink = sink
+        self._traits = traits
+        self._watch = watch
+        self._began_ms = sink.now() // NS_PER_MS
         self._turn = asyncio.Lock()
         """Keeps the stream and the requests that check it from publishing at the same time."""
         self._number: int | None = None
@@ -56,7 +61,8 @@ class TradeFeed:
         if not number.isdecimal():
             self._sink.refuse(f"{self._key}: the last trade has an id in another format, so gaps cannot be detected")
             return
-        self._number, self._ms = int(number), newest.occurred_at // NS_PER_MS
+        self._number = int(number)
+        self._ms = newest.occurred_at // NS_PER_MS
 
     async def watch(self) -> None:
         """Publish the missed trades, then new ones as they arrive by WebSocket, forever."""
@@ -173,7 +179,8 @@ class TradeFeed:
         if self._traits.consecutive and self._number is not None and number <= self._number:
             self._sink.skip("already published")
             return
-        sink, key = self._sink, self._key
+        sink = self._sink
+        key = self._key
         if self._traits.trade_type and trade["info"].get(self._traits.trade_type) in OFF_BOOK:
             sink.skip("outside the order book")
             if self._number == number - 1:  # else the next trade reports the gap
@@ -188,4 +195,5 @@ class TradeFeed:
         self._sink.put(event)
         if trade["timestamp"] > max(self._ms or 0, self._began_ms):
             self._watch.on_trade(event.price, event.occurred_at)
-        self._number, self._ms = number, max(self._ms or 0, event.occurred_at // NS_PER_MS)
+        self._number = number
+        self._ms = max(self._ms or 0, event.occurred_at // NS_PER_MS)

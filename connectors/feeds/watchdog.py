@@ -20,7 +20,8 @@ from quorum.schemas.events.market import BarClosed, QuoteTicked
 CHECK_S = 1.0
 IN_FLIGHT_NS = 5 * NS_PER_S
 """Time that a stream gets to deliver what was seen elsewhere first."""
-FIRST_PAUSE_NS, LONGEST_PAUSE_NS = 2 * NS_PER_MIN, 30 * NS_PER_MIN
+FIRST_PAUSE_NS = 2 * NS_PER_MIN
+LONGEST_PAUSE_NS = 30 * NS_PER_MIN
 """Time between reconnects, which also interrupt the healthy streams. It doubles while they do not help."""
 LULL_NS = 5 * NS_PER_MIN
 """Time without a new price after which a market no longer counts as active."""
@@ -39,7 +40,9 @@ class StreamWatch:
 
     def __init__(self, sink: Sink, key: str, kind: str, stale_s: float) -> None:
         """`kind` is `quotes`, `trades` or `bars`. With a `stale_s` of 0, the stream is never found dead."""
-        self._sink, self._key, self._stale_ns = sink, key, int(stale_s * NS_PER_S)
+        self._sink = sink
+        self._key = key
+        self._stale_ns = int(stale_s * NS_PER_S)
         self.name = f"the {kind} of {key}"
         self.heard_at = self._asked_at = sink.now()
         self.missed_at = 0
@@ -50,7 +53,9 @@ class StreamWatch:
 
     def heard(self) -> None:
         """Note that the stream has delivered something new."""
-        self.heard_at, self.missed_at, self._failing_since = self._sink.now(), 0, 0
+        self.heard_at = self._sink.now()
+        self.missed_at = 0
+        self._failing_since = 0
 
     def missed(self) -> None:
         """Note that the market has done something that the stream has not delivered."""
@@ -111,12 +116,15 @@ class InstrumentWatch:
 
     def on_quote(self, quote: QuoteTicked) -> bool:
         """Note a quote, and return whether it differs from the last one."""
-        last, last_seen_at, self._quoted_at = self.quote, self._quoted_at, quote.observed_at
+        last = self.quote
+        last_seen_at = self._quoted_at
+        self._quoted_at = quote.observed_at
         if last and _shown(last) == _shown(quote):
             return False
         if has_moved(last, quote):
             self._note_move(last_seen_at)
-        self.quote, self.is_quote_outdated = quote, False
+        self.quote = quote
+        self.is_quote_outdated = False
         return True
 
     def on_trade(self, price: float, at: int) -> None:
@@ -139,7 +147,8 @@ class InstrumentWatch:
 
     def _check_quote(self, price: float, traded_from: int) -> None:
         self.traded_at = max(self.traded_at, traded_from)
-        quote, slack = self.quote, price * QUOTE_TOLERANCE
+        quote = self.quote
+        slack = price * QUOTE_TOLERANCE
         if traded_from > (quote.observed_at if quote else self.quotes.heard_at):
             self.is_quote_outdated = not (quote and quote.bid - slack <= price <= quote.ask + slack)
             if self.is_quote_outdated:
@@ -154,7 +163,8 @@ class Watchdog:
 
     def __init__(self, kinds: Iterable[str], stale_s: float) -> None:
         """`kinds` are what the feed publishes."""
-        self._kinds, self._stale_s = [kind for kind in kinds if kind != "funding"], stale_s
+        self._kinds = [kind for kind in kinds if kind != "funding"]
+        self._stale_s = stale_s
         self._instruments: dict[str, InstrumentWatch] = {}
         self._reconnected_at = self._pause_ns = 0
 

@@ -28,7 +28,8 @@ from quorum.schemas.checks import MAX_CLOCK_SKEW_NS, check
 from quorum.schemas.errors import FeedError, QuorumError, RefusedError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
-TIMESTAMP, SIGNATURE = "X-Quorum-Timestamp", "X-Quorum-Signature"
+TIMESTAMP = "X-Quorum-Timestamp"
+SIGNATURE = "X-Quorum-Signature"
 MIN_SECRET_CHARS = 16
 _MAX_ITEMS = 1_000
 _REMEMBERED = 100_000
@@ -74,7 +75,8 @@ class WebhookServer:
     def __init__(self, name: str, settings: WebhookFeed) -> None:
         """Raises SecretError if the secret is missing, and FeedError if it is short enough to be guessed."""
         self.name = name
-        self._settings, self._secret = settings, secret_in(settings.secret_env)
+        self._settings = settings
+        self._secret = secret_in(settings.secret_env)
         if len(self._secret) < MIN_SECRET_CHARS:
             raise FeedError(f"feed {name}: {settings.secret_env} needs at least {MIN_SECRET_CHARS} characters")
         self._publishers = {kind: TextPublisher(kind, settings.keys) for kind in (NewsPublished, TweetPosted)}
@@ -208,7 +210,8 @@ class WebhookServer:
 
     def _allow(self, event: Event, key: str) -> None:
         """Refuse types and keys that the settings do not name. A text without a key gets its keys from its words."""
-        kind, name = type(event), type(event).__name__
+        kind = type(event)
+        name = type(event).__name__
         if kind not in dict(self.streams):
             allowed = " and ".join(EVENT_TYPES[each].__name__ for each in self._settings.publish)
             raise _Refusal(403, f"{name} is not accepted here, only {allowed}; see `publish` in the settings")
@@ -229,7 +232,8 @@ class WebhookServer:
         if posted.published_at and published_at is None:
             raise _Refusal(422, "published_at is not a valid time; write it as 2024-01-02T10:00:00Z")
         source = posted.source or posted.author or self._settings.source or self.name
-        title, text = plain_text(posted.title), plain_text(posted.text)
+        title = plain_text(posted.title)
+        text = plain_text(posted.text)
         if not title and not text:
             raise _Refusal(422, "title and text are both empty; set at least one")
         id_ = posted.id or (address_id(posted.url) if posted.url else content_id(source, published_at, title or text))

@@ -38,7 +38,8 @@ _SEARCHABLE_NS = (7 * 86_400 - 120) * NS_PER_S
 """How far back recent search may reach. It covers seven days and rejects older start times."""
 _OVERLAP_NS = 30 * NS_PER_S
 """Overlap of a search with what has been published, because posts do not arrive in the order of their ids."""
-_NETWORK_STEP_S, _NETWORK_MOST_S = 0.25, 16.0
+_NETWORK_STEP_S = 0.25
+_NETWORK_MOST_S = 16.0
 _BACKOFFS_S = {"limited": (60.0, 900.0), "broken": (5.0, 320.0)}
 """First and longest wait by kind of failure. After a network error, it grows in steps from 0."""
 
@@ -50,11 +51,13 @@ class X(HttpFeed):
 
     def __init__(self, name: str, settings: XFeed) -> None:
         """Raises SecretError if the token is missing or not bound to `url`, and FeedError if a rule is too long."""
-        token, publisher = key_for(settings.url, settings.bearer_token_env), TextPublisher(TweetPosted, settings.keys)
+        token = key_for(settings.url, settings.bearer_token_env)
+        publisher = TextPublisher(TweetPosted, settings.keys)
         advice = f"check the token in {settings.bearer_token_env} and its access level"
         headers = {"Authorization": f"Bearer {token}"}
         super().__init__(name, settings.url.rstrip("/"), publisher, secret=token, headers=headers, if_denied=advice)
-        self._settings, self._failures = settings, Counter[str]()
+        self._settings = settings
+        self._failures = Counter[str]()
         self._rules = {key: _rule(name, key, words, settings.query) for key, words in settings.keys.items()}
 
     def wait_s(self, failure: Failure) -> float:

@@ -38,10 +38,12 @@ class YahooStocks(_Exchange):  # type: ignore[misc]
         if settings.transport != "rest" or settings.depth > 1 or not {"bars", "quotes"}.issuperset(settings.publish):
             raise FeedError("exchange yahoo: needs `transport: rest`, and has only daily bars and quotes without depth")
         super().__init__({"id": "yahoo"})
-        self._symbols, self.retry_at = settings.symbols, 0.0
+        self._symbols = settings.symbols
+        self.retry_at = 0.0
         self.has = {"fetchOHLCV": True, "fetchBidsAsks": True, "fetchActions": True}
         self.has |= {"fetchOrderBook": False, "fetchCurrencies": False}
-        self.timeframes, self.features = {"1d": "1d"}, {"spot": {"fetchOHLCV": {"limit": 10_000}}}
+        self.timeframes = {"1d": "1d"}
+        self.features = {"spot": {"fetchOHLCV": {"limit": 10_000}}}
 
     async def fetch_markets(self, _params: object = None) -> list[Row]:
         """Return the stocks that have recent prices."""
@@ -58,7 +60,8 @@ class YahooStocks(_Exchange):  # type: ignore[misc]
         for symbol in symbols:
             minutes = _candles(await asyncio.to_thread(_history, symbol, period="1d", interval="1m"))
             if minutes and minutes[-1][0] >= self.milliseconds() - MAX_PRICE_AGE_MS:
-                price, size = minutes[-1][4], sum(each[5] for each in minutes) / len(minutes)
+                price = minutes[-1][4]
+                size = sum(each[5] for each in minutes) / len(minutes)
                 found[symbol] = {"symbol": symbol, "bid": price, "ask": price, "bidVolume": size, "askVolume": size}
         return found
 
@@ -97,7 +100,8 @@ def _announced(symbol: str, days: Sequence[Row]) -> Iterator[Announced]:
 
 def _as_traded(days: Sequence[Row]) -> list[Row]:
     """Undo Yahoo's division of earlier prices and dividends by every split up to today."""
-    traded, shares = [], 1.0
+    traded = []
+    shares = 1.0
     for day in reversed(days):
         amounts = {name: day[name] * shares for name in (*PRICES, "Dividends", "Capital Gains") if name in day}
         traded.append(day | amounts | {"Volume": day["Volume"] / shares})

@@ -43,7 +43,8 @@ def with_calendars(data: dict[str, Any]) -> dict[str, Any]:
     A calendar with `sessions` is the book's own. One without adds its dates to the exchange's, and its special days
     replace the exchange's holidays. Raises BookError for an unknown name.
     """
-    listed, defined = data.get("instruments"), data.get("calendars", {})
+    listed = data.get("instruments")
+    defined = data.get("calendars", {})
     if not isinstance(listed, list) or not isinstance(defined, dict):
         return data
     for i, instrument in enumerate(listed):
@@ -57,7 +58,8 @@ def with_calendars(data: dict[str, Any]) -> dict[str, Any]:
                 " or list its sessions under `calendars`"
             )
         hours = dict(_ALL_HOURS) if name == ALWAYS else stored(names()[name])
-        if isinstance(opened := own.get("special_days"), dict):
+        opened = own.get("special_days")
+        if isinstance(opened, dict):
             hours["holidays"] = [day for day in hours.get("holidays", ()) if day not in opened]
         defined = defined | {name: hours | {field: _joined(hours.get(field), value) for field, value in own.items()}}
     return data | {"calendars": defined}

@@ -26,7 +26,8 @@ def read_parquet(
     columns listed in `coded` are returned dictionary-encoded.
     """
     source = data if isinstance(data, pa.NativeFile) else pa.BufferReader(data)
-    metadata, packed = pq.read_metadata(source), source.size()
+    metadata = pq.read_metadata(source)
+    packed = source.size()
     check_unpacked(place, metadata.num_rows * metadata.num_columns * _NUMBER_BYTES, packed)
     texts = [name for name in repeated_texts(metadata) if name not in coded]
     is_large = packed > _SMALL_BYTES

@@ -26,7 +26,8 @@ FREE_BYTES = 256 << 20
 """Any file may expand to this size, regardless of its ratio."""
 MAX_LINE_BYTES = 16 << 20
 BLOCK_BYTES = 64 << 10
-_STORED, _DEFLATED = 0, 8
+_STORED = 0
+_DEFLATED = 8
 
 
 def check_unpacked(place: object, size: int, packed: int) -> None:
@@ -61,7 +62,10 @@ def unpacked(packed: BinaryIO, place: object, size: int) -> BinaryIO:
 
 class _Bounded(io.RawIOBase):
     def __init__(self, packed: BinaryIO, place: object, size: int) -> None:
-        self._packed, self._place, self._size, self._read = packed, place, size, 0
+        self._packed = packed
+        self._place = place
+        self._size = size
+        self._read = 0
         self._stream = gzip.GzipFile(fileobj=packed)
 
     def readable(self) -> bool:

@@ -85,7 +85,8 @@ class _Reader:
     """Builds values from the YAML parser's events one by one, so that parsing stops as soon as a limit is exceeded."""
 
     def __init__(self, events: Iterator[Any], *, texts_only: bool) -> None:
-        self._events, self._texts_only = events, texts_only
+        self._events = events
+        self._texts_only = texts_only
         self._shared: dict[str, _Shared | None] = {}
         """Shared values by name; None while the value is being read."""
         self._size = 0
@@ -98,7 +99,8 @@ class _Reader:
             return None
         value = self._value(next(self._events), 0)
         next(self._events)
-        if not isinstance(more := next(self._events), yaml.StreamEndEvent):
+        more = next(self._events)
+        if not isinstance(more, yaml.StreamEndEvent):
             _refuse(more, "a second document starts here; a file may contain only one")
         return value
 

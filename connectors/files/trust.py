@@ -19,7 +19,8 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.errors import BookError
 
-WITHOUT_KEYS, FOLDERS = "without-keys", "folders"
+WITHOUT_KEYS = "without-keys"
+FOLDERS = "folders"
 """Subfolders of the trust folder."""
 
 

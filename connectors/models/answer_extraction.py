@@ -63,7 +63,8 @@ def opinion_in(text: str, request: VerdictRequested, looked_up: Sequence[str] = 
     Raises AnswerError if there is not exactly one valid answer, or if it may be a draft or copied from a text that the
     model was shown. `looked_up` has the texts that tools have returned to it.
     """
-    answer, symbols = _only_object(text), symbols_of(request)
+    answer = _only_object(text)
+    symbols = symbols_of(request)
     opinion = parse(answer, symbols)
     parts = [part for part in as_shown(request).prompt if isinstance(part, TextPart | Passage)]
     heard = [part.text for part in request.prompt if isinstance(part, OpinionPart) and not part.is_own]
@@ -95,7 +96,8 @@ def _only_object(text: str) -> str:
     end = 0
     for match in islice(_OBJECT.finditer(text), MAX_OBJECTS):
         if match.start() >= end:
-            start, end = match.start(), _end_of_object(text, match.start())
+            start = match.start()
+            end = _end_of_object(text, match.start())
             if _ACTION.search(text, start, end):
                 if _ACTION.search(text, 0, start) or _ACTION.search(text, end):
                     raise AnswerError(_SEVERAL)

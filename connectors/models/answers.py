@@ -27,7 +27,8 @@ TOOL_TEXT = "Give your vote on the question. Call this once, with all that you h
 MAX_ANSWER_BYTES = 200_000
 """Maximum size of an answer. An answer with every text at its limit is longer, but no model writes one."""
 MAX_REASON_CHARS = 300
-CASH, ROUNDING = "CASH", 0.02
+CASH = "CASH"
+ROUNDING = 0.02
 """The name under which models list cash among portfolio weights, and the tolerance for its weight.
 
 The cash weight is ignored, unless it exceeds what the other weights leave by more than the tolerance.
@@ -159,7 +160,8 @@ def grammar_schema(symbols: Symbols = ONE_INSTRUMENT) -> dict[str, Any]:
     A grammar cannot bound a fraction, so the allowed confidences, sizes and weights are enumerated. The limits on texts
     keep a small model from running on.
     """
-    schema, shares = strict_schema(symbols), [twentieths / 20 for twentieths in range(21)]
+    schema = strict_schema(symbols)
+    shares = [twentieths / 20 for twentieths in range(21)]
     bounds: dict[str, dict[str, Any]] = {
         "reasoning": {"maxLength": 800},
         "key_factors": {"maxItems": 5, "items": {"type": "string", "maxLength": 120}},
@@ -214,7 +216,8 @@ def parse(arguments: bytes | str, symbols: Symbols = ONE_INSTRUMENT) -> Opinion:
 
 def _of_weights(fields: dict[str, Any], symbols: Symbols) -> dict[str, Any]:
     """Return the fields of an opinion on a portfolio. An unknown symbol may stand for another, which would be sold."""
-    if not isinstance(weights := fields.get("weights"), dict) or fields.keys() & {"action", "keeps", *OPTIONAL}:
+    weights = fields.get("weights")
+    if not isinstance(weights, dict) or fields.keys() & {"action", "keeps", *OPTIONAL}:
         raise _unfit("", "a vote on the portfolio has reasoning, weights by symbol and confidence")
     cash = [weights.pop(name) or 0 for name in list(weights) if name.upper() == CASH and name not in symbols]
     for symbol, weight in weights.items():

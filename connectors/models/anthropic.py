@@ -85,7 +85,8 @@ class Messages(HttpProvider):
         return Wording(fields, has_system_role=False)
 
     def _request(self, prompt: Rendered, wording: Wording, reply_tokens: int) -> dict[str, Any]:
-        messages, extra = [{"role": "user", "content": prompt.user}], self._extra | wording.fields
+        messages = [{"role": "user", "content": prompt.user}]
+        extra = self._extra | wording.fields
         extra["tools"] = [extra["tools"][0] | {"input_schema": answer_schema(prompt.symbols)}]
         system: object = prompt.system
         if self._may_cache and time.monotonic() < self._answered_at + CACHED_FOR_S:
@@ -103,7 +104,8 @@ class Messages(HttpProvider):
         own["tools"] = [
             {"name": f.name, "description": f.description or "", "input_schema": f.schema} for f in functions
         ]
-        if isinstance(choice := chat.tool_choice, OfferedTool):
+        choice = chat.tool_choice
+        if isinstance(choice, OfferedTool):
             own["tool_choice"] = {"type": "tool", "name": choice.function.name}
         elif choice:
             own["tool_choice"] = {"type": choice.replace("required", "any")}
@@ -121,14 +123,16 @@ class Messages(HttpProvider):
             block = blocks[each["index"]]
             for name, piece in (("text", "text"), ("streamed_input", "partial_json")):
                 block[name] = block.get(name, "") + each["delta"].get(piece, "")
-        start, end = of_type["message_start"][0]["message"], of_type["message_delta"][-1]
+        start = of_type["message_start"][0]["message"]
+        end = of_type["message_delta"][-1]
         final = {name: count for name, count in as_dict(end.get("usage")).items() if count is not None}
         usage = as_dict(start.get("usage")) | {"output_tokens": None} | final
         return start | end["delta"] | {"content": list(blocks.values()), "usage": usage}
 
     def _reply(self, body: bytes, *, in_chat: bool = False) -> Reply:
         message = msgspec.json.decode(body, type=_Message)
-        usage, self._answered_at = as_dict(message.usage), time.monotonic()
+        usage = as_dict(message.usage)
+        self._answered_at = time.monotonic()
         for_an_hour = tokens_of(usage.get("cache_creation"), "ephemeral_1h_input_tokens")
         prompt = [tokens_of(usage, name) for name in ("input_tokens", *filter(usage.get, _CACHED_TOKENS))]
         return reply_of(

@@ -79,8 +79,10 @@ def invoke(method: Callable[..., object], shape: type[T], within_s: float, **req
 
 def _refused(response: dict[str, Any]) -> CallError:
     """Return the CallError for a response that the SDK reports as an error."""
-    error, metadata = response.get("Error", {}), response.get("ResponseMetadata", {})
-    status, code = metadata.get("HTTPStatusCode"), error.get("Code")
+    error = response.get("Error", {})
+    metadata = response.get("ResponseMetadata", {})
+    status = metadata.get("HTTPStatusCode")
+    code = error.get("Code")
     if not isinstance(status, int):
         return connection_lost()
     if status == HTTPStatus.BAD_REQUEST and code in _THROTTLED:

@@ -90,7 +90,8 @@ class Converse:
         """Send the question once. Raises CallError. A read may take `longest_s` even if `within_s` is shorter."""
         system, user, symbols = corrected(rendered, correction)
         form = {name: answer_schema(symbols)[name] for name in _FIELDS}
-        tool, model = OfferedTool(Function(TOOL, TOOL_TEXT, form)), self._settings["modelId"]
+        tool = OfferedTool(Function(TOOL, TOOL_TEXT, form))
+        model = self._settings["modelId"]
         chat = Chat(model=model, messages=[Message("system", system), Message("user", user)], tools=[tool])
         with self._dialect.attempt() as wording:
             if wording.fields["tool_choice"]["type"] == "tool":
@@ -126,7 +127,8 @@ class Converse:
         return invoke(self._converse, _Converse, within_s, **request, **self._settings)
 
     def _reply(self, response: _Converse, *, in_chat: bool = False) -> Reply:
-        blocks, router = response.output.message.content, as_dict(response.trace).get("promptRouter")
+        blocks = response.output.message.content
+        router = as_dict(response.trace).get("promptRouter")
         prompt, reply, total = (tokens_of(response.usage, f"{name}Tokens") for name in ("input", "output", "total"))
         return reply_of(
             (block.text for block in blocks if block.text is not None),

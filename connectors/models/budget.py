@@ -134,7 +134,8 @@ class CappedBudget:
 
         It runs in the thread that caused the alert, without a lock held.
         """
-        self._budget, self._alert = budget, alert
+        self._budget = budget
+        self._alert = alert
         self._lock = threading.Lock()
         self._accounts: dict[tuple[str, Span, int], _Account] = {}
         self._open: dict[Hold, tuple[list[_Account], bool]] = {}
@@ -250,7 +251,8 @@ class CappedBudget:
         """Yield the accounts that a call of `model` at `at` draws on, creating missing ones."""
         own = {model: self._budget.models[model]} if model in self._budget.models else {}
         for (name, caps), (span, length_ns) in product({ALL: self._budget, **own}.items(), _WINDOWS_NS.items()):
-            cap, window = getattr(caps, f"per_{span}_usd"), at // length_ns if length_ns else 0
+            cap = getattr(caps, f"per_{span}_usd")
+            window = at // length_ns if length_ns else 0
             if cap is not None and (in_run or span != "run"):
                 if (name, span, window) not in self._accounts:
                     self._forget(span, window - PAST_WINDOWS)

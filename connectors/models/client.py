@@ -98,7 +98,8 @@ class _Room:
     """The limit of a model's replies, which may grow if the book sets none."""
 
     def __init__(self, settings: ModelSettings) -> None:
-        self._first, self._most = settings.first_reply_tokens, settings.most_reply_tokens
+        self._first = settings.first_reply_tokens
+        self._most = settings.most_reply_tokens
         self.tokens = self._first
         self.most_billed = 0
         """Most reply tokens billed for one call. Some services do not count thinking against the limit."""
@@ -109,14 +110,19 @@ class _Room:
         has_thought = len(error.reply.text) < limit or not error.reply.text.lstrip().startswith(("{", "`"))
         if error.is_cut_off and has_thought and limit == self._first < self._most:
             self.tokens = self._most if self.tokens == limit else self.tokens
-            error.outcome, error.detail = "unavailable", f"the model used up its {limit:,} tokens by thinking"
+            error.outcome = "unavailable"
+            error.detail = f"the model used up its {limit:,} tokens by thinking"
         elif error.is_cut_off and 0 < error.reply.reply_tokens < self._first < limit:
-            self.tokens, error.may_retry = self._first, False
-            error.outcome, error.detail = "unavailable", "the server cut the reply off early; give it a larger context"
+            self.tokens = self._first
+            error.may_retry = False
+            error.outcome = "unavailable"
+            error.detail = "the server cut the reply off early; give it a larger context"
         elif "greater than `thinking.budget_tokens`" in error.complaint:  # Claude's least budget is our first limit
-            self.tokens, error.is_reworded = self._most, limit < self._most
+            self.tokens = self._most
+            error.is_reworded = limit < self._most
         elif limit > self._first and "token" in error.complaint and not error.is_reworded:
-            self.tokens, error.is_reworded = min(self.tokens, limit // 2), True
+            self.tokens = min(self.tokens, limit // 2)
+            error.is_reworded = True
 
 
 class ModelClient:
@@ -135,12 +141,18 @@ class ModelClient:
 
         Raises BookError if the model's price is unknown.
         """
-        self._name, self._settings, self.provider = name, settings, provider
-        self._budget, self._emit, self._clock = budget, emit, clock
-        self._price, self._batch_price = price_of(settings), price_of(settings, in_batch=True)
+        self._name = name
+        self._settings = settings
+        self.provider = provider
+        self._budget = budget
+        self._emit = emit
+        self._clock = clock
+        self._price = price_of(settings)
+        self._batch_price = price_of(settings, in_batch=True)
         self.parameters = parameters_sha256(settings)
         self._calls: Calls[Reply] = Calls()
-        self._room, self._pause = _Room(settings), Pause(WAIT_S)
+        self._room = _Room(settings)
+        self._pause = Pause(WAIT_S)
         self._surcharge_usd: dict[int, Decimal] = {}
         """Most that one call was charged above its price, by day. Later calls of that day reserve it too."""
 
@@ -153,7 +165,8 @@ class ModelClient:
     def vote(self, request: VerdictRequested, rendered: Rendered, until: float, step: CallPosition) -> Answer:
         """Ask the model for its vote on a rendered prompt. `until` is the deadline, as a `time.monotonic()` value."""
         calls: list[CompletedCall] = []
-        correction, is_retry = "", False
+        correction = ""
+        is_retry = False
         for attempt in range(1, MAX_LESSONS + 3):
             if until - time.monotonic() < MIN_CALL_S:
                 return self._answer(calls, "timeout", "no time is left for a call")
@@ -170,7 +183,8 @@ class ModelClient:
                 continue
             if is_retry or not call.result.may_retry or not _wait_for_retry(call.result, until):
                 break
-            correction, is_retry = call.result.detail if call.result.outcome == "unparsable" else "", True
+            correction = call.result.detail if call.result.outcome == "unparsable" else ""
+            is_retry = True
         return self._answer(calls)
 
     @property
@@ -212,7 +226,8 @@ class ModelClient:
         step: CallPosition,
     ) -> CompletedCall:
         """Ask for a vote once."""
-        limit, sent = self.reply_limit, rendered.system + rendered.user
+        limit = self.reply_limit
+        sent = rendered.system + rendered.user
 
         def ask(within_s: float) -> tuple[Opinion | CallError, Reply]:
             reply = self._send(lambda left_s: self.provider.call(rendered, correction, left_s, limit), sent, within_s)
@@ -251,7 +266,8 @@ class ModelClient:
         cost = NOTHING  # cost if the call is never made
         try:
             self._emit(started)
-            cost, begun = started.worst_cost_usd, time.monotonic()
+            cost = started.worst_cost_usd
+            begun = time.monotonic()
             call = self._billed(*ask(until - begun), self._price, cost)
             cost = call.cost_usd
             self._emit(self._end_event(request, started, call, round((time.monotonic() - begun) * 1000)))
@@ -268,8 +284,10 @@ class ModelClient:
         self, request: VerdictRequested, sent: Rendered, attempt: int, limit: int, *, in_batch: bool = False
     ) -> ModelCallStarted:
         """Return the event to log before a model call, with its worst-case cost for a reply of up to `limit` tokens."""
-        at, price = self._clock(), self._batch_price if in_batch else self._price
-        tokens, surcharge = max(limit, self._room.most_billed), self._surcharge_usd.get(at // NS_PER_DAY, NOTHING)
+        at = self._clock()
+        price = self._batch_price if in_batch else self._price
+        tokens = max(limit, self._room.most_billed)
+        surcharge = self._surcharge_usd.get(at // NS_PER_DAY, NOTHING)
         for call in self._budget.overruns(self.parameters):  # what earlier processes have learned
             tokens = max(tokens, call.reply_tokens)
             if call.observed_at // NS_PER_DAY == at // NS_PER_DAY:
@@ -296,8 +314,14 @@ class ModelClient:
 
     def _billed(self, result: Opinion | CallError | None, reply: Reply, price: Price, worst: Decimal) -> CompletedCall:
         """Return a call with its cost, which is the worst case if its tokens are unknown."""
-        prompt, said = reply.prompt_tokens, reply.reply_tokens
-        cost = worst if min(prompt, said) < 0 else price.cost(prompt, said, reply.cached) if prompt + said else NOTHING
+        prompt = reply.prompt_tokens
+        said = reply.reply_tokens
+        if min(prompt, said) < 0:
+            cost = worst
+        elif prompt + said:
+            cost = price.cost(prompt, said, reply.cached)
+        else:
+            cost = NOTHING
         self._room.most_billed = max(self._room.most_billed, said)
         if reply.charged_usd > cost:
             day = self._clock() // NS_PER_DAY

@@ -42,7 +42,8 @@ MAX_TEXTS = 25
 """Maximum number of texts per call."""
 MAX_TEXT_BYTES = 5000
 """Maximum size of a text in UTF-8; longer texts are truncated."""
-UNIT_CHARS, MIN_UNITS = 100, 3
+UNIT_CHARS = 100
+MIN_UNITS = 3
 """Each text is charged per started unit of 100 characters, with a minimum of 3 units."""
 USD_PER_UNIT = Decimal("0.0001")
 """From https://aws.amazon.com/comprehend/pricing/ in June 2026, without the discount for large volumes."""
@@ -102,11 +103,18 @@ class ComprehendVoter:
 
     def __init__(self, name: str, parameters: str, budget: Budget, emit: Emit, clock: Callable[[], int]) -> None:
         """Raises BookError as `Comprehend` does."""
-        self._name, self._parameters, self._budget, self._emit, self._clock = name, parameters, budget, emit, clock
-        self._service, self._turn, self._scores = Comprehend(), Lock(), dict[str, float]()
+        self._name = name
+        self._parameters = parameters
+        self._budget = budget
+        self._emit = emit
+        self._clock = clock
+        self._service = Comprehend()
+        self._turn = Lock()
+        self._scores = dict[str, float]()
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
-        until, costs = time.monotonic() + within_s - SPARE_S, list[Decimal]()
+        until = time.monotonic() + within_s - SPARE_S
+        costs = list[Decimal]()
         with self._turn:
             for oldest in list(islice(self._scores, max(len(self._scores) - CACHED_TEXTS, 0))):
                 del self._scores[oldest]
@@ -128,7 +136,9 @@ class ComprehendVoter:
         """Make one call between its two events, and add its cost to `costs`. Raises OverBudgetError or CallError."""
         if until - time.monotonic() < MIN_CALL_S:
             raise CallError("timeout", "no time is left for a call", was_asked=False)
-        at, price, attempt = self._clock(), cost(texts), len(costs) + 1
+        at = self._clock()
+        price = cost(texts)
+        attempt = len(costs) + 1
         about: dict[str, Any] = {"key": request.book, "book": request.book, "model": self._name}
         about |= {"occurred_at": at, "observed_at": at}
         started = ModelCallStarted(

@@ -57,7 +57,8 @@ class Dialect:
     """The request fields that one model's server accepts, as learned so far from the requests that it has rejected."""
 
     def __init__(self, model_id: str, first: Wording) -> None:
-        self._model_id, self.wording = model_id, first
+        self._model_id = model_id
+        self.wording = first
 
     @contextmanager
     def attempt(self) -> Iterator[Wording]:

@@ -21,7 +21,8 @@ _MODEL_ID = re.compile(r"((models|tunedModels)/)?[A-Za-z0-9][A-Za-z0-9._-]*")
 class GenerateContent(LibraryProvider):
     """A model called through the Gemini API."""
 
-    name, totals = "gemini", "usageMetadata"
+    name = "gemini"
+    totals = "usageMetadata"
 
     def _build_model(self, model_id: str, client: httpx2.AsyncClient) -> Model:
         if not _MODEL_ID.fullmatch(model_id):

@@ -36,8 +36,11 @@ class HttpProvider(ABC):
 
     def __init__(self, settings: ModelSettings, longest_s: float) -> None:
         """Raises BookError or SecretError as `address_of` does. Each call has its own time limit."""
-        self._sdk, address = import_module(self.name), address_of(settings)
-        self._model_id, self._extra, self._secret = settings.model_id, extra_body_of(settings), address.secret
+        self._sdk = import_module(self.name)
+        address = address_of(settings)
+        self._model_id = settings.model_id
+        self._extra = extra_body_of(settings)
+        self._secret = address.secret
         self._streams, client = settings.stream, http_client(address, self._sdk.DefaultHttpxClient)
         weakref.finalize(self, client.close)  # it keeps connections open
         options = {"api_key": address.key, "base_url": address.url, "max_retries": 0, "http_client": client}
@@ -92,7 +95,8 @@ class HttpProvider(ABC):
 
     def _exchange(self, request: dict[str, Any], within_s: float) -> bytes:
         """Send a request and return the body of a response that is no error. Raises CallError without the key."""
-        limit, request = TimeLimit(within_s), request | ({"stream": True} if self._streams else {})
+        limit = TimeLimit(within_s)
+        request = request | ({"stream": True} if self._streams else {})
         with self._as_call_errors(within_s), self._send(model=self._model_id, timeout=limit.timeout, **request) as sent:
             body, events = receive(sent.http_response, limit, self._secret)
             return body if events is None else msgspec.json.encode(self._joined(events))

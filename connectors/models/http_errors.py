@@ -50,7 +50,8 @@ def refusal(
 
     Headers are never quoted, the message only if it cannot contain a key, and `secret` never.
     """
-    error_code, is_broken = error_code_of(code, secret), status >= Status.INTERNAL_SERVER_ERROR
+    error_code = error_code_of(code, secret)
+    is_broken = status >= Status.INTERNAL_SERVER_ERROR
     otherwise = "the provider fails" if is_broken else "the provider does not take the request"
     outcome, may_have_run, what = _STATUSES.get(status, ("unavailable", False, otherwise))
     is_filtered = error_code in _FILTERED or _FILTERED_TEXT in str(message)
@@ -81,7 +82,8 @@ def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = No
     Gateways send errors with HTTP 200. The status is then the one in the body, or else that of a bad gateway.
     """
     error = _unwrapped(body)
-    fields, message = as_dict(error), " ".join(_messages(error))
+    fields = as_dict(error)
+    message = " ".join(_messages(error))
     if _CUT_OFF in message or str(fields.get("failed_generation")).startswith("max completion tokens"):
         return CallError("unparsable", TOO_LONG, may_retry=True, is_cut_off=True)
     if fields.get("code") in _BAD_OUTPUT:  # the model has run, so the call is not free

@@ -101,7 +101,9 @@ class LibraryProvider(ABC):
 
     def __init__(self, settings: ModelSettings, longest_s: float) -> None:
         """Raises BookError or SecretError as `address_of` does. Each call has its own time limit."""
-        self._address, self._extra, self._streams = address_of(settings), extra_body_of(settings), settings.stream
+        self._address = address_of(settings)
+        self._extra = extra_body_of(settings)
+        self._streams = settings.stream
         self._http = http_client(self._address, partial(httpx2.Client, limits=httpx2.Limits(max_connections=None)))
         weakref.finalize(self, self._http.close)  # it keeps connections open
         offline = httpx2.AsyncClient(transport=_ThroughCall(), trust_env=False, timeout=SDK_TIMEOUT_S)
@@ -170,7 +172,8 @@ class LibraryProvider(ABC):
 
     def _send(self, request: httpx2.Request, limit: TimeLimit, reply_tokens: int) -> Received:
         """Send the library's request with the key, the limit and the book's `extra_body`. Raises CallError."""
-        own, secret = httpx2.URL(self._address.url), self._address.secret
+        own = httpx2.URL(self._address.url)
+        secret = self._address.secret
         url = own.copy_with(raw_path=request.url.raw_path)  # whichever host the library has chosen
         headers = {name: value for name, value in request.headers.items() if name not in ("host", "content-length")}
         headers |= self._credentials()

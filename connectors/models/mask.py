@@ -38,7 +38,8 @@ from quorum.schemas.prompts import MASKED_LEVEL, mask_factors
 
 Q = TypeVar("Q", bound=QuestionEvent)
 BASE = MASKED_LEVEL
-LOWEST, HIGHEST = BASE / 2, BASE * 2
+LOWEST = BASE / 2
+HIGHEST = BASE * 2
 """A number outside this range is not taken for a price on the masked scale."""
 MASKED_AT = 29_220 * NS_PER_DAY
 """The time of every masked question: 2050-01-01, of which no model remembers anything."""
@@ -48,7 +49,11 @@ NOTE = (
     "Prices are scaled so that the last price is 100; answer on that scale. ASSET in a text is the instrument."
     " Volumes are scaled so that the mean of each table is 100."
 )
-ASSET, NAME, DATE, NUMBER, LINK = "ASSET", "NAME", "DATE", "NUMBER", "URL"
+ASSET = "ASSET"
+NAME = "NAME"
+DATE = "DATE"
+NUMBER = "NUMBER"
+LINK = "URL"
 _INSIDE_FROM = 7
 """A spelling of this length, or one without vowels, is also found inside a word: `BitcoinPrice`, `NewsBTC`."""
 _PAIR = r"(?:[-/]?(?i:usd[tc]?|eur|gbp|jpy|cny|perp))?"
@@ -191,7 +196,8 @@ def relabeled(request: Q, instrument: str, at: int) -> Q:
 
     def moved(part: PromptPart) -> PromptPart:
         if isinstance(part, PricePart):
-            longs, shorts = tuple(map(trade, part.similar_longs)), tuple(map(trade, part.similar_shorts))
+            longs = tuple(map(trade, part.similar_longs))
+            shorts = tuple(map(trade, part.similar_shorts))
             part = replace(part, instrument=instrument, similar_longs=longs, similar_shorts=shorts)
         elif isinstance(part, TermsPart) and part.asked_at:
             part = replace(part, asked_at=part.asked_at + shift)
@@ -251,7 +257,8 @@ def masked_text(
     `names` are hidden too. `rebased` returns an amount on the question's scale, or None if it is no likely price.
     `called` is the instrument's own name, if the book states it.
     """
-    ticker, own = base_of(instrument), names_of(instrument, called)
+    ticker = base_of(instrument)
+    own = names_of(instrument, called)
     venue = venue_of(instrument)
     others = [_spelled(word) for group in SPELLINGS for word in group]
     text = _LINKS.sub(LINK, text)
@@ -275,7 +282,8 @@ def _replace(text: str, patterns: Sequence[str], by: str) -> str:
 
 
 def _amount(match: re.Match[str], rebased: Callable[[float], float | None]) -> str:
-    digits, unit = match["digits"], (match["unit"] or "").strip().lower()
+    digits = match["digits"]
+    unit = (match["unit"] or "").strip().lower()
     if unit == "%" or not (match["currency"] or unit or len(digits) > _SMALL_DIGITS):
         return match[0]
     price = rebased(float(digits.replace(",", "")) * (1000 if unit else 1)) if unit in ("", "k") else None

@@ -114,13 +114,15 @@ class ChatCompletions(HttpProvider):
 
     def _first_wording(self, settings: ModelSettings, address: Address) -> Wording:
         fields = chosen_fields(settings) | ({"stream_options": {"include_usage": True}} if settings.stream else {})
-        strict, bounded = _format_of(strict_schema()), _format_of(grammar_schema())
+        strict = _format_of(strict_schema())
+        bounded = _format_of(grammar_schema())
         if address.is_own:  # many other servers ignore this name for the limit
             return Wording(fields | {"response_format": strict}, limit="max_completion_tokens")
         return Wording(fields | {"response_format": bounded}, plainer_format=strict)
 
     def _request(self, prompt: Rendered, wording: Wording, reply_tokens: int) -> dict[str, Any]:
-        system, fields = prompt.system if prompt.symbols else f"{prompt.system}\n\n{FORM}", wording.fields
+        system = prompt.system if prompt.symbols else f"{prompt.system}\n\n{FORM}"
+        fields = wording.fields
         if prompt.symbols and "json_schema" in fields.get("response_format", ()):
             schema_of = grammar_schema if wording.plainer_format else strict_schema
             fields = fields | {"response_format": _format_of(schema_of(prompt.symbols))}
@@ -143,7 +145,9 @@ class ChatCompletions(HttpProvider):
 
     def _joined(self, events: list[Json]) -> object:
         deltas: list[Json] = []
-        stop, model, usage = "", "", Json()
+        stop = ""
+        model = ""
+        usage = Json()
         for event in events:
             for choice in event.get("choices") or ():
                 deltas.append(choice.get("delta") or {})
@@ -161,18 +165,18 @@ class ChatCompletions(HttpProvider):
         completion = msgspec.json.decode(body, type=_Completion)
         if not completion.choices:
             raise unreadable()
-        first, tokens = completion.choices[0], _tokens(as_dict(completion.usage))
+        first = completion.choices[0]
+        tokens = _tokens(as_dict(completion.usage))
         charged = _charged(as_dict(completion.usage) if self._is_router else {})
         calls = first.message.calls if in_chat else []
         never_ran = not (calls or first.message.text or first.message.refusal or any(tokens))
         if first.error or first.finish_reason in _BROKEN_OFF or (never_ran and first.finish_reason in (None, "stop")):
-            error, billed = (
-                refusal_in(first.error, 200, secret=self._secret),
-                Reply(prompt_tokens=tokens[0], reply_tokens=tokens[1], charged_usd=charged),
-            )
+            error = refusal_in(first.error, 200, secret=self._secret)
+            billed = Reply(prompt_tokens=tokens[0], reply_tokens=tokens[1], charged_usd=charged)
             raise CallError(error.outcome, error.detail, billed, may_retry=error.may_retry)
         texts = (choice.message.refusal or choice.message.text for choice in completion.choices)
-        details, refused = as_dict(completion.usage).get("prompt_tokens_details"), bool(first.message.refusal)
+        details = as_dict(completion.usage).get("prompt_tokens_details")
+        refused = bool(first.message.refusal)
         cached = tokens_of(details, "cached_tokens"), tokens_of(details, "cache_write_tokens")
         return reply_of(
             texts,

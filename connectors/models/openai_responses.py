@@ -16,10 +16,12 @@ from quorum.connectors.models.library import LibraryProvider
 class Responses(LibraryProvider):
     """A model called through the Responses API."""
 
-    name, totals = "openai-responses", "response"
+    name = "openai-responses"
+    totals = "response"
 
     def _build_model(self, model_id: str, client: httpx2.AsyncClient) -> Model:
-        url, version = self._address.url.removesuffix("/responses"), self._address.api_version
+        url = self._address.url.removesuffix("/responses")
+        version = self._address.api_version
         query = {"api-version": version} if version else None
         sdk = AsyncOpenAI(api_key=NO_KEY, base_url=url, default_query=query, max_retries=0, http_client=client)
         return OpenAIResponsesModel(model_id, provider=OpenAIProvider(openai_client=sdk))

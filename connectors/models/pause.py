@@ -27,7 +27,9 @@ class Pause:
             if error is None:
                 self._guess_s = self._first_guess_s
             elif error.retry_after_s:
-                self.until, self.reason = max(self.until, now + error.retry_after_s), error.detail
+                self.until = max(self.until, now + error.retry_after_s)
+                self.reason = error.detail
             elif error.outcome == "throttled" and error.may_retry and now >= self.until:  # parallel calls count once
-                self.until, self.reason = now + self._guess_s, error.detail
+                self.until = now + self._guess_s
+                self.reason = error.detail
                 self._guess_s = min(2 * self._guess_s, LONGEST_GUESS_S)

@@ -80,7 +80,8 @@ def price_of(settings: ModelSettings, *, in_batch: bool = False) -> Price:
     """
     if not settings.is_hosted:
         return Price(Decimal(0), Decimal(0))
-    prompt, reply = settings.usd_per_million_prompt_tokens, settings.usd_per_million_reply_tokens
+    prompt = settings.usd_per_million_prompt_tokens
+    reply = settings.usd_per_million_reply_tokens
     if prompt is not None and reply is not None:
         return Price(prompt, reply)
     both = "usd_per_million_prompt_tokens and usd_per_million_reply_tokens"
@@ -104,7 +105,8 @@ def check_own_prices(book: Book) -> None:
     for name, model in book.models.items():
         if not model.is_hosted or model.usd_per_million_prompt_tokens is None:
             continue
-        own, listed = price_of(model), _listed(model, in_batch=False) if find_spec("genai_prices") else None
+        own = price_of(model)
+        listed = _listed(model, in_batch=False) if find_spec("genai_prices") else None
         calls = (0, MILLION), (MILLION, 0), (MILLION, MILLION)  # a long prompt may raise both prices
         if listed and any(own.cost(*tokens) < listed.cost(*tokens) for tokens in calls):
             raise BookError(
@@ -126,7 +128,8 @@ def _listed(settings: ModelSettings, *, in_batch: bool) -> Price | None:
     if model is None or _DEARER_THAN_LISTED.match(settings.model_id):
         return None
     terms: dict[str, str] = {_TERMS[name]: str(value) for name, value in settings.extra_body.items() if name in _TERMS}
-    now, terms = datetime.now(UTC), terms | ({"processing": "batch"} if in_batch else {})
+    now = datetime.now(UTC)
+    terms = terms | ({"processing": "batch"} if in_batch else {})
     prices = [
         Price(_base(prompt), _base(reply), each)
         for each in (model.get_prices(now + timedelta(hours=hours), terms) for hours in range(24))
@@ -141,7 +144,8 @@ def _base(rate: Decimal | TieredPrices) -> Decimal:
 
 def likely_reply_tokens(settings: ModelSettings) -> int:
     """Return a guess of the tokens in a reply, with the thinking that the model's settings or its name suggest."""
-    is_asked = re.search("think|reasoning", extra := str(settings.extra_body)) and "disabled" not in extra
+    extra = str(settings.extra_body)
+    is_asked = re.search("think|reasoning", extra) and "disabled" not in extra
     thinks = is_asked or _THINKS_UNASKED.search(settings.model_id.lower())
     effort = settings.reasoning_effort or ("medium" if thinks else "none")
     return min(ANSWER_TOKENS + THINKING_TOKENS[effort], settings.most_reply_tokens)

@@ -74,7 +74,8 @@ def fundamentals(parts: Sequence[FigurePart], now: int) -> Iterator[str]:
     """Yield the prompt's lines on reported figures, such as earnings: one for each period and time of publication."""
     lines: dict[str, list[str]] = {}
     for each in parts:
-        period, day = _PERIODS[each.period], each.about // NS_PER_DAY
+        period = _PERIODS[each.period]
+        day = each.about // NS_PER_DAY
         if day != each.observed_at // NS_PER_DAY:  # else it is dated by its publication, and its period is unknown
             period += f" {'on' if each.period in ('balance', 'economy') else 'to'} {_date(day)}"
         before = "" if each.year_before is None else f" ({_amount(each.year_before)})"

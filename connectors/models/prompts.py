@@ -61,7 +61,8 @@ TEXT_CHARS = 4_000
 """Maximum length of one quoted text, including escapes."""
 ALL_TEXTS_CHARS = 32_000
 """Maximum length of all quoted texts together; older texts are left out."""
-SOURCE_CHARS, CALL_CHARS = 100, 1_000
+SOURCE_CHARS = 100
+CALL_CHARS = 1_000
 REPLAYED = "recorded reply of"
 """Begins the name of a step that repeats a model's reply."""
 WITH_RESULTS = "the prompt and the results above"
@@ -102,7 +103,8 @@ def tokens_by_part(request: QuestionEvent, rendered: Rendered) -> Counter[str]:
 
     The fixed wording, with the single numbers in it, is counted under `instruction and wording`.
     """
-    parts, shown = Counter[str](), as_shown(request)
+    parts = Counter[str]()
+    shown = as_shown(request)
     for name, text in _portfolio_pieces(shown) if symbols_of(shown) else _pieces(shown):
         parts[name] += likely_tokens(text) if name else 0
     parts["first answers"] = likely_tokens("\n".join(_opinions(shown)))
@@ -132,11 +134,14 @@ def _now(request: QuestionEvent) -> int:
 def _pieces(request: QuestionEvent) -> Iterator[tuple[str, str]]:
     """Yield the text of a question piece by piece, each with the name of its part, if it is one."""
     question = parts_of(_all(request, InstructionPart)[0].text)[1] or QUESTION
-    price, end = next(iter(_all(request, PricePart)), None), 0
+    price = next(iter(_all(request, PricePart)), None)
+    end = 0
     now = _now(request)
     for match in SLOT.finditer(question):
         slot = slot_of(match)
-        text, before, end = _filled(slot, request, price, now), question[end : match.start()], match.end()
+        text = _filled(slot, request, price, now)
+        before = question[end : match.start()]
+        end = match.end()
         if slot.name == TEXTS and before.endswith(":"):  # a heading on the slot's line is withheld with it
             before += "\n"
         yield "", before if text else before.rstrip("\n")  # a missing part leaves no empty line
@@ -184,7 +189,8 @@ def _lines(slot: Slot, request: QuestionEvent, price: PricePart | None, now: int
 
 def _portfolio_pieces(shown: QuestionEvent) -> Iterator[tuple[str, str]]:
     """Yield the usual question about each instrument, and then once the texts that concern them all."""
-    single, symbols = by_symbol(shown), symbols_of(shown)
+    single = by_symbol(shown)
+    symbols = symbols_of(shown)
     texts = [[part for part in each.prompt if type(part) is TextPart] for each in single.values()]
     shared = [part for part in texts[0] if len(texts) > 1 and all(part in others for others in texts)]
     for symbol, each in single.items():
@@ -296,7 +302,8 @@ def _passages(passages: Sequence[Passage], now: int) -> Iterator[str]:
     if passages:
         yield "Passages from documents that are near to the situation. They may be out of date:"
     for place, part in enumerate(passages, start=1):
-        title, source = quoted(part.title, SOURCE_CHARS), quoted(part.source, SOURCE_CHARS)
+        title = quoted(part.title, SOURCE_CHARS)
+        source = quoted(part.source, SOURCE_CHARS)
         yield f"{place}. from {title}, source {source}, {age(part.observed_at, now)} old"
         yield f"> {quoted(part.text, TEXT_CHARS)}"
 

@@ -67,7 +67,8 @@ class Reply(Record, frozen=True, kw_only=True):
     """The call's cost in USD as the service reports it; 0 if it reports none."""
 
 
-FREE, LOST = Reply(prompt_tokens=0, reply_tokens=0), Reply()
+FREE = Reply(prompt_tokens=0, reply_tokens=0)
+LOST = Reply()
 """Placeholder replies for failed calls.
 
 `FREE` is for a call that was not accepted and costs nothing. `LOST` is for a call in which the model may have run, and
@@ -152,7 +153,8 @@ def reply_of(
     JSON.
     """
     said = [*filter(None, map(without_thinking, texts))]
-    text, stop = "\n".join([*said, *(each for _, each in calls)]), name_of(stop)
+    text = "\n".join([*said, *(each for _, each in calls)])
+    stop = name_of(stop)
     reply = Reply(
         text=text,
         model_version=name_of(version),
@@ -163,7 +165,12 @@ def reply_of(
     )
     refused = refused or stop.partition(":")[0] in REFUSALS  # Gemini adds its reason after a colon
     if in_chat:
-        usual = "length" if stop in CUTS else "tool_calls" if calls else "stop"
+        if stop in CUTS:
+            usual = "length"
+        elif calls:
+            usual = "tool_calls"
+        else:
+            usual = "stop"
         ending = "content_filter" if refused else usual
         turn = Turn("\n".join(said), tuple(Invocation(*each) for each in calls), ending)
         return replace(reply, text=json.encode(turn).decode())

@@ -81,7 +81,8 @@ class TimeLimit:
     """The time that one call may take, in seconds from now."""
 
     def __init__(self, within_s: float) -> None:
-        self.within_s, self.until = within_s, time.monotonic() + within_s
+        self.within_s = within_s
+        self.until = time.monotonic() + within_s
         self.timeout = httpx2.Timeout(within_s, connect=min(CONNECT_S, within_s))
 
 

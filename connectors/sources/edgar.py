@@ -37,7 +37,8 @@ from quorum.schemas.names import without_legal_form
 
 IDENTITY = "EDGAR_IDENTITY"
 SOURCE = "SEC EDGAR"
-OPENS_H, CLOSES_H = 6, 22
+OPENS_H = 6
+CLOSES_H = 22
 """EDGAR's hours in New York."""
 RELEASE_CHARS = 4_000
 FORMS = REPORTS | {

@@ -13,7 +13,8 @@ from quorum.schemas.zones import zone_of
 
 MAX_DAYS = 1_900
 """Longest span of one request. FRED refuses more than 2,000 vintages."""
-_ST_LOUIS, _DAY = zone_of("America/Chicago"), timedelta(1)
+_ST_LOUIS = zone_of("America/Chicago")
+_DAY = timedelta(1)
 
 
 class _Observation(Struct):
@@ -33,7 +34,9 @@ class Fred:
 
     def __init__(self, series_id: str) -> None:
         """Raises SecretError if the key is missing."""
-        self._service, self._id = PacedSession("FRED", 60 / 110, ["FRED_API_KEY"]), series_id  # it allows 120 a minute
+        # It allows 120 a minute.
+        self._service = PacedSession("FRED", 60 / 110, ["FRED_API_KEY"])
+        self._id = series_id
 
     def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[SeriesPublished]:
         """Return the values and revisions that FRED published from `since_ns` to before `until_ns`.
@@ -42,7 +45,8 @@ class Fred:
         St. Louis.
         """
         # FRED dates all older vintages to the first day asked for, so that day must end before the span.
-        first, last = time_at(since_ns, _ST_LOUIS).date() - 2 * _DAY, time_at(until_ns, _ST_LOUIS).date() - _DAY
+        first = time_at(since_ns, _ST_LOUIS).date() - 2 * _DAY
+        last = time_at(until_ns, _ST_LOUIS).date() - _DAY
         events = (self._event(each) for each in self._observations(first, last) if each.value != ".")
         return numbers_within(events, since_ns, until_ns)
 

@@ -155,7 +155,8 @@ class Finnhub:
             raise FeedError("Finnhub has no past news of coins; use alpaca or gdelt")
         self._service = PacedSession("Finnhub", 60 / 55, self.KEYS)  # the free plan allows 60 a minute
         self._service.headers["X-Finnhub-Token"] = self._service.keys[0]
-        self._symbol, self._client = _with_class(subject.symbol), finnhub.Client("")
+        self._symbol = _with_class(subject.symbol)
+        self._client = finnhub.Client("")
         self._client._session = self._service  # noqa: SLF001 - its own session puts the key into every address
 
     def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
@@ -223,13 +224,16 @@ class Gdelt:
         name = " ".join(words)
         phrase = name if name.isalnum() else f'"{name}"'  # it refuses a short word in quotes
         topic = "crypto OR cryptocurrency" if subject.is_coin else "stock OR shares OR earnings"
-        self._service, self._query = _GdeltService("GDELT", 5.5), f"{phrase} ({topic}) sourcelang:english"
+        self._service = _GdeltService("GDELT", 5.5)
+        self._query = f"{phrase} ({topic}) sourcelang:english"
         first_word = re.split(r"\W", name)[0]  # its headlines have spaces around all punctuation
         self._named = re.compile(rf"\b((?i:{first_word})|{re.escape(subject.symbol)})\b")
 
     def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
         """Return the headlines from `since_ns` to before `until_ns` that contain the name of the stock or coin."""
-        seen, capped, at = dict[str, NewsPublished](), [], since_ns - self.BATCH_NS
+        seen = dict[str, NewsPublished]()
+        capped = []
+        at = since_ns - self.BATCH_NS
         while at < until_ns - self.BATCH_NS:
             page = self._page(at, until_ns)
             seen = {each.id: each for each in page if since_ns <= each.observed_at < until_ns} | seen

@@ -68,7 +68,9 @@ class PacedSession(requests.Session):
     def __init__(self, name: str, pause_s: float, variables: Sequence[str] = ()) -> None:
         """`pause_s` is the time between requests. Raises SecretError if one of the keys in `variables` is missing."""
         super().__init__()
-        self.name, self.keys, self._variables = name, [secret_in(each) for each in variables], variables
+        self.name = name
+        self.keys = [secret_in(each) for each in variables]
+        self._variables = variables
         self._stand_in = VARIABLES.get(STAND_IN, "").rstrip("/")
         if self._stand_in and origin_of(self._stand_in).host != "127.0.0.1":
             raise SecretError(f"{STAND_IN} receives your keys, so it must be http://127.0.0.1:PORT; unset it")

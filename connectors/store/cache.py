@@ -109,7 +109,8 @@ class Mirrored:
         self.place = f"{mirror.store.where}/{listed.key}"
         """The object's address as users write it."""
         name = sha256(f"{mirror.store.endpoint}\0{self.place}\0{listed.tag}".encode()).hexdigest()[:40]
-        self._mirror, self._listed = mirror, listed
+        self._mirror = mirror
+        self._listed = listed
         self._whole = mirror.folder / "objects" / name[:2] / name
         self._part = self._whole.with_suffix(".part")
         self._sidecar = self._whole.with_suffix(".ranges")
@@ -190,7 +191,8 @@ class Mirrored:
         left = memoryview(data)
         while left:
             written = os.pwrite(fd, left, at)
-            left, at = left[written:], at + written
+            left = left[written:]
+            at = at + written
 
     def _open(self) -> _Mirroring:
         with suppress(FileNotFoundError):
@@ -274,7 +276,8 @@ class _Mirroring:
         self._fd = os.open(path, os.O_RDONLY if is_complete else os.O_RDWR)
         os.utime(self._fd)
         self.path = Path(f"/dev/fd/{self._fd}")
-        self._mirrored, self._available = mirrored, available
+        self._mirrored = mirrored
+        self._available = available
         self._pending: list[Future[None]] = []
 
     def fetch(self, ranges: Ranges) -> None:
@@ -297,7 +300,8 @@ class _SpaceLimit:
     """Keeps the cache below its size limit."""
 
     def __init__(self, folder: Path, bound_bytes: int) -> None:
-        self._folder, self._bound = folder, bound_bytes
+        self._folder = folder
+        self._bound = bound_bytes
         self._changed = Condition()
         self._reserved = 0
         """Bytes being written now."""

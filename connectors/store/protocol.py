@@ -173,7 +173,8 @@ class FolderStore:
 
     def _place(self, key: str) -> str:
         """Return `_path` as a string, which is much faster. A path is resolved only if it has a link below the root."""
-        place, has_link = self.where, False
+        place = self.where
+        has_link = False
         for name in checked(self.where, key).split("/"):
             place = f"{place}/{name}"
             has_link = has_link or os.path.islink(place)  # noqa: PTH114

@@ -47,7 +47,10 @@ class RangedFile(io.RawIOBase):
     """A store's object as a file that is read by ranges. Arrow seeks and reads under a lock."""
 
     def __init__(self, store: Store, key: str, size: int) -> None:
-        self._store, self._key, self._size, self._at = store, key, size, 0
+        self._store = store
+        self._key = key
+        self._size = size
+        self._at = 0
 
     def readable(self) -> bool:
         return True

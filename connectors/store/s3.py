@@ -386,7 +386,9 @@ class BucketSetup(S3Store):
 
     def _set_tiering(self) -> bool:
         """Set or remove this prefix's lifecycle rule, and keep all others. Return whether the service has done so."""
-        name, days, before = f"quorum:{self._prefix}", self.policy.tier_after_days, self._lifecycle()
+        name = f"quorum:{self._prefix}"
+        days = self.policy.tier_after_days
+        before = self._lifecycle()
         rules = [rule for rule in before if rule.get("ID") != name]
         moves = [{"Days": days, "StorageClass": "INTELLIGENT_TIERING"}] if days else None
         if moves:

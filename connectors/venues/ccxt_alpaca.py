@@ -123,7 +123,8 @@ class AlpacaVenue(TableVenue):
 
     def _find(self, placement: Placement) -> OrderReport | None:
         """Find an attached stop through its entry, since Alpaca chooses its client id."""
-        name, found = placement.instrument, super()._find(replace(placement, id=placement.parent or placement.id))
+        name = placement.instrument
+        found = super()._find(replace(placement, id=placement.parent or placement.id))
         if not (found and placement.parent):
             return found
         legs = filter(None, self._rows("legs", name, number=found.venue_order))
@@ -131,7 +132,8 @@ class AlpacaVenue(TableVenue):
 
     def _report(self, instrument: str, row: Row) -> OrderReport:
         """Report the newest version of an order under its first client id. At a split, Alpaca replaces both ids."""
-        first, newest = self._follow(instrument, row, "replaces"), self._follow(instrument, row, "replaced_by")
+        first = self._follow(instrument, row, "replaces")
+        newest = self._follow(instrument, row, "replaced_by")
         return super()._report(instrument, newest | {"client_order_id": first["client_order_id"]})
 
     def _follow(self, instrument: str, row: Row, link: str) -> Row:
@@ -154,7 +156,8 @@ class AlpacaVenue(TableVenue):
         for name in self._listings:
             with suppress(ccxt.BadSymbol):
                 markets[name] = self._market(name, self._rows("asset", name)[0])
-        self._markets, self._is_loaded = markets, True
+        self._markets = markets
+        self._is_loaded = True
 
     def _market(self, instrument: str, listing: Row) -> Market:
         if listing["class"] != "us_equity":

@@ -24,7 +24,8 @@ _STOP = _ORDER | {"triggerDirection": "$direction", "triggerBy": "LastPrice", "c
 _SPOT = _ORDER | {"marketUnit": "baseCoin"}  # or a market buy's quantity is an amount of money
 _LOCKING = {"orderFilter": "tpslOrder"}
 _HISTORY = _MARKET | {"startTime": "$since", "limit": 100}
-_LIST, _PAGE = "result.list", ("cursor", "result.nextPageCursor", 0)
+_LIST = "result.list"
+_PAGE = ("cursor", "result.nextPageCursor", 0)
 _MARGIN_MODES = {"cross": "REGULAR_MARGIN", "isolated": "ISOLATED_MARGIN"}
 
 
@@ -147,7 +148,8 @@ class BybitVenue(TableVenue):
     def _fill(self, instrument: str, row: Row) -> TradeReport | None:
         """Name a spot fee's currency if Bybit does not: a fee is in what was received, a rebate in what was paid."""
         if self._is_spot and not row.get("feeCurrency"):
-            market, is_base = self._markets[instrument], (row["side"] == "Buy") == (exact(row["execFee"]) > 0)
+            market = self._markets[instrument]
+            is_base = (row["side"] == "Buy") == (exact(row["execFee"]) > 0)
             row = row | {"feeCurrency": market.base if is_base else market.quote}
         return super()._fill(instrument, row)
 

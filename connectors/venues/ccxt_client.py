@@ -67,24 +67,34 @@ class Client:
     ) -> None:
         if name not in ccxt.exchanges:
             raise VenueError(f"exchange {name}: not supported by ccxt; see `ccxt.exchanges`")
-        self._credentials, self._url, self._burst_s, self._clock = credentials, url, burst_s, clock
+        self._credentials = credentials
+        self._url = url
+        self._burst_s = burst_s
+        self._clock = clock
         keys = {"apiKey": credentials.key, "secret": credentials.secret, "password": credentials.password}
         exchange = getattr(ccxt, name)({**keys, "options": {**options, "maxRetriesOnFailure": 0}})
-        exchange.timeout, exchange.enableRateLimit, exchange.throttle = TIMEOUT_MS, not url, self._throttle
-        exchange.number, exchange.on_json_response = str, partial(json.loads, parse_float=str)
-        exchange.milliseconds, exchange.seconds = lambda: clock() // NS_PER_MS, lambda: clock() // NS_PER_S
-        self._transmit, exchange.session.request = exchange.session.request, self._request
+        exchange.timeout = TIMEOUT_MS
+        exchange.enableRateLimit = not url
+        exchange.throttle = self._throttle
+        exchange.number = str
+        exchange.on_json_response = partial(json.loads, parse_float=str)
+        exchange.milliseconds = lambda: clock() // NS_PER_MS
+        exchange.seconds = lambda: clock() // NS_PER_S
+        self._transmit = exchange.session.request
+        exchange.session.request = self._request
         self.exchange: Any = exchange
         self._placing: Sequence[Placement] = ()
         self._statuses: list[int | None] = []
         """Of the request that carried the order and of any after it. None: no readable response."""
         self._cost_ns = self._paid_until = self._patient_until = 0
-        self._host, self._barred_until = "", Counter[str]()
+        self._host = ""
+        self._barred_until = Counter[str]()
         """The host of the last request, and until when each host's rate limit bars requests."""
         self._gives_way: Callable[[], bool] = bool
         self.patience_s = 0.0
         """Time after which a request counts as hanging. With 0, none does."""
-        self._is_urgent, self._timeout_s = False, 0.0
+        self._is_urgent = False
+        self._timeout_s = 0.0
         self.status: int | None = None
         """HTTP status of the last request; None if it got no response."""
         self.answer = ""
@@ -120,7 +130,9 @@ class Client:
         Nothing is sent after the orders' deadline `send_by`, and no order without its client id. Unless it is 0,
         `timeout_s` limits the wait for the order's answer, though not for a connection.
         """
-        self._placing, self._statuses, self._timeout_s = placements, [], timeout_s
+        self._placing = placements
+        self._statuses = []
+        self._timeout_s = timeout_s
         try:
             with self.urgently():
                 yield
@@ -207,7 +219,9 @@ class Client:
             time.sleep(min(wait_s, TIMEOUT_MS / 1000))
 
     def _request(self, method: str, url: str, **more: Any) -> Any:  # noqa: ANN401 - the signature of requests
-        self.status, self.answer, self._host = None, "", urlsplit(url).netloc
+        self.status = None
+        self.answer = ""
+        self._host = urlsplit(url).netloc
         is_read = method == "GET" or url.endswith("/info")  # Hyperliquid posts its queries
         is_order = self._admit("GET" if is_read else method, f"{url} {more.get('data')} {more.get('files')}")
         if self._clock() < self._barred_until[self._host]:  # Binance bans clients that keep asking
@@ -220,7 +234,8 @@ class Client:
         send = partial(self._transmit, method, url, allow_redirects=False, **more)
         response = self._await(send, is_read=is_read and not is_order) if self.patience_s else send()
         body = response.content.decode(errors="replace")
-        self.status, self.answer = response.status_code, body if response.ok else ""
+        self.status = response.status_code
+        self.answer = body if response.ok else ""
         if self.note:
             address = urlsplit(url)
             sent = self._public((more.get("data") or b"").decode() or address.query, lambda form: dict(parse_qsl(form)))

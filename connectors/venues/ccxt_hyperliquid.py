@@ -157,7 +157,8 @@ class HyperliquidVenue(TableVenue):
 
     def _with_limit(self, order: Placement) -> Placement:
         """Add a limit. Where ticks are coarser than at the market, a limit gets stricter, and a stop nearer."""
-        is_buy, tick = order.side == "buy", self._markets[order.instrument].tick_size
+        is_buy = order.side == "buy"
+        tick = self._markets[order.instrument].tick_size
 
         def valid(price: Decimal) -> Decimal:
             step = max(tick, Decimal(1).scaleb(min(price.adjusted() + 1 - DIGITS, 0)))
@@ -165,7 +166,8 @@ class HyperliquidVenue(TableVenue):
 
         if (limit := order.limit_price) is None:
             price = order.trigger_price or getattr(self._quote(order.instrument), "ask" if is_buy else "bid")
-            order, limit = replace(order, time_in_force="ioc"), price * (1 + (SLIPPAGE if is_buy else -SLIPPAGE))
+            order = replace(order, time_in_force="ioc")
+            limit = price * (1 + (SLIPPAGE if is_buy else -SLIPPAGE))
         trigger = order.trigger_price and valid(order.trigger_price)
         return replace(order, limit_price=valid(limit), trigger_price=trigger)
 

@@ -24,7 +24,8 @@ PERMISSIONS = {
     "close-trades",
     "create-ws-token",
 }
-MIN_DEADLINE_MS, MAX_DEADLINE_MS = 5_000, 55_000
+MIN_DEADLINE_MS = 5_000
+MAX_DEADLINE_MS = 55_000
 """Bounds of an order's deadline, in ms from now.
 
 They leave a margin within Kraken's 2 to 60 s, because Kraken reports its time only in whole seconds.

@@ -103,7 +103,8 @@ class OkxVenue(TableVenue):
 
     def _access(self) -> Access:
         (account,) = self.exchange.privateGetAccountConfig()["data"]
-        rights, (mode, level) = account["perm"].split(","), ("spot", "1") if self._is_spot else ("futures", "2")
+        rights = account["perm"].split(",")
+        mode, level = ("spot", "1") if self._is_spot else ("futures", "2")
         problems = {
             f"the account is not in {mode} mode; choose that at OKX": account["acctLv"] != level,
             "the account borrows coins; turn that off at OKX": account.get("enableSpotBorrow"),

@@ -13,7 +13,8 @@ from quorum.connectors.proxy import use_proxy
 from quorum.connectors.venues.ccxt_client import Client
 from quorum.schemas.backoff import backoff_s
 
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 1.0, 300.0
+FIRST_PAUSE_S = 1.0
+LONGEST_PAUSE_S = 300.0
 """First and longest pause before reconnecting, in seconds.
 
 The pause grows quickly, because each attempt may delay the executor's own requests.
@@ -41,9 +42,11 @@ async def follow(
                 for trade in await exchange.watch_my_trades():
                     on_trade(trade["symbol"])
 
-    failures, now_s = 0, asyncio.get_running_loop().time
+    failures = 0
+    now_s = asyncio.get_running_loop().time
     while not stopping.is_set():
-        task, started_s = asyncio.create_task(watch()), now_s()
+        task = asyncio.create_task(watch())
+        started_s = now_s()
         while not (task.done() or stopping.is_set()):
             await asyncio.wait([task], timeout=0.2)
         task.cancel()
@@ -73,5 +76,6 @@ def streaming(client: Client, turn: Semaphore, listings: list[dict[str, Any]]) -
 
     exchange.fetch2 = lambda *arguments: asyncio.to_thread(request, *arguments)
     exchange.client = lambda url: connection(client.address(url))
-    exchange.milliseconds, exchange.seconds = plain.milliseconds, plain.seconds
+    exchange.milliseconds = plain.milliseconds
+    exchange.seconds = plain.seconds
     return exchange

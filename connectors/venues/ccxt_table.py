@@ -91,12 +91,15 @@ class TableVenue(CcxtVenue):
 
     def holdings(self) -> Holdings:
         with self._giving_way(), self._connected():
-            (balances, used), markets = self._balances(), self._markets
+            balances, used = self._balances()
+            markets = self._markets
             if all(market.kind == "spot" for market in markets.values()):
                 held = {name: balances.get(market.base, Decimal(0)) for name, market in markets.items()}
                 locked = {name: used.get(market.base, Decimal(0)) for name, market in markets.items()}
                 return Holdings(balances=balances, positions=held, locked=locked)
-            held, limits, rows = dict.fromkeys(markets, Decimal(0)), {}, None
+            held = dict.fromkeys(markets, Decimal(0))
+            limits = {}
+            rows = None
             for name in markets:
                 if rows is None or "$symbol" in self.CALLS["positions"].params.values():
                     rows = self._rows("positions", name)
@@ -166,7 +169,8 @@ class TableVenue(CcxtVenue):
         return next(self._each([row], instrument, self._fill), None)
 
     def _report(self, instrument: str, row: Row) -> OrderReport:
-        quantity, filled = self._number(row, "order", "quantity"), self._number(row, "order", "filled")
+        quantity = self._number(row, "order", "quantity")
+        filled = self._number(row, "order", "filled")
         status = self._meaning(self._field(row, "order", "status"), "open", "filled", "canceled", "expired", "rejected")
         return OrderReport(
             id=self._field(row, "order", "id").removeprefix("0x"),
@@ -181,10 +185,12 @@ class TableVenue(CcxtVenue):
         )
 
     def _fill(self, instrument: str, row: Row) -> TradeReport | None:
-        kind, liquidity = self._field(row, "trade", "type"), self._field(row, "trade", "liquidity")
+        kind = self._field(row, "trade", "type")
+        liquidity = self._field(row, "trade", "liquidity")
         if kind and self._meaning(kind, "trade", "funding") == "funding":
             return None
-        fee, currency = self._number(row, "trade", "fee"), self._field(row, "trade", "currency")
+        fee = self._number(row, "trade", "fee")
+        currency = self._field(row, "trade", "currency")
         if fee and not currency and self._markets[instrument].kind == "spot":
             raise ccxt.BadResponse("a fee has no currency")
         number = str(self._field(row, "trade", "number"))
@@ -201,7 +207,8 @@ class TableVenue(CcxtVenue):
         return self._trade(instrument, unified)
 
     def _payment(self, instrument: str, row: Row) -> FundingReport:
-        id, amount = str(self._field(row, "funding", "id")), self._number(row, "funding", "paid")
+        id = str(self._field(row, "funding", "id"))
+        amount = self._number(row, "funding", "paid")
         return FundingReport(id=id, instrument=instrument, amount=amount, at=self._time_ms(row, "funding") * NS_PER_MS)
 
     def _field(self, row: Row, kind: str, name: str) -> Any:  # noqa: ANN401 - JSON
@@ -231,14 +238,16 @@ class TableVenue(CcxtVenue):
 
     def _values(self, instrument: str, order: Placement | None) -> Row:
         """Return what a call's parameters may name."""
-        words, values = {"category": "spot" if self._is_spot else "perpetual"}, Row()
+        words = {"category": "spot" if self._is_spot else "perpetual"}
+        values = Row()
         if instrument:
             values["symbol"] = self._listings[instrument]["id"]
         if order:
             kind = "limit" if order.limit_price else "market"
             words |= {"side": order.side, "type": kind, "time_in_force": order.time_in_force}
             numbers = {"quantity": order.quantity, "limit": order.limit_price, "trigger": order.trigger_price}
-            numbers["stop"], values["stop_id"] = order.stop_price, order.stop_id
+            numbers["stop"] = order.stop_price
+            values["stop_id"] = order.stop_id
             values |= {name: number and f"{number.normalize():f}" for name, number in numbers.items()}
             values |= {"id": order.id, "reduce_only": None if self._is_spot else order.reduce_only}
         return values | {name: self.WORDS.get(word, word) for name, word in words.items()}
@@ -259,9 +268,11 @@ class TableVenue(CcxtVenue):
 
     def _rows(self, name: str, instrument: str = "", order: Placement | None = None, **more: object) -> list[Row]:
         """Make the variant of a call that fits, and return the rows of all its pages."""
-        stop, spot = " stop" * bool(order and order.trigger_price), " spot" * self._is_spot
+        stop = " stop" * bool(order and order.trigger_price)
+        spot = " spot" * self._is_spot
         call = next(filter(None, map(self.CALLS.get, (name + stop + spot, name + stop, name + spot, name))))
-        params, rows = _filled(call.params, self._values(instrument, order) | more), list[Row]()
+        params = _filled(call.params, self._values(instrument, order) | more)
+        rows = list[Row]()
         parameter, field, size = call.page
         while True:
             answer = self._ask(call.method, params)

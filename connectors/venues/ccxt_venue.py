@@ -95,9 +95,12 @@ class CcxtVenue(Venue):
         url: str | None = None,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
-        self.instruments, self._clock, self.patience_s = instruments, clock, PATIENCE_S
+        self.instruments = instruments
+        self._clock = clock
+        self.patience_s = PATIENCE_S
         is_spot = all(instrument.kind == "spot" for instrument in instruments)
-        self._is_spot, self._is_testnet = is_spot, account.testnet
+        self._is_spot = is_spot
+        self._is_testnet = account.testnet
         options = {"defaultType": "spot" if is_spot else "swap", **self.OPTIONS}
         self._client = Client(account.exchange, credentials, url, options, self.BURST_S, clock)
         self.exchange = self._client.exchange
@@ -157,7 +160,8 @@ class CcxtVenue(Venue):
             try:
                 return self._place(placements)
             except Exception as error:  # noqa: BLE001 - ccxt's parsers raise anything
-                failure, refusal = self._failure(error), self._client.refusal(error)
+                failure = self._failure(error)
+                refusal = self._client.refusal(error)
         # ccxt files some exchanges' timeouts under InvalidOrder, so only a named adapter trusts that.
         if refusal is None or (type(self) is CcxtVenue and refusal.kind == "invalid" and self._client.has_sent):
             raise failure
@@ -226,7 +230,8 @@ class CcxtVenue(Venue):
 
     def holdings(self) -> Holdings:
         with self._giving_way(), self._connected():
-            (balances, used), limits = self._balances(), {}
+            balances, used = self._balances()
+            limits = {}
             positions = {
                 name: balances.get(market.base, Decimal(0)) if market.kind == "spot" else Decimal(0)
                 for name, market in self._markets.items()
@@ -269,7 +274,9 @@ class CcxtVenue(Venue):
 
     def _load_markets(self) -> None:
         self.exchange.load_markets(reload=True)
-        self._listings, self._markets, self._is_loaded = {}, {}, False
+        self._listings = {}
+        self._markets = {}
+        self._is_loaded = False
         for name in (each.id for each in self.instruments):
             with suppress(ccxt.BadSymbol, ArithmeticError):  # delisted, or listed without its trading filters
                 self._listings[name] = self.exchange.market(name.partition("@")[0])
@@ -415,7 +422,8 @@ class CcxtVenue(Venue):
     def _report(self, instrument: str, row: Row) -> OrderReport:
         if not row["id"]:
             raise ccxt.BadResponse("an order has no id")
-        quantity, status = exact(row["amount"] or 0), _STATUSES["open" if row["status"] in self.OPEN else row["status"]]
+        quantity = exact(row["amount"] or 0)
+        status = _STATUSES["open" if row["status"] in self.OPEN else row["status"]]
         filled = exact(row["filled"] if status == "filled" else row["filled"] or 0)
         return OrderReport(
             id=row["clientOrderId"] or "",
@@ -467,7 +475,8 @@ class CcxtVenue(Venue):
             raise ccxt.BadResponse(
                 f"{instrument}: trade {row['id']} has no id, no order, or fees in several currencies"
             )
-        pair, minute_ms = f"{currency}/{market.quote}", row["timestamp"] // MINUTE_MS * MINUTE_MS
+        pair = f"{currency}/{market.quote}"
+        minute_ms = row["timestamp"] // MINUTE_MS * MINUTE_MS
         return TradeReport(
             id=row["id"],
             venue_order=row["order"],

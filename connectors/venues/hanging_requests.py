@@ -39,7 +39,8 @@ def first_answer(
                 if not is_copy:
                     answer.set_exception(error)
 
-    answer, is_repeated = Future[T](), False
+    answer = Future[T]()
+    is_repeated = False
     Thread(target=lambda: attempt(is_copy=False), daemon=True).start()
     while not wait([answer], patience_s).done:
         if gives_way():

@@ -59,7 +59,8 @@ REFUSALS: dict[int, Literal["busy", "invalid"]] = {
     **dict.fromkeys((110, 111, 200, 201, 203, 321, 355, 387, 434, 435, 460, 10243, 10318), "invalid"),
 }
 """Codes that end a new order. Any other code, such as 399, 404, 2109 or 10349, may be a remark on a live one."""
-BID, ASK = 1, 2
+BID = 1
+ASK = 2
 CANCEL_OTHERS_WITH_BLOCK = 1
 SIDES: dict[str, Side] = {"BOT": "buy", "SLD": "sell"}
 ADDED_LIQUIDITY = 1
@@ -82,7 +83,8 @@ class IbVenue(Venue):
     ) -> None:
         try:
             parts = urlsplit(url or PAPER_URL)
-            host, port = parts.hostname, parts.port
+            host = parts.hostname
+            port = parts.port
             self._client_id = int(parse_qs(parts.query).get("client_id", [CLIENT_ID])[0])
         except ValueError:
             host = port = None
@@ -90,8 +92,11 @@ class IbVenue(Venue):
             raise VenueError(f"{url} is not an address of TWS; write it like {PAPER_URL}?client_id={CLIENT_ID}")
         if missing := [each.id for each in instruments if each.id not in account.contracts]:
             raise VenueError(f"{missing[0]} has no contract at IB; add it to `contracts` of its account")
-        self._account, self.instruments, self._clock = account, instruments, clock
-        self._number, self.patience_s = credentials.key, PATIENCE_S
+        self._account = account
+        self.instruments = instruments
+        self._clock = clock
+        self._number = credentials.key
+        self.patience_s = PATIENCE_S
         if account.testnet and self._number and not self._number.startswith(PAPER_PREFIX):
             raise VenueError(f"ib: `testnet` needs a paper account, whose number begins with {PAPER_PREFIX}")
         self._free_id = 0
@@ -137,7 +142,8 @@ class IbVenue(Venue):
 
     def quote(self, instrument: str) -> Quote:
         """Return the best bid and ask. Delayed prices do not count."""
-        contract, client = self._details[instrument].contract, self._begin()
+        contract = self._details[instrument].contract
+        client = self._begin()
         request = client.getReqId()
         client.reqMktData(request, contract, "", snapshot=True, regulatorySnapshot=False, mktDataOptions=[])
 
@@ -162,7 +168,8 @@ class IbVenue(Venue):
             return head
         reports = {first.id: head}
         for other in others:
-            is_repeat, sent = other in self._order_ids, self._send(other, group)
+            is_repeat = other in self._order_ids
+            sent = self._send(other, group)
             if is_repeat and isinstance(sent, Refusal):  # that says nothing about the first request
                 raise VenueError(sent.reason)
             reports[other.id] = _report(other, "", 0, "Inactive", sent.reason) if isinstance(sent, Refusal) else sent
@@ -261,7 +268,8 @@ class IbVenue(Venue):
 
     def holdings(self) -> Holdings:
         """Return cash by currency, and positions."""
-        names, client = self._names, self._begin()
+        names = self._names
+        client = self._begin()
         request = client.getReqId()
         client.reqPositions()
         self._tws.answer("positionEnd")
@@ -330,7 +338,8 @@ class IbVenue(Venue):
         return ValueError(Credentials(self._number).scrub(str(row)))
 
     def _open(self) -> list[tuple[Any, OrderReport]]:
-        names, client = self._names, self._begin()
+        names = self._names
+        client = self._begin()
         client.reqAllOpenOrders()
         messages = self._tws.answer("openOrderEnd")
         filled = {each[5]: each[2] for each in messages.get("orderStatus", ())}
@@ -356,7 +365,8 @@ class IbVenue(Venue):
 
     def _executions(self, instrument: str) -> list[tuple[Any, Any]]:
         """Return the latest correction of each execution with its commission report, if any, oldest first."""
-        con_id, client = self._details[instrument].contract.conId, self._begin()
+        con_id = self._details[instrument].contract.conId
+        client = self._begin()
         request = client.getReqId()
         client.reqExecutions(request, ExecutionFilter(acctCode=self._number))
         self._tws.answer("execDetailsEnd", request)
@@ -428,7 +438,8 @@ class IbVenue(Venue):
 
 def _type_and_life(placement: Placement) -> tuple[str, str]:
     """Return IB's `orderType` and `tif`. The close has its own types, and the open its own time in force."""
-    order_type, life = ORDER_TYPES[placement.order_type], placement.time_in_force
+    order_type = ORDER_TYPES[placement.order_type]
+    life = placement.time_in_force
     if life == "close":
         return "LOC" if placement.limit_price else "MOC", "DAY"
     return order_type, "OPG" if life == "open" else "DAY" if order_type == "MKT" else life.upper()

@@ -52,11 +52,19 @@ MAX_TICK_AGE_S = 1200
 """Maximum age of a usable quote, in seconds. It is below any error that a wrong time zone could cause."""
 
 # The package's constants. Order types alternate between buy and sell.
-DEAL, PENDING, REMOVE = 1, 5, 8
-MARKET, LIMIT, STOP = 0, 2, 4
-FILL_OR_KILL, IMMEDIATE_OR_CANCEL, RETURN = 0, 1, 2
-ALLOWS_FOK, ALLOWS_IOC = 1, 2
-ALLOWS_GTC, UNTIL_DAY_ENDS = 1, 1
+DEAL = 1
+PENDING = 5
+REMOVE = 8
+MARKET = 0
+LIMIT = 2
+STOP = 4
+FILL_OR_KILL = 0
+IMMEDIATE_OR_CANCEL = 1
+RETURN = 2
+ALLOWS_FOK = 1
+ALLOWS_IOC = 2
+ALLOWS_GTC = 1
+UNTIL_DAY_ENDS = 1
 HEDGING = 2
 DEMO = 0
 DISABLED = 0
@@ -67,7 +75,8 @@ ENDED: dict[int, Literal["canceled", "filled", "rejected", "expired"]] = {
     5: "rejected",
     6: "expired",
 }
-STATES, RETCODES = range(10), range(10004, 10047)
+STATES = range(10)
+RETCODES = range(10004, 10047)
 ACCEPTED = {10008, 10009, 10010}
 REFUSALS: dict[int, Literal["busy", "funds", "invalid"]] = {
     10019: "funds",
@@ -95,20 +104,26 @@ class MetaTraderVenue(Venue):
     ) -> None:
         if not credentials.key:
             raise VenueError(f"the bridge's token is missing: set QUORUM_VENUE_{account.name.upper()}_KEY")
-        self._url, self._token, self._clock = urlsplit(url or BRIDGE_URL), credentials.key, clock
-        self.instruments, self.patience_s, self._is_testnet = instruments, PATIENCE_S, account.testnet
+        self._url = urlsplit(url or BRIDGE_URL)
+        self._token = credentials.key
+        self._clock = clock
+        self.instruments = instruments
+        self.patience_s = PATIENCE_S
+        self._is_testnet = account.testnet
         self._names = {_symbol(each.id): each.id for each in instruments}
         self.last_answer: list[object] = []
         """The last two results, newest first: most calls need two."""
         self._offset_s = self._skew_ms = 0
         """How far the broker's time zone is ahead of UTC, and the bridge's clock ahead of ours."""
-        self._session, self._has_guards = secrets.token_hex(8), False
+        self._session = secrets.token_hex(8)
+        self._has_guards = False
         """Our name at the bridge, and whether that refuses repeated orders and a replaced executor's unlogged ones."""
 
     def access(self) -> Access:
         """Check the account's mode and currency. The terminal cannot withdraw."""
         self._require_demo()
-        account, terminal = self._call("account_info"), self._call("terminal_info")
+        account = self._call("account_info")
+        terminal = self._call("terminal_info")
         problems = [
             f"{each.instrument} is quoted in {each.quote}, but the account is in {account['currency']}; remove it"
             for each in self.markets()
@@ -175,7 +190,8 @@ class MetaTraderVenue(Venue):
         body = {"args": [request], "send_by_ms": send_by_ms, "unlogged": placement.is_unlogged}
         body["once"] = f"{placement.id}/{placement.send_by}"  # an unlogged stop keeps its id after a refusal
         status, answer = self._post("order_send", body, is_urgent=placement.order_type == "stop" and self._has_guards)
-        result, error = answer.get("result"), answer.get("error")
+        result = answer.get("result")
+        error = answer.get("error")
         if status != HTTPStatus.OK:
             return Refusal(kind=BRIDGE_REFUSALS.get(status, "busy"), reason=str(error))
         if error and error[0] == INVALID_PARAMS:
@@ -258,7 +274,8 @@ class MetaTraderVenue(Venue):
 
     def holdings(self) -> Holdings:
         """Return the balance and the positions."""
-        account, positions = self._call("account_info"), dict.fromkeys(self._names.values(), Decimal(0))
+        account = self._call("account_info")
+        positions = dict.fromkeys(self._names.values(), Decimal(0))
         for each in self._call("positions_get"):
             if each["symbol"] in self._names:
                 positions[self._names[each["symbol"]]] += -each["volume"] if each["type"] else each["volume"]
@@ -266,8 +283,10 @@ class MetaTraderVenue(Venue):
 
     def _request(self, placement: Placement) -> dict[str, Any] | Refusal:
         """Translate an order. MetaTrader refuses a pending order that the market has reached, whatever its type."""
-        info, quote = self._call("symbol_info", _symbol(placement.instrument)), self.quote(placement.instrument)
-        sells, is_stop = placement.side == "sell", placement.order_type == "stop"
+        info = self._call("symbol_info", _symbol(placement.instrument))
+        quote = self.quote(placement.instrument)
+        sells = placement.side == "sell"
+        is_stop = placement.order_type == "stop"
         touch = quote.bid if sells else quote.ask
         price = placement.trigger_price or placement.limit_price or touch
         room = touch - price if sells else price - touch
@@ -288,7 +307,12 @@ class MetaTraderVenue(Venue):
             reason = f"the market, at {touch}, has reached {price}"
             return Refusal(kind="would_trigger" if placement.trigger_price else "would_take", reason=reason)
         allowed = info["filling_mode"]
-        filling = IMMEDIATE_OR_CANCEL if allowed & ALLOWS_IOC else FILL_OR_KILL if allowed & ALLOWS_FOK else RETURN
+        if allowed & ALLOWS_IOC:
+            filling = IMMEDIATE_OR_CANCEL
+        elif allowed & ALLOWS_FOK:
+            filling = FILL_OR_KILL
+        else:
+            filling = RETURN
         slippage = room if placement.limit_price else touch / 100
         request |= {"action": DEAL, "type": MARKET + sells, "price": float(touch), "type_filling": filling}
         return request | {"deviation": int(slippage / info["point"])}
@@ -354,7 +378,8 @@ class MetaTraderVenue(Venue):
             self._offset_s, self._skew_ms = answer["offset_s"], answer["now_ms"] - self._clock() // NS_PER_MS
         except (OSError, HTTPException, ValueError, KeyError, TypeError) as error:
             raise kind(f"the MetaTrader bridge at {self._url.netloc} gave no usable answer: {error}") from None
-        found, self._has_guards = answer.get("result"), answer.get("guards") is True
+        found = answer.get("result")
+        self._has_guards = answer.get("guards") is True
         if isinstance(found, dict):
             found = {name: found[name] for name in found if name not in ("login", "name")}
         self.last_answer = [found, *self.last_answer[:1]]

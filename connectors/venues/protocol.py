@@ -124,7 +124,8 @@ class Venue(Protocol):
 
 def read_trades(rows: Iterable[T], read: Callable[[T], TradeReport | None]) -> list[TradeReport]:
     """Return the trades among rows, each once, oldest first. Raise IncompleteError if a row is unreadable."""
-    found, reason = {}, ""
+    found = {}
+    reason = ""
     for row in rows:
         try:
             if trade := read(row):

@@ -53,7 +53,8 @@ class TextVoter(ABC):
         return computed(self._vote(mean, len(texts), texts[scores.index(strongest)]))
 
     def _vote(self, mean: float, count: int, strongest: TextPart) -> Opinion:
-        strength, tone = abs(mean), f"{mean:+.2f}"
+        strength = abs(mean)
+        tone = f"{mean:+.2f}"
         action: Action = "HOLD" if strength < self.threshold else "BUY" if mean > 0.0 else "SELL"
         directed = action != "HOLD"
         texts, score = ("1 text", "scores") if count == 1 else (f"{count} texts", "score")

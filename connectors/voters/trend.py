@@ -15,10 +15,12 @@ TREND_ATRS = 0.5
 """Minimum distance between the fast and the slow EMA, in ATRs, that counts as a trend."""
 CERTAIN_ATRS = 2.0
 """Distance between the fast and the slow EMA, in ATRs, at which the confidence reaches 1."""
-RSI_HIGH, RSI_LOW = 75.0, 25.0
+RSI_HIGH = 75.0
+RSI_LOW = 25.0
 AGAINST_ATRS = 3.0
 """Size of a move against the trend since the last question that vetoes it."""
-STOP_ATRS, TARGET_ATRS = 8.0, 16.0
+STOP_ATRS = 8.0
+TARGET_ATRS = 16.0
 """Distances of the suggested stop and take-profit, in ATRs.
 
 They are wide because one-minute ATRs are small compared with trading costs.
@@ -45,7 +47,8 @@ def _vote(price: PricePart) -> Opinion:
     gap = (price.ema_fast - price.ema_slow) / price.atr
     action: Action = "HOLD" if abs(gap) < TREND_ATRS else "BUY" if gap > 0.0 else "SELL"
     sign = 1.0 if gap > 0.0 else -1.0
-    atrs, rsi = f"{gap:+.2f}", f"{price.rsi:.0f}"
+    atrs = f"{gap:+.2f}"
+    rsi = f"{price.rsi:.0f}"
     factors = (f"EMA gap {atrs} ATR", f"RSI {rsi}", f"return {price.return_since_ask:+.2%}")
     trend = f"The fast EMA is {atrs[1:]} ATRs {'above' if gap > 0.0 else 'below'} the slow one"
     if action == "HOLD":
@@ -54,7 +57,8 @@ def _vote(price: PricePart) -> Opinion:
     veto = _veto(price, sign)
     if veto:
         return Opinion(action="HOLD", confidence=0.5, reasoning=f"{trend}, but {veto}.", key_factors=factors)
-    stop, target = price.close - sign * STOP_ATRS * price.atr, price.close + sign * TARGET_ATRS * price.atr
+    stop = price.close - sign * STOP_ATRS * price.atr
+    target = price.close + sign * TARGET_ATRS * price.atr
     return Opinion(
         action=action,
         confidence=round(min(1.0, abs(gap) / CERTAIN_ATRS), 4),

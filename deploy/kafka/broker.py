@@ -78,9 +78,12 @@ class Broker:
         formatted. They log in with SCRAM-SHA-512 and have only the rights that ACLs grant; `admin` has all rights.
         """
         self.folder = folder
-        self.port, self.controller_port = port or free_port(), free_port()
+        self.port = port or free_port()
+        self.controller_port = free_port()
         self.bootstrap = f"127.0.0.1:{self.port}"
-        self._settings, self._users, self._login_port = settings or {}, users or {}, free_port()
+        self._settings = settings or {}
+        self._users = users or {}
+        self._login_port = free_port()
         self.login = f"127.0.0.1:{self._login_port}"
         self._java = (*JAVA, *(FAST_START if short_lived else SHORT_PAUSES))
         self._process: subprocess.Popen[bytes] | None = None

@@ -8,7 +8,8 @@ from pathlib import Path
 
 from quorum.connectors.store.opening import open_store
 
-kept, folder = open_store(f"{os.environ['RESULTS']}/{Path(sys.argv[1]).stem}"), open_store("experiment")
+kept = open_store(f"{os.environ['RESULTS']}/{Path(sys.argv[1]).stem}")
+folder = open_store("experiment")
 for each in kept.list(""):
     folder.put(each.key, kept.get(each.key) or b"")
 with subprocess.Popen([sys.executable, "-m", "quorum.cli", "sweep", *sys.argv[1:], "--out", "experiment"]) as sweep:

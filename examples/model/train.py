@@ -10,7 +10,9 @@ from sklearn.preprocessing import StandardScaler
 
 import quorum
 
-BOOK, SPLIT, HORIZON = Path(__file__).with_name("up.yaml"), "2024-01-05", 60
+BOOK = Path(__file__).with_name("up.yaml")
+SPLIT = "2024-01-05"
+HORIZON = 60
 
 rows = quorum.features(BOOK, end=SPLIT)
 close = rows["close"].to_numpy()

@@ -66,7 +66,9 @@ def create_app(sources: ServedBooks, access: ServerAccess, *, is_lazy: bool = Fa
         redirect_slashes=False,
         generate_unique_id_function=lambda route: route.name,
     )
-    app.state.sources, app.state.access, app.state.commander = sources, access, Commander(sources)
+    app.state.sources = sources
+    app.state.access = access
+    app.state.commander = Commander(sources)
     app.state.feed = Broadcast()
     for module in FIRST:
         app.include_router(module.router)

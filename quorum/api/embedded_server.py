@@ -24,7 +24,10 @@ class EmbeddedServer(WorkerPart):
         self, event_log: EventLog, access: ServerAccess, listener: socket.socket, show: Callable[[ServedBooks], None]
     ) -> None:
         """`show` is called after each turn, in this thread, and may read the timelines."""
-        self._event_log, self._access, self._listener, self._show = event_log, access, listener, show
+        self._event_log = event_log
+        self._access = access
+        self._listener = listener
+        self._show = show
 
     def turns(self) -> Turns:
         """Run the web server. Raises LogError if the books' log can no longer be read, to force a restart."""

@@ -67,7 +67,8 @@ class Commander:
         `kind` is the command's class, and `fields` are its values. `key` is an idempotency key: the same command from
         the same caller with the same key is executed only once. Permissions are not checked here.
         """
-        source, event_log = self._sources.find(book), self._sources.event_log
+        source = self._sources.find(book)
+        event_log = self._sources.event_log
         if source.kind != "live" or event_log is None:
             raise QuorumError(f"{book} is a finished run; only live books take commands")
         id = f"{caller.holder}/{digest(ascii((key or secrets.token_hex(), book, kind.__name__, fields)))[:24]}"

@@ -110,7 +110,9 @@ class ServedBooks:
 
         The folders `runs` and `out` of a workspace are served too, once they exist.
         """
-        self.event_log, self._history_s, self.workspace = event_log, history_s, workspace
+        self.event_log = event_log
+        self._history_s = history_s
+        self.workspace = workspace
         own = [workspace / x for x in ("runs", "out") if not (workspace / x).is_symlink()] if workspace else []
         self._roots = [str(each.resolve()) for each in (*runs, *own)]
         self.revision = token_hex(8)
@@ -172,7 +174,8 @@ class ServedBooks:
         slug = f"{'study' if source.study else 'run'}:{re.sub(r'[^A-Za-z0-9_.=-]+', '-', name)[:60]}"
         ids = (slug if n == 1 else f"{slug}-{n}" for n in count(1))
         id = self._ids.setdefault(str(folder), next(each for each in ids if each not in self._runs))
-        self._runs[id], self.revision = msgspec.structs.replace(source, id=id), token_hex(8)
+        self._runs[id] = msgspec.structs.replace(source, id=id)
+        self.revision = token_hex(8)
         return self._runs[id]
 
     def _versions(self) -> dict[str, int]:
@@ -232,11 +235,14 @@ class ServedBooks:
         if self.event_log is None:
             yield
             return
-        follower, thread = self.event_log.follower(self._history_s), ThreadPoolExecutor(1, "follower")
-        loop, following = asyncio.get_running_loop(), None
+        follower = self.event_log.follower(self._history_s)
+        thread = ThreadPoolExecutor(1, "follower")
+        loop = asyncio.get_running_loop()
+        following = None
         try:
             await loop.run_in_executor(thread, follower.catch_up)
-            self.follower, following = follower, asyncio.create_task(self._follow(follower, thread))
+            following = asyncio.create_task(self._follow(follower, thread))
+            self.follower = follower
             yield
         finally:
             if following is not None:
@@ -261,7 +267,8 @@ def _changes(roots: Sequence[str], known: dict[str, int]) -> tuple[list[ServedBo
     """Return what is new or was written again, the folders that are gone, and a sentence for each unreadable one."""
     folders = dict.fromkeys(each for root in roots for each in _runs_in(root, MAX_DEPTH))
     gone = [each for each in known if each not in folders and not any(_runs_in(each, 0))]
-    found, skipped = [], []
+    found = []
+    skipped = []
     for folder in folders:
         try:
             if known.get(folder) != _written_at(folder):
@@ -274,7 +281,8 @@ def _changes(roots: Sequence[str], known: dict[str, int]) -> tuple[list[ServedBo
 
 
 def _read(folder: Path) -> ServedBook:
-    written_at, summary = _written_at(str(folder)), None
+    written_at = _written_at(str(folder))
+    summary = None
     if (folder / STUDY).exists() and not (folder / BOOK).exists():
         whole = Study.read(folder)
         study = StudySummary(whole.kind, whole.significance, len(whole.rows), Label.read(folder), written_at)

@@ -84,7 +84,8 @@ class _Server(uvicorn.Server):
     def __init__(self, app: Starlette, config: uvicorn.Config) -> None:
         config.lifespan = "off"
         super().__init__(config)
-        self._app, self._running = app, AsyncExitStack()
+        self._app = app
+        self._running = AsyncExitStack()
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         await self._running.enter_async_context(self._app.router.lifespan_context(self._app))

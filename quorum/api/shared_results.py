@@ -21,7 +21,8 @@ class Derived(Generic[T]):
 
     def __init__(self, build: Callable[[Sequence[Event]], T], *types: type[Event]) -> None:
         """`build` receives the events of these types: type by type, and each type in log order."""
-        self._build, self._types = build, types
+        self._build = build
+        self._types = types
         self._built: WeakKeyDictionary[Timeline, tuple[int, asyncio.Future[T]]] = WeakKeyDictionary()
 
     async def of(self, timeline: Timeline) -> T:

@@ -62,7 +62,8 @@ def _in_range(field: str) -> ColumnCheck:
 
 
 def _skewed(columns: Columns) -> Mask:
-    observed_at, occurred_at = columns["observed_at"], columns["occurred_at"]
+    observed_at = columns["observed_at"]
+    occurred_at = columns["occurred_at"]
     is_early: Mask = observed_at < occurred_at  # mostly none is, which saves a column of differences
     return observed_at < occurred_at - MAX_CLOCK_SKEW_NS if is_early.any() else is_early
 
@@ -133,7 +134,8 @@ def bad_depth(quotes: pa.Table) -> Mask:
     levels = depth.filter(~broken).flatten().to_numpy(zero_copy_only=False).reshape(-1, 4)
     rows = np.repeat(np.flatnonzero(~broken), lengths[~broken] // 4)
     for side, (name, is_behind) in enumerate((("bid", np.less), ("ask", np.greater))):
-        price, size = levels[:, side], levels[:, side + 2]
+        price = levels[:, side]
+        size = levels[:, side + 2]
         before = np.where(np.diff(rows, prepend=-1), quotes[name].to_numpy()[rows], np.roll(price, 1))
         is_level = (price >= PRICE.low) & (price <= PRICE.high) & (size > 0) & (size <= SIZE.high)
         broken[rows[~np.where(size == 0, price == 0, is_level & (before != 0) & is_behind(price, before))]] = True

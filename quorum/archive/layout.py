@@ -85,7 +85,9 @@ TOPIC_FOLDERS: dict[str, str] = {kind: kind for kind in SCHEMAS} | {"trades": "t
 MARKET_KINDS = ("bars", "trades", "quotes")
 TEXT_KINDS = ("tweets", "news")
 EVENT_KINDS = ("verdicts", "control", "targets", "external-targets")
-MONTH, DAY, HOUR = "year=%Y/month=%m", "year=%Y/month=%m/day=%d", "year=%Y/month=%m/day=%d/hour=%H"
+MONTH = "year=%Y/month=%m"
+DAY = "year=%Y/month=%m/day=%d"
+HOUR = "year=%Y/month=%m/day=%d/hour=%H"
 
 
 def with_depth(schema: pa.Schema, rows: pa.Table | None = None) -> pa.Schema:
@@ -138,7 +140,8 @@ def encoded_rows(kind: str, table: pa.Table) -> bytes:
 
 def discard(root: Path, kind: str, source: str, keep: Sequence[str]) -> None:
     """Delete the archive's files of one type, such as `bars`, that came from `source`, except the keys in `keep`."""
-    store, name = FolderStore(root), f"/{kind}-{source_digest(source)}.parquet"
+    store = FolderStore(root)
+    name = f"/{kind}-{source_digest(source)}.parquet"
     for key in {each.key for each in store.list(f"{TOPIC_FOLDERS[kind]}/") if each.key.endswith(name)} - set(keep):
         store.delete(key)
 
@@ -182,7 +185,12 @@ def _partitions(kind: str, table: pa.Table, digest: str) -> Iterator[tuple[str, 
     times = table["observed_at"].to_numpy().astype("datetime64[ns]")
     for lo, hi in pairwise([*_starts(topic, times), len(times)]):
         first, last = times[[lo, hi - 1]].tolist()
-        period = HOUR if topic == "ticks" else DAY if first // NS_PER_DAY == last // NS_PER_DAY else MONTH
+        if topic == "ticks":
+            period = HOUR
+        elif first // NS_PER_DAY == last // NS_PER_DAY:
+            period = DAY
+        else:
+            period = MONTH
         yield f"{topic}/{folder_of(first, period)}/{kind}-{digest}.parquet", table.slice(lo, hi - lo)
 
 

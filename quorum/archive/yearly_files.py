@@ -36,12 +36,14 @@ def write_shared(root: Path, kind: str, tables: Mapping[str, pa.Table], gone: Co
     stored = SCHEMAS[kind].append(pa.field("source", pa.string()))
     plain = stored.set(stored.get_field_index("key"), pa.field("key", pa.string()))
     order = [(name, "ascending") for name in ("observed_at", "key", "number" if kind == "bars" else "id", "source")]
-    store, replaced = FolderStore(root), pa.array([*tables, *gone], pa.string())
+    store = FolderStore(root)
+    replaced = pa.array([*tables, *gone], pa.string())
     new = pa.concat_tables([plain.empty_table().drop_columns("source"), *tables.values()]).combine_chunks()
     sources = np.repeat(np.arange(len(tables)), [len(each) for each in tables.values()])
     years = pc.year(new["observed_at"].cast(pa.timestamp("ns"))).to_numpy()
     places = {f"{kind}/year={year}/{shared_file(kind)}": np.flatnonzero(years == year) for year in _distinct(years)}
-    counts, files = Counter[str](), dict[str, bytes]()
+    counts = Counter[str]()
+    files = dict[str, bytes]()
     store.create(".lock", b"")
     with (root / ".lock").open("rb") as lock:
         lock_file(lock, wait=True)  # two imports at once would each lose the other's rows

@@ -184,7 +184,9 @@ def _check_names(root: RootGroup, ctx: Context, args: list[str]) -> None:
     command: Command | None = root
     depth = 0
     while isinstance(command, TyperGroup) and depth < len(args) and not args[depth].startswith("-"):
-        group, command, depth = command, command.get_command(ctx, args[depth]), depth + 1
+        group = command
+        command = command.get_command(ctx, args[depth])
+        depth = depth + 1
     if isinstance(command, TyperGroup):
         return
     for length in range(min(len(args), depth + 1), depth - (command is None), -1):

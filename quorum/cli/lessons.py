@@ -42,7 +42,8 @@ class TradesAndLessons(NamedTuple):
 def of_run(folder: Path) -> TradesAndLessons:
     """Read a run's closed trades and lessons. Raises ArchiveError if the folder has no run, or no trade records."""
     run = open_run(folder)
-    book, cases = run.book(), read_cases(run)
+    book = run.book()
+    cases = read_cases(run)
     if not cases and not book.lessons.learn:
         raise ArchiveError(
             f"{folder}: recorded no trade's conditions; replay with `lessons.learn: true`, or run"
@@ -58,7 +59,8 @@ def of_backtest(
 
     The backtest records each trade's conditions, but does not review them while it runs.
     """
-    book, span = load_book(path, overrides, archive), parse_span(start, end)
+    book = load_book(path, overrides, archive)
+    span = parse_span(start, end)
     book = replace(book, lessons=replace(book.lessons, learn=True, every_hours=None, trust=False))
     with TemporaryDirectory() as folder:
         settings = BacktestOptions.of(

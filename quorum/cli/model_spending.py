@@ -111,7 +111,8 @@ def print_estimate(book: Book, found: list[Estimate]) -> None:
 def _print_parts(found: list[Estimate]) -> None:
     from quorum.schemas.prompts import DEPENDS_ON
 
-    rows, questions = [], sum(each.questions for each in found)
+    rows = []
+    questions = sum(each.questions for each in found)
     for name in dict.fromkeys(name for each in found for name in each.parts):
         tokens, usd = map(sum, zip(*(each.parts[name] for each in found if name in each.parts), strict=True))
         rows.append((name, f"{tokens / questions:,.0f}", f"{usd:,.4f}", DEPENDS_ON.get(name, "")))

@@ -74,7 +74,8 @@ def print_table(
 
     from quorum.display.console import Console
 
-    table, rows = Table(box=SIMPLE, padding=(0, 1, 0, 0), show_header=any(headings)), list(rows)
+    table = Table(box=SIMPLE, padding=(0, 1, 0, 0), show_header=any(headings))
+    rows = list(rows)
     for heading, *cells in zip_longest(headings, *rows, fillvalue=""):
         widest = max(map(len, [*str(heading).split(), *"\n".join(map(str, cells)).split("\n")]))
         if _are_figures(cells):
@@ -97,7 +98,8 @@ def print_columns(rows: Iterable[Sequence[str]]) -> None:
     aligned = []
     for column in zip(*rows, strict=True):
         cells = [" ".join(cell.splitlines()) for cell in column]
-        align, width = str.rjust if _are_figures(cells[1:]) else str.ljust, max(map(len, cells))
+        align = str.rjust if _are_figures(cells[1:]) else str.ljust
+        width = max(map(len, cells))
         aligned.append([align(cell, width) for cell in cells])
     say(*("  ".join(row).rstrip() for row in zip(*aligned, strict=True)))
 

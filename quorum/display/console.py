@@ -100,7 +100,8 @@ def fetch_progress(what: str, total: int) -> Iterator[Callable[[int], None]]:
 def staged_progress() -> Iterator[Callable[[str, int, int], None]]:
     """Yield a function that shows a step's name, the amount done and the total. It may be called for every item."""
     with ProgressBar() as bar:
-        task, shown = bar.add_task("", total=None), ("", 0)
+        task = bar.add_task("", total=None)
+        shown = ("", 0)
 
         def show(what: str, done: int, total: int) -> None:
             nonlocal shown

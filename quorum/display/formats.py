@@ -76,7 +76,9 @@ def span(ns: float | None) -> str:
 
 def days(value: float | None) -> str:
     """Format a duration given in days."""
-    return NOTHING if value is None else span(value * NS_PER_DAY) if value else "0"
+    if value is None:
+        return NOTHING
+    return span(value * NS_PER_DAY) if value else "0"
 
 
 def moment(ns: int) -> str:

@@ -11,7 +11,8 @@ from quorum.series.define import Bar, Series, checked_period, close, formula, in
 
 def mean_of(values: Sequence[float]) -> float:
     """Return the mean. That of equal values is exactly their value, so rounding gives no signal in a flat market."""
-    newest, excess = values[-1], 0.0
+    newest = values[-1]
+    excess = 0.0
     for value in values:
         excess += value - newest
     return newest + excess / len(values)
@@ -113,7 +114,9 @@ def wma(period: int = 20, of: Any = close) -> Any:
 
 @indicator
 def _weighted(bar: Bar, last: float, values: Sequence[float]) -> float:
-    newest, excess, weight = values[-1], 0.0, 0.0
+    newest = values[-1]
+    excess = 0.0
+    weight = 0.0
     for value in values:
         weight += 1.0
         excess += weight * (value - newest)

@@ -34,7 +34,9 @@ def positive(name: str, value: object) -> float:
 
 def sign_of(value: float) -> float:
     """Return 1 for a positive number, -1 for a negative number, and otherwise 0."""
-    return 1.0 if value > 0.0 else -1.0 if value < 0.0 else 0.0
+    if value > 0.0:
+        return 1.0
+    return -1.0 if value < 0.0 else 0.0
 
 
 @indicator

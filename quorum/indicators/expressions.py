@@ -33,7 +33,8 @@ def _value(node: ast.expr) -> Any:
         case ast.Constant(value=int() | float() | str() as value):
             return value
         case ast.Name(id=name):
-            if not isinstance(found := getattr(indicators, name, None), Definition | Series):
+            found = getattr(indicators, name, None)
+            if not isinstance(found, Definition | Series):
                 raise TypeError(f"there is no indicator `{name}`; see docs/reference/indicators.md")
             return found
         case ast.Attribute(value=inner, attr=name) if isinstance(series := _value(inner), Series):

@@ -41,8 +41,10 @@ def _strength(bar: Bar, last: _Strength = _Strength(), period: int = 14, of: flo
     """One node instead of two `rma`: plain Python pays for each node on each bar."""
     _, before, gain, loss, bars = last
     if bars:
-        change, weight = of - before, 1.0 / min(bars, period)
-        gain, loss = gain + (max(0.0, change) - gain) * weight, loss + (max(0.0, -change) - loss) * weight
+        change = of - before
+        weight = 1.0 / min(bars, period)
+        gain = gain + (max(0.0, change) - gain) * weight
+        loss = loss + (max(0.0, -change) - loss) * weight
     value = 100.0 * (gain / (gain + loss)) if gain + loss > 0.0 else 50.0
     return _Strength(value if bars >= period else nan, of, gain, loss, bars + 1.0)
 

@@ -9,7 +9,10 @@ from quorum.indicators.basic import highest, lowest, positive
 from quorum.indicators.volatility import atr
 from quorum.series.define import Bar, checked_period, formula, indicator
 
-NO_PHASE, ACCUMULATION, MANIPULATION, DISTRIBUTION = 0.0, 1.0, 2.0, 3.0
+NO_PHASE = 0.0
+ACCUMULATION = 1.0
+MANIPULATION = 2.0
+DISTRIBUTION = 3.0
 
 
 class _Range(NamedTuple):
@@ -87,7 +90,8 @@ def _cycle(
     bar: Bar, last: _Cycle = _Cycle(), candidate: _Range = _Range(), period: int = 0, patience: int = 0
 ) -> _Cycle:
     if last.phase == ACCUMULATION:
-        is_below, is_above = bar.low < last.bottom, bar.high > last.top
+        is_below = bar.low < last.bottom
+        is_above = bar.high > last.top
         if is_below == is_above:
             return _Cycle(NO_PHASE) if is_below else last
         return _manipulated(bar, last._replace(extreme=bar.low if is_below else bar.high))

@@ -28,7 +28,8 @@ def _seconds(hour: object) -> int:
 
 @indicator
 def _local_time(bar: Bar, last: float, starts: Any, offsets: Any) -> float:
-    lo, hi = 0, len(starts)
+    lo = 0
+    hi = len(starts)
     while hi - lo > 1:
         middle = (lo + hi) // 2
         if starts[middle] <= bar.time:
@@ -91,7 +92,8 @@ def session(zone: str = "America/New_York", start: float | None = None, end: flo
         if zone not in EXCHANGE_HOURS:
             raise ValueError(f"a session needs `start` and `end`, unless `zone` is one of {', '.join(EXCHANGE_HOURS)}")
         opens, closes = EXCHANGE_HOURS[zone]
-        start, end = opens if start is None else start, closes if end is None else end
+        start = opens if start is None else start
+        end = closes if end is None else end
     length_s = _seconds(end) - _seconds(start)
     return _session(local_time(zone, start), length_s % DAY_S or DAY_S)
 

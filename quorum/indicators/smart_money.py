@@ -36,7 +36,8 @@ def _levels(period: int) -> tuple[Any, Any]:
 def _level(bar: Bar, last: _Level = _Level(), side: float = 0.0, extremes: Sequence[float] = ()) -> _Level:
     is_touched = last.untouched > 0.0 and side * (extremes[-1] - last.price) > 0.0
     is_broken = last.unbroken > 0.0 and side * (bar.close - last.price) > 0.0
-    is_swept, middle = is_touched and not is_broken, len(extremes) // 2
+    is_swept = is_touched and not is_broken
+    middle = len(extremes) // 2
     price = extremes[middle]
     for i in range(1, middle + 1):
         if side * (extremes[middle - i] - price) >= 0.0 or side * (extremes[middle + i] - price) > 0.0:

@@ -13,7 +13,9 @@ from quorum.series.define import Bar, across, checked_period, close, formula, in
 
 def _covariance(xs: Sequence[float], ys: Sequence[float]) -> float:
     """Return the covariance in two passes. Running sums of squares lose digits when prices are high and calm."""
-    x_mean, y_mean, products = mean_of(xs), mean_of(ys), 0.0
+    x_mean = mean_of(xs)
+    y_mean = mean_of(ys)
+    products = 0.0
     for i in range(len(xs)):
         products += (xs[i] - x_mean) * (ys[i] - y_mean)
     return products / len(xs)
@@ -124,7 +126,8 @@ def rank(of: Any) -> Any:
 
 @indicator
 def _rank(bar: Bar, last: float, values: Sequence[float]) -> float:
-    own, place = values[bar.instrument], 1.0
+    own = values[bar.instrument]
+    place = 1.0
     for value in values:
         if value > own:
             place += 1.0
@@ -147,15 +150,20 @@ def market_mean(of: Any) -> Any:
 @indicator
 def _market_mean(bar: Bar, last: float, values: Sequence[float]) -> float:
     # The same bits in any order: each value is split along two grids, on which sums are exact (Demmel & Nguyen 2013).
-    coarse, high, low, count = 0.0, 0.0, 0.0, 0
+    coarse = 0.0
+    high = 0.0
+    low = 0.0
+    count = 0
     for value in values:
         if not isnan(value):
-            coarse, count = max(coarse, 65_536.0 * abs(value)), count + 1
+            coarse = max(coarse, 65_536.0 * abs(value))
+            count = count + 1
     fine = coarse / 68_719_476_736.0
     for value in values:
         if not isnan(value):
             part = (coarse + value) - coarse
-            high, low = high + part, low + ((fine + (value - part)) - fine)
+            high = high + part
+            low = low + ((fine + (value - part)) - fine)
     return (high + low) / count
 
 

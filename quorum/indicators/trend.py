@@ -99,7 +99,9 @@ def aroon(period: int = 14) -> Any:
 
 @indicator
 def _aroon(bar: Bar, last: _Aroon = _Aroon(), highs: Sequence[float] = (), lows: Sequence[float] = ()) -> _Aroon:
-    top, bottom, period = 0, 0, len(highs) - 1
+    top = 0
+    bottom = 0
+    period = len(highs) - 1
     for i in range(len(highs)):
         top = i if highs[i] >= highs[top] else top
         bottom = i if lows[i] <= lows[bottom] else bottom
@@ -175,17 +177,23 @@ def _parabola(
     low_before: float = previous(1, low),
 ) -> _Parabola:
     _, side, stop, extreme, speed = last
-    top, bottom = max(bar.high, high_before), min(bar.low, low_before)
+    top = max(bar.high, high_before)
+    bottom = min(bar.low, low_before)
     if not side:
         is_falling = low_before - bar.low > max(bar.high - high_before, 0.0)
         side, stop, extreme = (-1.0, high_before, bar.low) if is_falling else (1.0, low_before, bar.high)
-        speed, top, bottom = step, bar.high, bar.low
+        speed = step
+        top = bar.high
+        bottom = bar.low
     best, worst = (bar.high, bar.low) if side > 0.0 else (bar.low, bar.high)
     if side * (worst - stop) <= 0.0:
         stop = max(extreme, top) if side > 0.0 else min(extreme, bottom)
-        side, extreme, speed = -side, worst, step
+        side = -side
+        extreme = worst
+        speed = step
     elif side * (best - extreme) > 0.0:
-        extreme, speed = best, min(speed + step, maximum)
+        extreme = best
+        speed = min(speed + step, maximum)
     moved = stop + speed * (extreme - stop)
     return _Parabola(stop, side, min(moved, bottom) if side > 0.0 else max(moved, top), extreme, speed)
 

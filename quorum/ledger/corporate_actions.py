@@ -103,7 +103,8 @@ def without_splits(frame: Frame, splits: Splits, *, in_latest_shares: bool = Fal
     """
     if not splits:
         return frame
-    shares, places = np.ones(len(frame)), index_of(frame.instruments)
+    shares = np.ones(len(frame))
+    places = index_of(frame.instruments)
     for key, at, ratio in splits:
         is_affected = (frame.instrument == places.get(key, -1)) & ((frame.occurred_at > at) != in_latest_shares)
         shares[is_affected] *= 1 / ratio if in_latest_shares else ratio

@@ -77,7 +77,8 @@ def cushion(position: MarkedPosition, cash: Decimal, positions: Sequence[MarkedP
 def price_after(position: MarkedPosition, used: Decimal) -> Decimal:
     """Return the price at which a position has lost a given amount of its spare margin. The result may be negative."""
     unit = position._replace(price=ONE, rate=position.rate or ONE)
-    above, below = subtract(unit.value, unit.maintenance), add(unit.value, unit.maintenance)
+    above = subtract(unit.value, unit.maintenance)
+    below = add(unit.value, unit.maintenance)
     first, second = (below, above) if position.price < ZERO else (above, below)  # maintenance grows again beyond zero
     price = subtract(position.price, divide(used, first))
     return price if (price < ZERO) == (position.price < ZERO) else divide(multiply(price, first), second)
@@ -90,7 +91,8 @@ def liquidation_price(position: MarkedPosition, cash: Decimal, positions: Sequen
     """
     if position.instrument.kind == "spot":
         return None
-    price, is_long = price_after(position, cushion(position, cash, positions)), position.quantity > ZERO
+    price = price_after(position, cushion(position, cash, positions))
+    is_long = position.quantity > ZERO
     tick = price_step(price, position.instrument.tick_size)
     if price <= ZERO and position.instrument.kind == "future":
         level = level_on_tick(magnitude(price), tick, -1 if is_long else 1)

@@ -21,20 +21,22 @@ PRICE_DIGITS = 12
 """Significant digits of a fill's price without a tick size. More would leave too few for an exact notional."""
 FINEST_TICK = Decimal("1E-18")
 _HUNDRED = Decimal(100)
-_nearest, _cut, _shown = CONTEXT.to_integral_value, _CUTTING.to_integral_value, _SHOWN.normalize
+_nearest = CONTEXT.to_integral_value
+_cut = _CUTTING.to_integral_value
+_shown = _SHOWN.normalize
 _normalize = Context(prec=34, rounding=ROUND_HALF_EVEN, Emax=33, clamp=1).normalize
 """With these bounds, no exponent is above 0."""
 _parse = CONTEXT.create_decimal
 _parse_all = Decoder(list[Decimal]).decode
 
-add, subtract, multiply, divide, remainder = (
-    CONTEXT.add,
-    CONTEXT.subtract,
-    CONTEXT.multiply,
-    CONTEXT.divide,
-    CONTEXT.remainder,
-)
-negative, magnitude, quantize = CONTEXT.minus, CONTEXT.abs, CONTEXT.quantize
+add = CONTEXT.add
+subtract = CONTEXT.subtract
+multiply = CONTEXT.multiply
+divide = CONTEXT.divide
+remainder = CONTEXT.remainder
+negative = CONTEXT.minus
+magnitude = CONTEXT.abs
+quantize = CONTEXT.quantize
 """Arithmetic of CONTEXT, bound once, which halves the cost of a call."""
 
 

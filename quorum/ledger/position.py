@@ -20,17 +20,21 @@ class BookedPosition(msgspec.Struct, kw_only=True):
 
 def change_position(position: BookedPosition, change: Decimal, notional: Decimal) -> Decimal:
     """Change a position by a signed quantity with its signed notional. Return the PnL that this realizes."""
-    held, cost = position.quantity, position.cost
+    held = position.quantity
+    cost = position.cost
     total = add(held, change)
     if held == ZERO or (held > ZERO) == (change > ZERO):
-        position.quantity, position.cost = total, add(cost, notional)
+        position.quantity = total
+        position.cost = add(cost, notional)
         return ZERO
     if magnitude(change) <= magnitude(held):
         closed_cost = cost if total == ZERO else _share(cost, change, held)
-        position.quantity, position.cost = total, subtract(cost, closed_cost)
+        position.quantity = total
+        position.cost = subtract(cost, closed_cost)
         return negative(add(notional, closed_cost))
     closing_notional = _share(notional, held, change)
-    position.quantity, position.cost = total, subtract(notional, closing_notional)
+    position.quantity = total
+    position.cost = subtract(notional, closing_notional)
     return negative(add(closing_notional, cost))
 
 
@@ -58,13 +62,16 @@ class OpenTrade(msgspec.Struct, kw_only=True, gc=False):
         pnl = subtract(add(self.pnl, event.realised_pnl), event.fee)
         side = sign(event.quantity)
         has_ended = self.side not in (side, 0)
-        self.side, self.pnl = side, ZERO if has_ended else pnl
+        self.side = side
+        self.pnl = ZERO if has_ended else pnl
         return pnl if has_ended else None
 
 
 def sign(value: Decimal | float) -> int:
     """Return 1 for a long position, -1 for a short one, else 0."""
-    return 1 if value > 0 else -1 if value < 0 else 0
+    if value > 0:
+        return 1
+    return -1 if value < 0 else 0
 
 
 def without_increase(held: float, wanted: float) -> float:

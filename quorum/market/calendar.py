@@ -19,7 +19,9 @@ from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.fields import LATEST_NS
 from quorum.schemas.zones import DAY_S, HOUR_S, day_of, transitions
 
-THURSDAY, SATURDAY, SUNDAY = 3, 5, 6
+THURSDAY = 3
+SATURDAY = 5
+SUNDAY = 6
 """Weekdays, counted from Monday. 1970 began on a Thursday."""
 DAYS = LATEST_NS // NS_PER_DAY + 14
 """Number of days in a calendar. A session follows the latest time that an event can have."""
@@ -42,7 +44,8 @@ class Calendar:
     def __init__(self, hours: TradingHours) -> None:
         """List the sessions. Where two overlap, the second begins when the first ends."""
         dates, opens, closes = local_sessions(hours)
-        opens, closes = _utc(hours, opens), np.maximum.accumulate(_utc(hours, closes))
+        opens = _utc(hours, opens)
+        closes = np.maximum.accumulate(_utc(hours, closes))
         opens[1:] = np.maximum(opens[1:], closes[:-1])
         self.dates, self.opens, self.closes = (column[opens < closes] for column in (dates, opens, closes))
         self.days, firsts = np.unique(self.dates, return_index=True)
@@ -83,7 +86,8 @@ class Calendar:
         to the sessions. A bar of a day or more covers whole trading days: those of its dates if it starts at midnight
         UTC, as an imported bar does, or else those that close within it.
         """
-        is_dated, is_long = starts % NS_PER_DAY == 0, lengths >= NS_PER_DAY
+        is_dated = starts % NS_PER_DAY == 0
+        is_long = lengths >= NS_PER_DAY
         last = np.where(is_dated, self.days.searchsorted(ends), self.day_closes.searchsorted(ends, "right")) - 1
         first = np.where(is_dated, self.days.searchsorted(starts), self.day_closes.searchsorted(starts, "right"))
         last = np.where(is_dated & (ends % NS_PER_DAY > 0), self.day_closes.searchsorted(ends, "right") - 1, last)
@@ -117,7 +121,8 @@ class SessionClock(Clock):
         """With `counts_days`, each trading day counts as 24 hours, so that two days are two daily bars."""
         opens, closes = (calendar.day_opens, calendar.day_closes) if counts_days else (calendar.opens, calendar.closes)
         counts = np.full(len(opens), NS_PER_DAY) if counts_days else closes - opens
-        self._closes, self._totals = closes, np.add.accumulate(counts)
+        self._closes = closes
+        self._totals = np.add.accumulate(counts)
         self._sessions = np.stack([opens, closes - opens, self._totals - counts, counts], axis=1)
 
     def age(self, since: int, now: int) -> int:
@@ -193,11 +198,14 @@ def local_sessions(hours: TradingHours) -> Ints:
 
     The array has one column per session, and three rows: the date, the open and the close, in ns of local time.
     """
-    tables, first, is_ordinary = [], 0, np.ones(DAYS, np.bool_)
+    tables = []
+    first = 0
+    is_ordinary = np.ones(DAYS, np.bool_)
     is_ordinary[_days(hours.special_days)] = False
     ends = sorted(hours.before)
     for end, week in zip([*_days(ends), DAYS], [*map(hours.before.__getitem__, ends), hours], strict=True):
-        days, trades = np.arange(first, end), np.array([name in week.days for name in WEEKDAYS])
+        days = np.arange(first, end)
+        trades = np.array([name in week.days for name in WEEKDAYS])
         tables += _sessions_on(days[trades[weekday_of(days)] & is_ordinary[days]], week.sessions)
         first = end
     for date, sessions in hours.special_days.items():
@@ -212,7 +220,8 @@ def local_sessions(hours: TradingHours) -> Ints:
 
 
 def _sessions_on(days: Ints, sessions: Sequence[str]) -> list[Ints]:
-    dates, spans = days * NS_PER_DAY, (map(_time_of_day, each.split("-")) for each in sessions)
+    dates = days * NS_PER_DAY
+    spans = (map(_time_of_day, each.split("-")) for each in sessions)
     return [np.stack([dates, dates + start - (start >= end) * NS_PER_DAY, dates + end]) for start, end in spans]
 
 

@@ -25,7 +25,9 @@ Depths = npt.NDArray[np.object_]
 Row = tuple[int, int, int, int, int, list[float], str]
 """One market event of a `Frame`: kind, instrument, number, occurred_at, observed_at, values and id."""
 
-BAR, TRADE, QUOTE = 0, 1, 2
+BAR = 0
+TRADE = 1
+QUOTE = 2
 """Kinds of rows."""
 WIDTH = 6
 """Number of values in a row. Bar: open, high, low, close, volume, interval_ns. Trade: price, size, side (1 buy, -1
@@ -133,7 +135,9 @@ class Frame:
         self.occurred_at = occurred_at = np.ascontiguousarray(occurred_at, np.int64)
         self.observed_at = observed_at = np.ascontiguousarray(observed_at, np.int64)
         self.values = values = np.ascontiguousarray(values, np.float64)
-        self.ids, self.series, self.depth = ids, series or {}, depth
+        self.ids = ids
+        self.series = series or {}
+        self.depth = depth
         self.columns = Columns(kind, instrument, number, occurred_at, observed_at, values)
 
     def __len__(self) -> int:
@@ -148,7 +152,8 @@ class Frame:
         kind, instrument, number, occurred_at, observed_at, values = (np.concatenate(column) for column in columns)
         has_ids = any(part.ids for part in parts)
         ids = tuple(chain.from_iterable(part.ids or ("",) * len(part) for part in parts)) if has_ids else ()
-        series, depth = parts[-1].series, joined_depth([(part.depth, len(part)) for part in parts])
+        series = parts[-1].series
+        depth = joined_depth([(part.depth, len(part)) for part in parts])
         return cls(instruments, kind, instrument, number, occurred_at, observed_at, values, ids, series, depth)
 
     def cut(self, lo: int, hi: int) -> Frame:
@@ -184,7 +189,8 @@ class Frame:
         kind = self.kind.item(row)
         values = self.values[row].tolist()
         key = self.instruments[self.instrument.item(row)]
-        occurred_at, observed_at = self.occurred_at.item(row), self.observed_at.item(row)
+        occurred_at = self.occurred_at.item(row)
+        observed_at = self.observed_at.item(row)
         if kind == BAR:
             return BarClosed(
                 id=self.id(row),

@@ -18,10 +18,13 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.zones import DAY_S
 
-WEEK_S, FIRST_MONDAY_S = 604_800, 345_600
+WEEK_S = 604_800
+FIRST_MONDAY_S = 345_600
 MONTH_S = 2_629_746
 """The mean month of the Gregorian calendar. As a timeframe, it stands for calendar months."""
-BY_TIME, BY_DATE, START = 0, 3, 6
+BY_TIME = 0
+BY_DATE = 3
+START = 6
 """Columns of `Periods.sessions`: a session's open, its close and the end of its period, as times and again as dates;
 then the period's first date."""
 
@@ -43,7 +46,9 @@ def periods_of(calendars: tuple[Calendar | None, ...], length_s: int) -> Periods
     shared, and must not be changed.
     """
     is_months = length_s % MONTH_S == 0
-    tables, ranges, count = [np.empty((0, START + 1), np.int64)], {}, 0
+    tables = [np.empty((0, START + 1), np.int64)]
+    ranges = {}
+    count = 0
     for calendar in dict.fromkeys(calendars):
         if is_months or (calendar and length_s % DAY_S == 0):
             tables.append(_table(calendar or always_open(), length_s))
@@ -86,7 +91,9 @@ def first_dates(dates: Ints, length_s: int) -> Ints:
 
 
 def _table(calendar: Calendar, length_s: int) -> Ints:
-    dates, opens, closes = calendar.dates // NS_PER_S, calendar.opens // NS_PER_S, calendar.closes // NS_PER_S
+    dates = calendar.dates // NS_PER_S
+    opens = calendar.opens // NS_PER_S
+    closes = calendar.closes // NS_PER_S
     starts = first_dates(dates, length_s)
     last = starts.searchsorted(starts, "right") - 1
     return np.stack([opens, closes, closes[last], dates, dates + DAY_S, dates[last] + DAY_S, starts], axis=1)

@@ -27,7 +27,9 @@ from quorum.storage.atomic_folder import NewFolder, check_new
 from quorum.storage.log import JOURNAL, log_sha256_of
 from quorum.storage.rundir import RunDir
 
-TRAIN, VALIDATION, MANIFEST = "train.jsonl", "validation.jsonl", "manifest.json"
+TRAIN = "train.jsonl"
+VALIDATION = "validation.jsonl"
+MANIFEST = "manifest.json"
 BEDROCK_VERSION = "bedrock-conversation-2024"
 Format = Literal["chat", "openai", "bedrock"]
 Label = Literal["correct", "hold", "unmeasured", "wrong"]
@@ -161,7 +163,9 @@ def answer_of(verdict: VerdictGiven) -> dict[str, Any]:
 
 
 def _chat(example: DatasetExample) -> dict[str, Any]:
-    request, verdict, outcome = example.request, example.verdict, example.outcome
+    request = example.request
+    verdict = example.verdict
+    outcome = example.outcome
     names = ("return_pct", "horizon_ms", "correct", "best_pct", "worst_pct", "timeframe", "regime")
     measured = outcome and {name: value for name in names if (value := getattr(outcome, name)) is not None}
     return {

@@ -95,7 +95,8 @@ class Projection:
         if self.day is None:
             self.day = day
         elif day > self.day:
-            self.day, self.profit_before_today = day, profit
+            self.day = day
+            self.profit_before_today = profit
             self.flagged = {text: each for text, each in self.flagged.items() if each.expires_at >= at}
 
     def profit_today(self, profit: Decimal) -> Decimal | None:
@@ -153,7 +154,8 @@ class Projection:
 
     def on_book_changed(self, event: lifecycle.BookChanged) -> None:
         if event.seq == 1:
-            self.day, self.profit_before_today = event.observed_at // NS_PER_DAY, ZERO
+            self.day = event.observed_at // NS_PER_DAY
+            self.profit_before_today = ZERO
 
     def on_book_retired(self, event: lifecycle.BookRetired) -> None:
         self.is_retired = True
@@ -233,7 +235,8 @@ class Projection:
         filled = working.filled
         if isinstance(event, execution.OrderFilled):
             if working.order.role == "entry" and not filled:
-                known, guarded = self._entry_prices.get(event.key, {}), (x.order.protects for x in self.orders.values())
+                known = self._entry_prices.get(event.key, {})
+                guarded = (x.order.protects for x in self.orders.values())
                 kept = {entry: known[entry] for entry in guarded if entry in known}
                 self._entry_prices[event.key] = kept | {event.order: event.price}
             filled = add(filled, event.quantity)
@@ -265,7 +268,8 @@ class Projection:
 
     def on_equity_marked(self, event: accounting.EquityMarked) -> None:
         if self.mark is None or event.seq >= self.mark.seq:
-            self.cash, self.mark = event.cash, EquityPoint.of(event)
+            self.cash = event.cash
+            self.mark = EquityPoint.of(event)
             self.begin_day(event.observed_at, self.mark.profit)
 
 

@@ -35,7 +35,8 @@ class Timeframe:
         """If set, the candles hold only what lies in its sessions."""
         periods = table[np.flatnonzero(np.diff(table[:, START], prepend=-MONTH_S))]
         by = BY_TIME if self.calendar else BY_DATE
-        self._times, self._closes = periods[:, START], periods[:, by + 2]
+        self._times = periods[:, START]
+        self._closes = periods[:, by + 2]
         self._dates = self._starts = np.minimum(self._times, periods[:, BY_DATE])
         if self.calendar:
             self._starts = np.maximum(periods[:, BY_TIME] - BEFORE_OPEN_S, np.append(0, self._closes[:-1]))

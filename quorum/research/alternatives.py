@@ -25,7 +25,8 @@ def read_vary(vary: object) -> tuple[dict[str, list[Scalar]], dict[str, dict[str
     """
     if not isinstance(vary, Mapping) or not vary:
         raise BookError('vary must be a dict of settings and their values, such as {"risk.order_pct": [5, 10]}')
-    varied, followed = {}, {kind: _named(vary[kind], kind) for kind in FOLLOWERS if _has_columns(vary.get(kind))}
+    varied = {}
+    followed = {kind: _named(vary[kind], kind) for kind in FOLLOWERS if _has_columns(vary.get(kind))}
     for place, given in {**vary, **{kind: list(each) for kind, each in followed.items()}}.items():
         values = plain(list(given)) if isinstance(given, Iterable) and not isinstance(given, str | Mapping) else []
         values = [float(value) if isinstance(value, Decimal) else value for value in values]
@@ -54,7 +55,8 @@ def _named(given: Any, kind: str) -> dict[str, Any]:
 
         labels = [*fields_of(table := table_of(given, kind)).values()]
         pairs = [(name, table.select([*labels, name])) for name in table.column_names if name not in labels]
-    if len(named := {str(name): each for name, each in pairs}) < len(pairs):
+    named = {str(name): each for name, each in pairs}
+    if len(named) < len(pairs):
         raise BookError(f"vary: two alternatives for {kind} have the same name; rename one")
     return named
 

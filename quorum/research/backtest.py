@@ -197,7 +197,8 @@ def sweep(
         raise BookError(f"workers cannot be {workers}; use 1 or more")
     workers = 1 if callable(rule) else workers  # a function exists only in this process
     if vary is None and bars is not None and isinstance(book, Mapping):
-        book, vary = None, book
+        vary = book
+        book = None
     varied, alternatives = read_vary(vary)
     settings = settings_of(varied)
     followed = _followed(signal, weights)

@@ -43,7 +43,8 @@ class Growth(NamedTuple):
         """Re-date weekly or monthly values from their bars' `labels` to the `dates` on which those bars closed."""
         if np.array_equal(labels, dates):
             return self
-        labels, dates = np.append(UNDATED, labels), np.append(UNDATED, dates)
+        labels = np.append(UNDATED, labels)
+        dates = np.append(UNDATED, dates)
         is_label = np.isin(self.dates, labels)
         if not is_label.any() or (~is_label & (self.dates > labels[1]) & (self.dates < labels[-1])).any():
             return self
@@ -91,7 +92,8 @@ class Benchmarked(Displayed):
             measure(CURVE_METRICS, Curve(times, values, changes(values), *shared))
             for values in (own.values[mine], other.values[theirs])
         )
-        self.alpha_pct, self.beta = book["alpha_pct"], book["beta"]
+        self.alpha_pct = book["alpha_pct"]
+        self.beta = book["beta"]
         self.metrics = Metrics.beside(book, book=book, benchmark=held)
         self.sentence = (
             f"{own.name} against {other.name}, on {len(dates) - 1:,} of the run's {len(own.dates) - 1:,} days, from"
@@ -110,10 +112,12 @@ def instrument_named(name: str, instruments: Sequence[str], symbols: Mapping[str
 
 def of_instrument(name: str, results: Results) -> Growth:
     """Return the growth of a run's instrument with its dividends, in the book's currency and without costs."""
-    book, prices = results.book, total_return(results.prices, results.trading.actions)
+    book = results.book
+    prices = total_return(results.prices, results.trading.actions)
     if name not in prices or not len(prices[name][0]):
         raise BookError(f"{name} has no price in this run; choose another benchmark")
-    (at, price), days = prices[name], TradingDays.of(book, prices, name)
+    at, price = prices[name]
+    days = TradingDays.of(book, prices, name)
     rate = exchange_rates(at, prices, book, Rates(book), results.summary.instruments.index(name))
     return Growth.of(name, days, days.returns(at, price * rate))
 
@@ -134,12 +138,14 @@ def of_frame(frame: Any, name: str = "the given series") -> Growth:
     dates, values = _columns(frame)
     is_priced = bool((values > 0).all())
     if (wrong := np.flatnonzero(np.isinf(values) | (values < -1))).size:
-        at, value = _text(dates[wrong[0]]), values[wrong[0]]
+        at = _text(dates[wrong[0]])
+        value = values[wrong[0]]
         raise BookError(f"the benchmark has {value:g} on {at}; pass prices, or returns as fractions, not in percent")
     if not is_priced:
         if np.median(values) > 1:
             raise BookError(f"the benchmark has no price above zero on {_text(dates[values <= 0][0])}; drop that row")
-        dates, values = np.append(UNDATED, dates), np.append(1.0, 1 + values).cumprod()
+        dates = np.append(UNDATED, dates)
+        values = np.append(1.0, 1 + values).cumprod()
     is_last = np.append(np.diff(dates) > 0, True)
     return Growth(f"the {'prices' if is_priced else 'returns'} of {name}", dates[is_last], values[is_last])
 
@@ -157,7 +163,8 @@ def _columns(frame: Any) -> tuple[Ints, Floats]:
     if not times or len(numbers) != 1:
         raise BookError(shape)
     at, column = table.select([times[0], *numbers]).drop_null().sort_by(times[0]).columns
-    dates, values = at.cast(pa.date32()).to_numpy().astype(np.int64), column.to_numpy().astype(np.float64)
+    dates = at.cast(pa.date32()).to_numpy().astype(np.int64)
+    values = column.to_numpy().astype(np.float64)
     if (twice := np.flatnonzero(np.diff(at.to_numpy().astype(np.int64)) == 0)).size:
         raise BookError(f"the benchmark has two rows for one time on {_text(dates[twice[0]])}; keep one")
     if not (is_known := ~np.isnan(values)).any():

@@ -32,9 +32,11 @@ def changed_settings(
     A change is named like a top-level setting or is a path, such as `risk.order_pct`. Paths are applied last.
     """
     if isinstance(book, Mapping):
-        data, path = plain(book), IN_PYTHON
+        data = plain(book)
+        path = IN_PYTHON
     elif isinstance(book, str | PathLike):
-        data, path = read_settings(Path(book)), Path(book)
+        data = read_settings(Path(book))
+        path = Path(book)
     else:
         raise BookError(f"a book is the path of a BOOK.yaml or a dict of its settings, not {type(book).__name__}")
     if changes.get("models") == {} and data.get("models"):

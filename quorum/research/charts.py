@@ -38,7 +38,9 @@ Figure = Any
 
 def run_chart(results: Results, instrument: str) -> Figure:
     """Draw equity with the breakers that tripped, drawdown, and one instrument's price with its trades."""
-    times, equity, traces = results.marks.times, results.marks.equity, []
+    times = results.marks.times
+    equity = results.marks.equity
+    traces = []
     for name, curve, color, axis in (
         ("Buy and hold", (times, results.held), "hold", "y"),
         ("Book", (times, equity), "book", "y"),
@@ -59,7 +61,8 @@ def run_chart(results: Results, instrument: str) -> Figure:
 
 def _trades(results: Results, instrument: str) -> Iterator[dict[str, Any]]:
     """Yield the entries, the exits, and the lines that join them."""
-    ends, lines = defaultdict[str, list[Point]](list), defaultdict[str, list[Point]](list)
+    ends = defaultdict[str, list[Point]](list)
+    lines = defaultdict[str, list[Point]](list)
     for trip in results.trading.trips():
         if trip.instrument == instrument:
             entry = trip.opened_at, float(trip.entry_price * trip.shares), trip.why_entered  # at unadjusted prices
@@ -79,7 +82,8 @@ def _trades(results: Results, instrument: str) -> Iterator[dict[str, Any]]:
 
 def _breakers(results: Results, instrument: str) -> Iterator[dict[str, Any]]:
     """Yield the trips of the book's and the instrument's breakers, on the equity curve."""
-    marks, trips = results.marks, defaultdict[str, list[Point]](list)
+    marks = results.marks
+    trips = defaultdict[str, list[Point]](list)
     for event in results.run.events("risk-decisions", BreakerTripped):
         if event.key in (results.book.name, instrument):
             equity = marks.equity.take(marks.times.searchsorted(event.observed_at), mode="clip")
@@ -158,7 +162,8 @@ def returns_chart(equities: Mapping[str, Table]) -> Figure:
     """Draw equity curves as returns since their start, so that books of different sizes compare."""
     traces = []
     for name, table in equities.items():
-        times, equity = table["time"].to_numpy(), table["equity"].to_numpy()
+        times = table["time"].to_numpy()
+        equity = table["equity"].to_numpy()
         times, returns = figures.downsample(times, (equity / equity[0] - 1) * 100, MAX_POINTS)
         traces.append({"mode": "lines", "name": escape(name), "x": times, "y": returns})
     return _figure(traces, {"yaxis": {"title": {"text": "Return"}, "ticksuffix": " %"}, "hovermode": "x unified"})

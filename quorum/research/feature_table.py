@@ -27,14 +27,16 @@ class FeatureRows:
         """Run the model's file. Raises BookError if that fails, or if the model does not fit the book."""
         with as_book_error(code.file):
             self._playback = Playback(book, Parameters.of(rule_in(code, load_file(code)), book))
-            self._file, self.inputs = code.file, self._playback.inputs
+            self.inputs = self._playback.inputs
+            self._file = code.file
             if not self.inputs.rows:
                 raise TypeError("only a function marked with @columns has features")
             self.names = tuple(name for name, each in self.inputs.arguments.items() if type(each) is NodeInput)
 
     def table(self, archive: Archive) -> Floats:
         """Return a row for each bar on which all features have a value. Raises QuorumError."""
-        playback, inputs = self._playback, self.inputs
+        playback = self._playback
+        inputs = self.inputs
         if inputs.graph.series:
             require_series(inputs.graph, inputs.read, next(archive.frames()))
         rows = ((*bar, *playback.values(bar)) for bar in playback.play(archive.frames(), archive.corporate_actions()))

@@ -65,7 +65,8 @@ def features(
         case _:
             raise BookError(f"{path}: features need a BOOK.yaml whose strategy.rule names a .py file with @columns")
     built = build_book(data | {"strategy": {**strategy, "rule": code}}, path)
-    sources, made = sources_of(built, path, archive, start, end, None, None), FeatureRows(built, code)
+    sources = sources_of(built, path, archive, start, end, None, None)
+    made = FeatureRows(built, code)
     Past(sources.archive, built, sources.start_ns).warm_inputs(made.inputs)
     rows = made.table(open_archive(sources.archive, built, sources.start_ns, sources.end_ns))
     if not len(rows):

@@ -151,7 +151,8 @@ class Run(Displayed):
 
         Each instrument has a column, named by its symbol. If two instruments share a symbol, ids are used.
         """
-        times, equity = self._times[self._days.ends(self._times)], self.equity["equity"].to_numpy()
+        times = self._times[self._days.ends(self._times)]
+        equity = self.equity["equity"].to_numpy()
         times[-1:] = NEVER  # the last mark includes fills that were reported after it
         worth = self._results.exposure.known_at(times, self._results.prices)
         symbols = dict.fromkeys(self._naming.symbols.get(name, base_of(name)) for name in worth)
@@ -165,7 +166,8 @@ class Run(Displayed):
 
         The column `time` is the time of the day's last price. Midnight is shown as 23:59:59 of the day that it ends.
         """
-        days, rows = self._days, self._marks.take(self._days.ends(self._times))
+        days = self._days
+        rows = self._marks.take(self._days.ends(self._times))
         time = pa.array(days.closes - (days.closes % NS_PER_DAY == 0), TIME)
         return Daily(self._dates, {name: rows[name] for name in rows.column_names} | {"time": time}, self._naming.zone)
 

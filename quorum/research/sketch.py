@@ -15,7 +15,10 @@ from quorum.reports.pages.figures import downsample
 from quorum.research.charts import palette
 from quorum.schemas.base import NS_PER_DAY
 
-WIDTH, HEIGHT, LEFT, RIGHT = 760, 360, 72, 750
+WIDTH = 760
+HEIGHT = 360
+LEFT = 72
+RIGHT = 750
 ANCHORS = "start", "middle", "middle", "middle", "end"
 """Of the labels on the time axis."""
 
@@ -28,7 +31,8 @@ class Sketch(NamedTuple):
     held: Floats
 
     def _repr_html_(self) -> str:
-        times, colors = self.times, palette()
+        times = self.times
+        colors = palette()
         if times[-1] == times[0]:
             return ""
         book, held = (100 * (each / each[0] - 1) for each in (self.equity, self.held))
@@ -61,6 +65,7 @@ def _pane(times: Ints, curves: Mapping[str, Floats], top: int, bottom: int) -> I
         yield f'<text x="{LEFT - 6}" y="{y + 4:.1f}" text-anchor="end">{n * step:,g} %</text>'
     for color, curve in curves.items():
         at, values = downsample(times, curve, WIDTH)
-        xs, ys = np.interp(at, times[[0, -1]], (LEFT, RIGHT)), np.interp(values, (low, high), (bottom, top))
+        xs = np.interp(at, times[[0, -1]], (LEFT, RIGHT))
+        ys = np.interp(values, (low, high), (bottom, top))
         points = " ".join(map("{:.1f},{:.1f}".format, xs, ys))
         yield f'<polyline points="{points}" fill="none" stroke="{color}" stroke-width="1.3"/>'

@@ -11,7 +11,8 @@ from contextlib import contextmanager
 from time import perf_counter
 
 MAX_WAIT_S = 0.01
-MAX_SHARE, BURST_S = 0.8, 0.1
+MAX_SHARE = 0.8
+BURST_S = 0.1
 """Others wait for at most this share of the time, after a burst. So the UI can still stop an overloaded book."""
 
 
@@ -19,7 +20,8 @@ class Priority:
     """Lets one thread's urgent work, such as a trading decision, pause other threads where they call `give_way`."""
 
     def __init__(self) -> None:
-        self._free, self._paid_until_s = threading.Event(), 0.0
+        self._free = threading.Event()
+        self._paid_until_s = 0.0
         self._free.set()
 
     @contextmanager
@@ -39,4 +41,5 @@ class Priority:
 
 
 _process = Priority()
-urgent, give_way = _process.urgent, _process.give_way
+urgent = _process.urgent
+give_way = _process.give_way

@@ -152,7 +152,8 @@ def capped(weights: Numbers, most: float) -> dict[str, float]:
     """
     if not most > 0.0:
         raise ValueError("capped needs a largest weight above 0")
-    result, gross = dict(sorted(weights.items())), fsum(map(abs, weights.values()))
+    result = dict(sorted(weights.items()))
+    gross = fsum(map(abs, weights.values()))
     while any(abs(weight) > most for weight in result.values()):
         full = {symbol: copysign(most, weight) for symbol, weight in result.items() if abs(weight) >= most}
         rest = {symbol: weight for symbol, weight in result.items() if symbol not in full}
@@ -172,7 +173,8 @@ def covariance(windows: Mapping[str, Sequence[float]]) -> dict[str, dict[str, fl
     Raises:
         ValueError: There are no windows, they differ in length, or they have fewer than 2 values.
     """
-    symbols, lengths = sorted(windows), sorted({len(window) for window in windows.values()})
+    symbols = sorted(windows)
+    lengths = sorted({len(window) for window in windows.values()})
     if len(lengths) != 1 or lengths[0] <= 1:
         raise ValueError("covariance needs windows of one length, at least 2: `across(window(60, roc(1)))`")
     centered = np.array([np.array(windows[symbol], np.float64) - mean(windows[symbol]) for symbol in symbols])
@@ -243,7 +245,8 @@ def risk_parity(matrix: Matrix) -> dict[str, float]:
         ValueError: The method does not converge, because some mix of the symbols has almost no risk.
     """
     symbols = [symbol for symbol in sorted(matrix) if matrix[symbol][symbol] > 0.0]
-    square, x = _square(matrix, symbols), np.zeros(len(symbols))
+    square = _square(matrix, symbols)
+    x = np.zeros(len(symbols))
     for _ in range(_MAX_SWEEPS):
         before = x.copy()
         for i, row in enumerate(square):

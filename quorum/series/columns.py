@@ -28,15 +28,19 @@ class ColumnComputer:
         self.inputs = {name: graph.number(name, each, 0) for name, each in series.items()}
         if graph.timeframes[1:] or graph.reads("tone", "published", "position") or graph.dividends:
             raise ValueError(_OWN_BARS_ONLY)
-        self.indicators, self._maker, self._bar_s = Indicators(graph), BarMaker(None, bar_s), bar_s
+        self.indicators = Indicators(graph)
+        self._maker = BarMaker(None, bar_s)
+        self._bar_s = bar_s
 
     def __call__(self, bars: Floats) -> dict[str, Floats]:
         """Return the columns for rows of open, high, low, close, volume and opening time in s; NaN while warming up.
 
         Raises whatever an indicator raises.
         """
-        indicators, table = self.indicators, np.empty((len(bars), len(self.inputs)))
-        values, slots = indicators.values, [indicators.slot(each, 0) for each in self.inputs.values()]
+        indicators = self.indicators
+        table = np.empty((len(bars), len(self.inputs)))
+        values = indicators.values
+        slots = [indicators.slot(each, 0) for each in self.inputs.values()]
         for i, (*prices, start) in enumerate(bars.astype(np.float64).tolist()):
             indicators.update([(0, 0, self._maker.make(Candle(int(start), int(start) + self._bar_s, *prices), 0))])
             table[i] = [values[slot] for slot in slots]

@@ -38,7 +38,8 @@ class BarMaker:
     """
 
     def __init__(self, calendar: Calendar | None, length_s: int) -> None:
-        self._calendar, self._is_long = calendar, length_s >= DAY_S
+        self._calendar = calendar
+        self._is_long = length_s >= DAY_S
         self._period_s = max(period_of_bars(length_s), DAY_S)
         self._since = self._until = 0
         """Bars that start in this span have the same dates."""
@@ -54,7 +55,8 @@ class BarMaker:
         month, day, since_open, is_last_of_week, is_last_of_month, days_to_next, session, sessions_left = self._dates
         to_close = 0.0
         if bar.end < self._closes:
-            since_open, to_close = (bar.end - self._opens) / 60.0, (self._closes - bar.end) / 60.0
+            since_open = (bar.end - self._opens) / 60.0
+            to_close = (self._closes - bar.end) / 60.0
         fields = (
             bar.open,
             bar.high,
@@ -78,12 +80,16 @@ class BarMaker:
         return tuple.__new__(Bar, fields)  # `Bar(...)` takes three times as long
 
     def _turn_to(self, start: int) -> None:
-        self._midnight, self._weekday = start - start % DAY_S, weekday_of(start // DAY_S)
-        self._since, self._until = start, self._midnight + DAY_S
+        self._midnight = start - start % DAY_S
+        self._weekday = weekday_of(start // DAY_S)
+        self._since = start
+        self._until = self._midnight + DAY_S
         if not self._is_long:
             dates, opens, closes, *_ = trading_days(self._calendar)
             row = int(closes.searchsorted(start, "right"))
-            start, self._opens, self._closes = dates.item(row), opens.item(row), closes.item(row)
+            start = dates.item(row)
+            self._opens = opens.item(row)
+            self._closes = closes.item(row)
             self._until = min(self._until, self._closes)
         day = start // DAY_S
         self._dates = _dates_from(self._calendar, day - day % DAYS_AT_ONCE, self._period_s)[day % DAYS_AT_ONCE]
@@ -134,7 +140,8 @@ def trading_days(calendar: Calendar | None) -> tuple[Ints, ...]:
         dates = opens = np.arange(DAYS, dtype=np.int64) * DAY_S
         closes = opens + DAY_S
     months = dates.astype("datetime64[s]").astype("datetime64[M]")
-    firsts, numbers = months.astype("datetime64[s]").astype(np.int64), months.astype(np.int64) % 12 + 1
+    firsts = months.astype("datetime64[s]").astype(np.int64)
+    numbers = months.astype(np.int64) % 12 + 1
     return dates, opens, closes, first_dates(dates, WEEK_S), firsts, numbers
 
 
@@ -145,20 +152,21 @@ def date_fields(days: tuple[Ints, ...], at: Ints, length_s: Ints) -> Floats:
     """
     dates, opens, closes, weeks, months, numbers = days
     first = closes.searchsorted(at, "right")
-    last, ends = first.copy(), at + length_s
+    last = first.copy()
+    ends = at + length_s
     if (is_long := length_s >= DAY_S).any():
-        date, length_s = at[is_long] // DAY_S * DAY_S, length_s[is_long]
+        date = at[is_long] // DAY_S * DAY_S
+        length_s = length_s[is_long]
         until = np.where(length_s % MONTH_S, date + length_s, first_dates(date + length_s + WEEK_S, MONTH_S))
-        first[is_long], last[is_long], ends[is_long] = (
-            dates.searchsorted(date),
-            dates.searchsorted(until) - 1,
-            closes[-1],
-        )
+        first[is_long] = dates.searchsorted(date)
+        last[is_long] = dates.searchsorted(until) - 1
+        ends[is_long] = closes[-1]
     first, last = np.minimum((first, np.maximum(first, last)), len(dates) - 2)
     ends = np.minimum(ends, closes[last])
     minutes = (ends - opens[first]) / 60.0, (closes[last] - ends) / 60.0
     are_last = weeks[last + 1] != weeks[first], months[last + 1] != months[first]
-    day, to_next = (dates[first] - months[first]) // DAY_S + 1, (dates[last + 1] - dates[last]) // DAY_S
+    day = (dates[first] - months[first]) // DAY_S + 1
+    to_next = (dates[last + 1] - dates[last]) // DAY_S
     session = first - months.searchsorted(months[first]) + 1
     left = np.maximum(months.searchsorted(months[first], "right") - last - 1, 0)
     return np.stack([numbers[first], day, *minutes, *are_last, to_next, session, left], axis=1)

@@ -209,7 +209,8 @@ class Definition:
     @property
     def defaults(self) -> dict[str, Any]:
         """Default values by parameter."""
-        code, values = self.function.__code__, self.function.__defaults__ or ()
+        code = self.function.__code__
+        values = self.function.__defaults__ or ()
         return dict(zip(code.co_varnames[code.co_argcount - len(values) : code.co_argcount], values, strict=True))
 
     def __call__(self, *values: Any, **named: Any) -> Any:
@@ -302,7 +303,8 @@ class Series:
             " `strength`, or compute with it in an @indicator"
         )
 
-    __radd__, __rmul__ = __add__, __mul__
+    __radd__ = __add__
+    __rmul__ = __mul__
     __bool__ = __lt__ = __le__ = __gt__ = __ge__ = __eq__ = __getitem__ = __float__
 
 

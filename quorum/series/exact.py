@@ -9,7 +9,8 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-LN2_HIGH, LN2_LOW = 0.6931471803691238, 1.9082149292705877e-10
+LN2_HIGH = 0.6931471803691238
+LN2_LOW = 1.9082149292705877e-10
 """ln 2 in two parts. The first has 32 bits, so its product with an exponent is exact."""
 SQRT_HALF = 0.7071067811865476
 
@@ -29,8 +30,10 @@ def log(x: float) -> float:
         return x
     mantissa, exponent = math.frexp(float(x))
     if mantissa < SQRT_HALF:
-        mantissa, exponent = 2.0 * mantissa, exponent - 1
-    z, series = (mantissa - 1.0) / (mantissa + 1.0), 0.0
+        mantissa = 2.0 * mantissa
+        exponent = exponent - 1
+    z = (mantissa - 1.0) / (mantissa + 1.0)
+    series = 0.0
     for n in range(21, 0, -2):
         series = series * z * z + 1.0 / n
     return exponent * LN2_HIGH + (exponent * LN2_LOW + 2.0 * z * series)

@@ -17,7 +17,8 @@ from quorum.series.define import Bar, Constants, Definition, Position, Series
 from quorum.series.dividends import reinvested
 from quorum.series.score import score_and_shares
 
-OWN, ALL = -1, -2
+OWN = -1
+ALL = -2
 """Instruments that an input may refer to, besides a fixed one."""
 MAX_NODES = 500
 
@@ -169,7 +170,8 @@ class Graph:
     def _input(self, name: str, series: Series, timeframe: int) -> NodeInput:  # noqa: C901, PLR0912 - one case per kind
         if isinstance(series.definition, Definition):
             return self._defined(series.definition, series.arguments, timeframe)
-        inner, detail = series.arguments[0], series.arguments[-1]
+        inner = series.arguments[0]
+        detail = series.arguments[-1]
         match series.definition:
             case "column" if detail in Bar._fields:
                 found = self.add(Node("column", detail, timeframe, (Bar._fields.index(detail),)))

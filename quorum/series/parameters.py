@@ -70,7 +70,8 @@ def with_settings(series: Series, settings: Mapping[str, float]) -> Series:
 
 
 def _changed(series: Series, change: Change) -> Series:
-    if not isinstance(owner := series.definition, Definition):
+    owner = series.definition
+    if not isinstance(owner, Definition):
         return series
     named = zip(owner.parameters, series.arguments, strict=True)
     return Series(owner, tuple(_Parameter(name, change).changed(value, owner) for name, value in named))
@@ -80,7 +81,8 @@ class _Parameter:
     """One parameter of a rule, or one signal of a confluence. The names of its parts begin with its `path`."""
 
     def __init__(self, path: str, change: Change) -> None:
-        self._path, self._change = path, change
+        self._path = path
+        self._change = change
         self._named: dict[str, str] = {}
         """What each name stands for."""
 
@@ -91,7 +93,8 @@ class _Parameter:
 
     def _part(self, series: Series, where: str, *, is_outer: bool) -> Series:
         """Rebuild a series. `where` names the timeframe or the instrument of an inner one, as in `_1h`."""
-        kind, values = series.definition, series.arguments
+        kind = series.definition
+        values = series.arguments
         if kind == "score":
             path = self._path if is_outer else self._path_of("confluence" + where, series)
             named = zip(values[0], values[1:], strict=True)
@@ -132,7 +135,8 @@ class _Parameter:
 
     def _path_of(self, name: str, series: Series) -> str:
         """Return the path of a part. Different ones of the same name are numbered: `factor`, `factor_no2`."""
-        names, identity = (name if n == 1 else f"{name}_no{n}" for n in count(1)), repr(series)
+        names = (name if n == 1 else f"{name}_no{n}" for n in count(1))
+        identity = repr(series)
         return f"{self._path}.{next(x for x in names if self._named.setdefault(x, identity) == identity)}"
 
 

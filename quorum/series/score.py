@@ -43,7 +43,9 @@ def score_and_shares(arguments: Sequence[Any]) -> tuple[Series, dict[str, Series
     `arguments` are those of the series that `confluence` returned. Raises ValueError if a weight is negative or not
     finite, or if all weights are 0.
     """
-    names, signals, weights = arguments[0][::2], arguments[1::2], arguments[2::2]
+    names = arguments[0][::2]
+    signals = arguments[1::2]
+    weights = arguments[2::2]
     if not all(isinstance(weight, int | float) and 0 <= weight < inf for weight in weights) or not any(weights):
         raise ValueError("the weights of a confluence must be 0 or more, and not all 0; to invert a signal, negate it")
     votes = [_vote(single(signal), float(weight)) for signal, weight in zip(signals, weights, strict=True)]
@@ -61,7 +63,8 @@ def in_words(shown: Iterable[tuple[str, float]]) -> str:
 
     A name such as `score.trend` is one signal's contribution to the value named `score`.
     """
-    texts, shares = {}, dict[str, dict[str, float]]()
+    texts = {}
+    shares = dict[str, dict[str, float]]()
     for path, value in shown:
         name, _, signal = path.partition(".")
         if signal:
@@ -76,6 +79,12 @@ def in_words(shown: Iterable[tuple[str, float]]) -> str:
 def _by_side(shares: dict[str, float]) -> str:
     groups: dict[str, list[str]] = {"bullish": [], "bearish": [], "neutral": []}
     for name, share in shares.items():
-        signal, group = name.replace("_", " "), "bullish" if share > 0.0 else "bearish" if share < 0.0 else "neutral"
+        signal = name.replace("_", " ")
+        if share > 0.0:
+            group = "bullish"
+        elif share < 0.0:
+            group = "bearish"
+        else:
+            group = "neutral"
         groups[group].append(f"{signal} {share:+.2f}" if share else signal)
     return "; ".join(f"{group}: {', '.join(signals)}" for group, signals in groups.items() if signals)

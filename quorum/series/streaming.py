@@ -31,7 +31,9 @@ class Indicators:
     """The present value of each series for each instrument, and the functions that update them."""
 
     def __init__(self, graph: Graph) -> None:
-        self.graph, self.nodes, count = graph, (nodes := graph.nodes), len(graph.instruments)
+        self.graph = graph
+        self.nodes = (nodes := graph.nodes)
+        count = len(graph.instruments)
         self._order = order = sorted(range(count), key=graph.instruments.__getitem__)
         self.is_ready = [False] * (len(nodes) * count)
         """By `slot`: whether an indicator's inputs have values for good."""
@@ -72,7 +74,8 @@ class Indicators:
         """
         for n, (key, node) in enumerate(zip(self.graph.keys, self.nodes, strict=True)):
             if key in saved:
-                slot, numbers = self.slot(NodeInput(n), k), array("d", saved[key])
+                slot = self.slot(NodeInput(n), k)
+                numbers = array("d", saved[key])
                 if len(numbers) != (1 if node.is_number else len(node.initial)):
                     raise ValueError(f"the saved value of {node.name} has another size")
                 self.values[slot] = filled(node, numbers[0] if node.is_number else numbers)
@@ -87,7 +90,8 @@ class Indicators:
 
     def slots(self, series: NodeInput) -> list[int]:
         """Return the index in `values` of a series, for each instrument."""
-        first, count = self.slot(series, 0), len(self._order)
+        first = self.slot(series, 0)
+        count = len(self._order)
         return [first] * count if series.instrument >= 0 else [*range(first, first + count)]
 
     def are_ready(self, arguments: Iterable[object], k: int) -> bool:
@@ -155,7 +159,8 @@ def filled(node: Node, numbers: Any) -> Any:
 
 
 def _column(indicators: Indicators, node: Node, first: int) -> Update:
-    values, (place,) = indicators.values, node.arguments
+    values = indicators.values
+    (place,) = node.arguments
 
     def update(bars: Bars) -> None:
         for _, k, bar in bars:
@@ -165,7 +170,9 @@ def _column(indicators: Indicators, node: Node, first: int) -> Update:
 
 
 def _field(indicators: Indicators, node: Node, first: int) -> Update:
-    values, sources, place = indicators.values, indicators.slots(node.arguments[0]), node.arguments[1]
+    values = indicators.values
+    sources = indicators.slots(node.arguments[0])
+    place = node.arguments[1]
 
     def update(bars: Bars) -> None:
         for _, k, _ in bars:
@@ -177,11 +184,13 @@ def _field(indicators: Indicators, node: Node, first: int) -> Update:
 
 
 def _window(indicators: Indicators, node: Node, first: int) -> Update:
-    values, sources = indicators.values, indicators.slots(node.arguments[0])
+    values = indicators.values
+    sources = indicators.slots(node.arguments[0])
 
     def update(bars: Bars) -> None:
         for _, k, _ in bars:
-            if not isnan(value := values[sources[k]]):
+            value = values[sources[k]]
+            if not isnan(value):
                 window = values[first + k]
                 window.append(value)
                 del window[0]
@@ -190,7 +199,9 @@ def _window(indicators: Indicators, node: Node, first: int) -> Update:
 
 
 def _member(indicators: Indicators, node: Node, first: int) -> Update:
-    values, is_member, sources = indicators.values, indicators.is_member, indicators.slots(node.arguments[0])
+    values = indicators.values
+    is_member = indicators.is_member
+    sources = indicators.slots(node.arguments[0])
 
     def update(bars: Bars) -> None:
         for _, k, _ in bars:
@@ -201,12 +212,14 @@ def _member(indicators: Indicators, node: Node, first: int) -> Update:
 
 def _average(indicators: Indicators, node: Node, first: int) -> Update:
     """An exponential average starts as the mean of its first period. Until then, its seed has a mean and a count."""
-    values, (period, weight) = indicators.values, node.arguments[2:]
+    values = indicators.values
+    period, weight = node.arguments[2:]
     seeds, sources = map(indicators.slots, node.inputs)
 
     def update(bars: Bars) -> None:
         for _, k, _ in bars:
-            last, value = values[first + k], values[sources[k]]
+            last = values[first + k]
+            value = values[sources[k]]
             if not isnan(last):
                 values[first + k] = last + (value - last) * weight
             elif not isnan(value):
@@ -218,8 +231,11 @@ def _average(indicators: Indicators, node: Node, first: int) -> Update:
 
 
 def _indicator(indicators: Indicators, node: Node, first: int) -> Update:
-    values, is_ready, is_users = indicators.values, indicators.is_ready, node.is_users
-    function, place_of_bar = _checked(node) if is_users else node.function, indicators.constant(None)
+    values = indicators.values
+    is_ready = indicators.is_ready
+    is_users = node.is_users
+    function = _checked(node) if is_users else node.function
+    place_of_bar = indicators.constant(None)
     readers = [
         indicators.reader(
             [place_of_bar, first + k, *(indicators.place(x, k) for x in node.arguments)], is_users=is_users
@@ -246,7 +262,9 @@ def _indicator(indicators: Indicators, node: Node, first: int) -> Update:
 
 def _checked(node: Node) -> Callable[..., Any]:
     """Wrap a user's indicator so that it returns floats, as a snapshot does, and never loses its value."""
-    function, name, kind = node.function, node.name, type(node.initial)
+    function = node.function
+    name = node.name
+    kind = type(node.initial)
 
     def checked(bar: Bar, last: Any, *arguments: object) -> Any:
         answer = function(bar, last, *arguments)

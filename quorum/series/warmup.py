@@ -16,7 +16,8 @@ from quorum.series.streaming import Indicators, has_value
 
 SETTLED = 4
 """Bars to load, as a multiple of those that an indicator needs. An average then hardly depends on its first bar."""
-MAX_TRIAL_VALUES, LEAST_TRIAL_BARS = 200_000, 300
+MAX_TRIAL_VALUES = 200_000
+LEAST_TRIAL_BARS = 300
 """An estimate ends after this many values and bars, because an indicator may never get a value."""
 
 
@@ -28,13 +29,16 @@ def bars_until_warm(
     The result is exact for indicators that count bars, and a guess for those that wait for a pattern. It is 0 only if
     they have values already. `closes` has each instrument's last price, or 0.
     """
-    graph, count = indicators.graph, len(closes)
+    graph = indicators.graph
+    count = len(closes)
     if all(indicators.are_ready(read, k) for k in range(count)):
         return [0] * count
     steps = _steps_until_value(indicators, closes, now_s)
-    ready_at, bar_s = np.zeros_like(steps), graph.timeframes[0]
+    ready_at = np.zeros_like(steps)
+    bar_s = graph.timeframes[0]
     for n, node in enumerate(graph.nodes):
-        every_s, start = graph.timeframes[node.timeframe], np.maximum(_latest(node.inputs, ready_at), now_s + 1)
+        every_s = graph.timeframes[node.timeframe]
+        start = np.maximum(_latest(node.inputs, ready_at), now_s + 1)
         further_bars = np.maximum(steps[n] - np.maximum(_latest(node.inputs, steps), 1), 0)
         ready_at[n] = np.where(steps[n], start_of(start - 1, every_s) + (further_bars + 1) * every_s, 0)
     return list(np.maximum(_latest(read, ready_at) // bar_s - now_s // bar_s, 0).tolist())
@@ -50,12 +54,15 @@ def _latest(inputs: Iterable[NodeInput], table: Ints) -> Ints:
 
 def _steps_until_value(indicators: Indicators, closes: Sequence[float], now_s: int) -> Ints:
     """Return how many steps each node needs, by instrument, if a bar of every timeframe closes at each step."""
-    graph, count = indicators.graph, len(closes)
-    trial, size = Indicators(graph), len(graph.nodes) * count
+    graph = indicators.graph
+    count = len(closes)
+    trial = Indicators(graph)
+    size = len(graph.nodes) * count
     trial.values[:size] = [x.copy() if type(x) is list else x for x in indicators.values[:size]]
     given = [NodeInput(n) for n, node in enumerate(graph.nodes) if node.kind in ("tone", "published")]
     makers = [(t, k, s, BarMaker(None, s)) for t, s in enumerate(graph.timeframes) for k in range(count)]
-    steps, cold = np.zeros(size, np.int64), list(range(size))
+    steps = np.zeros(size, np.int64)
+    cold = list(range(size))
     with suppress(Exception):  # a user's indicator may fail on invented prices
         for step in range(max(MAX_TRIAL_VALUES // size, LEAST_TRIAL_BARS)):
             if not (cold := [slot for slot in cold if not has_value(trial.values[slot])]):

@@ -41,11 +41,13 @@ class NewFolder:
 
         `names` are the relative paths of all files that this kind of command may create and replace there.
         """
-        self.out, self._names = out, names
+        self.out = out
+        self._names = names
         self._aside = out / WRITING
         self.path = self._aside / "new"
         """Folder to write to."""
-        self._written, self._cleared = self._aside / "written", self._aside / "cleared"
+        self._written = self._aside / "written"
+        self._cleared = self._aside / "cleared"
         """New names of `path`: first when all files are written, then when the old files have been deleted."""
 
     def __enter__(self) -> Self:

@@ -87,7 +87,8 @@ def read_entries(root: Path) -> Iterator[CassetteLine]:
 
 
 def _entries(path: Path, file: BinaryIO) -> Iterator[CassetteLine]:
-    before, run = "", ""
+    before = ""
+    run = ""
     for number, line in enumerate(lines(file, path), start=1):
         place = f"{path}, line {number}"
         if not line.endswith(b"\n") and _is_cut(line):
@@ -115,7 +116,8 @@ def _entry(line: bytes, before: str) -> tuple[str, Event | RunMark]:
     if line.endswith((b" ", b"\t", b"\r")):
         raise RefusedError("entry", "", "whitespace follows the entry")
     read = _line.decode(line)
-    event, mark = bytes(read.event), bytes(read.mark)
+    event = bytes(read.event)
+    mark = bytes(read.mark)
     if read.sum != _sum(before, event or mark):
         raise RefusedError("entry", "sum", "the checksum does not match this line and those before it")
     return read.sum, decode(event) if event else _mark.decode(mark)
@@ -133,7 +135,9 @@ class CassetteWriter:
 
         Raises ArchiveError if another process is recording into the cassette, or if it cannot be written.
         """
-        self.root, self._run, self._servers = root, run, servers or {}
+        self.root = root
+        self._run = run
+        self._servers = servers or {}
         self._writing = threading.Lock()
         self._file: BinaryIO | None = None
         self._before = ""

@@ -13,7 +13,8 @@ SEAM_CHARS = 150
 
 def screened(document: Document, warn: Callable[[str], None]) -> Document:
     """Remove a document's passages that look like prompt injections, alone or joined to the next, and report them."""
-    passages, is_hostile = document.passages, is_injection(f"{document.source}: {document.title}")
+    passages = document.passages
+    is_hostile = is_injection(f"{document.source}: {document.title}")
     withheld = {n for n, text in passages.items() if is_hostile or is_injection(text)}
     for one, other in pairwise(passages):
         seam = f"{passages[one][-SEAM_CHARS:]} {passages[other][:SEAM_CHARS]}"

@@ -13,7 +13,8 @@ from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 
 LABEL = "label.json"
-MAX_TITLE_CHARS, MAX_NOTE_CHARS = 80, 2_000
+MAX_TITLE_CHARS = 80
+MAX_NOTE_CHARS = 2_000
 
 
 class Label(msgspec.Struct, frozen=True, omit_defaults=True):

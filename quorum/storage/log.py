@@ -85,19 +85,22 @@ class FileLog:
         """Log an input."""
         if self._count >= BATCH_EVENTS:
             self._hand_over(self._flush())
-        self._count, self._seq = self._count + 1, event.seq
+        self._count = self._count + 1
+        self._seq = event.seq
         self._events[JOURNAL].append(event)
 
     def derived(self, event: Event) -> None:
         """Log a derived event."""
         if self._count >= BATCH_EVENTS and event.seq != self._seq:
             self._hand_over(self._flush())
-        self._count, self._seq = self._count + 1, event.seq
+        self._count = self._count + 1
+        self._seq = event.seq
         self._events[TOPIC_OF[type(event)]].append(event)
 
     def _hand_over(self, batch: Mapping[str, list[Event]]) -> None:
         """A follower that has failed gets no more, or `close` would hide its error behind another."""
-        follow, self.follow = self.follow, lambda _: None
+        follow = self.follow
+        self.follow = lambda _: None
         follow(batch)
         self.follow = follow
 

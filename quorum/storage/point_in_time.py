@@ -51,7 +51,8 @@ from quorum.series.columns import column_of
 from quorum.series.define import seconds_of
 from quorum.series.graph import Graph
 
-REACH_BARS, REACH_NS = 1_500, 30 * NS_PER_DAY
+REACH_BARS = 1_500
+REACH_NS = 30 * NS_PER_DAY
 """Candles and texts go back for the time of so many of the book's bars, and at least this long."""
 _PLAIN_NAME = re.compile(r"[\w.-]{1,100}", re.ASCII)
 """A feed chooses the names of its series. A voter without news sees none that could be a sentence."""
@@ -73,7 +74,9 @@ class Known:
 
     def __init__(self, book: Book, update: Callable[[Known, VerdictRequested], None]) -> None:
         """`update` adds what is missing for a request. It is called before each lookup, by one thread at a time."""
-        self._book, self._update, self._lock = book, update, threading.Lock()
+        self._book = book
+        self._update = update
+        self._lock = threading.Lock()
         self.reach_ns = max(REACH_NS, REACH_BARS * book.features.bar_s * NS_PER_S)
         self._ids = tuple(each.id for each in book.instruments)
         self._keys = set(by_text_key(self._ids))
@@ -119,7 +122,8 @@ class Known:
                     self._add(event)
 
     def _add(self, event: Event) -> None:
-        key, at = event.key, event.occurred_at
+        key = event.key
+        at = event.occurred_at
         if isinstance(event, CorporateActionTaken) and event.action == "split":
             self._splits.setdefault((key, at // NS_PER_DAY), (key, at, event.per_share))
         elif isinstance(event, SeriesPublished | FundingSettled):
@@ -135,7 +139,8 @@ class Known:
             self._series[each.key].append((each.observed_at, each.name, each.about, each.value))
         rows = [(x.open, x.high, x.low, x.close, x.volume or 0, x.opened_at // NS_PER_S) for x in given.bars if x.open]
         if rows and given.instrument in self._ids and given.interval_ns == self._book.features.bar_s * NS_PER_S:
-            k, bars = self._ids.index(given.instrument), np.array(rows, np.float64)
+            k = self._ids.index(given.instrument)
+            bars = np.array(rows, np.float64)
             ends = bars[:, b.TIME].astype(np.int64) * NS_PER_S + given.interval_ns
             self._bars[k].append((np.minimum(ends, given.observed_at), bars * self._shares(k, given.observed_at)))
 
@@ -148,9 +153,11 @@ class Known:
     def journal(self, event: Event) -> None:
         """Hold a tweet or news item back from lookups until the book's filters pass it. Other events are ignored."""
         if isinstance(event, TweetPosted):
-            source, text = event.author, event.text
+            source = event.author
+            text = event.text
         elif isinstance(event, NewsPublished):
-            source, text = event.source, f"{event.title}. {event.text}" if event.text else event.title
+            source = event.source
+            text = f"{event.title}. {event.text}" if event.text else event.title
         else:
             return
         cut = cleaned(text)[: self._book.text.max_chars]
@@ -218,7 +225,8 @@ class Known:
                 case tools.News():
                     return self._news(query, self._ids[k], now, until)
                 case tools.Fundamentals():
-                    rows, voter = self._fundamentals(query, self._ids[k], until), self._book.models.get(request.model)
+                    rows = self._fundamentals(query, self._ids[k], until)
+                    voter = self._book.models.get(request.model)
                     return [row for row in rows if (voter and voter.reads_texts) or _PLAIN_NAME.fullmatch(row["name"])]
                 case tools.Documents():
                     return self._documents(query, self._ids[k], max(until, 0))
@@ -236,16 +244,19 @@ class Known:
         raise ToolError(f"`instrument` must be one of those with closed candles: {', '.join(known) or 'none yet'}")
 
     def _candles(self, query: tools.CandlesTool, k: int, now: int, until: int) -> list[Json]:
-        bar_s, (times, kept) = self._book.features.bar_s, self._table(k)
+        bar_s = self._book.features.bar_s
+        times, kept = self._table(k)
         try:
             every_s = seconds_of(query.timeframe) if query.timeframe else bar_s
             Graph((), bar_s).timeframe(every_s)
             most = (REACH_BARS if isinstance(query, tools.Indicator) else query.count + 2) * -(-every_s // bar_s)
             bars = kept[(times <= until) & (times >= now - self.reach_ns)][-most:] / self._shares(k, now)
             bars = bars if every_s == bar_s else self._longer(bars, k, every_s)
-            names, values = list(_PRICES), bars[:, : b.TIME]
+            names = list(_PRICES)
+            values = bars[:, : b.TIME]
             if isinstance(query, tools.Indicator):
-                names, values = ["value"], column_of(series_of(query.name), bars, every_s)[:, None]
+                names = ["value"]
+                values = column_of(series_of(query.name), bars, every_s)[:, None]
         except (ArithmeticError, TypeError, ValueError) as error:
             raise ToolError(str(error)) from None
         return [
@@ -255,14 +266,18 @@ class Known:
 
     def _longer(self, bars: Floats, k: int, every_s: int) -> Floats:
         """Return the closed longer bars that these make, without a first one that lacks its beginning."""
-        bar_s, calendar, forming, closed = self._book.features.bar_s, calendars(self._book)[k], None, list[Candle]()
+        bar_s = self._book.features.bar_s
+        calendar = calendars(self._book)[k]
+        forming = None
+        closed = list[Candle]()
         for *prices, start in bars.tolist():
             forming = extend(forming, Candle(int(start), int(start) + bar_s, *prices), calendar, every_s, closed)
         rows = [(x.open, x.high, x.low, x.close, x.volume, x.start) for x in closed if x.start >= bars[0, b.TIME]]
         return np.array(rows).reshape(-1, b.TIME + 1)
 
     def _news(self, query: tools.News, instrument: str, now: int, until: int) -> list[Json]:
-        others, words = self._keys - set(text_keys_of(instrument)), query.query.casefold().split()
+        others = self._keys - set(text_keys_of(instrument))
+        words = query.query.casefold().split()
         found = (
             {"time": moment(each.observed_at), "about": each.key, "source": each.source, "text": each.text}
             for each, at in reversed(self._vetted.items())
@@ -281,7 +296,8 @@ class Known:
         return [rows[about] for _, rows in sorted(by_name.items()) for about in sorted(rows)[-query.count :]]
 
     def _documents(self, query: tools.Documents, instrument: str, until: int) -> list[Json]:
-        library, keys = library_of(self._book), keys_of(instrument)
+        library = library_of(self._book)
+        keys = keys_of(instrument)
         found = library.search(query.query, until, keys, query.count) if library and query.query.strip() else ()
         return [
             {"time": moment(x.observed_at), **{name: cleaned(getattr(x, name)) for name in ("source", "title", "text")}}

@@ -49,7 +49,8 @@ SUMMARY = "summary.json"
 """Only written when a run completes."""
 FAILED = "failed"
 """Subfolder for the log of a failed run, if the folder already has a completed run."""
-TRIPS, WEIGHTS = "round_trips.csv", "weights.csv"
+TRIPS = "round_trips.csv"
+WEIGHTS = "weights.csv"
 REPORT = "report.html"
 EARNINGS = "earnings.json"
 """Added by `quorum explain --voters`."""
@@ -111,7 +112,8 @@ class RunDir:
         """
         if not is_trusted:
             check_plain(root)
-        self.root, self._written = root, written
+        self.root = root
+        self._written = written
 
     def book(self) -> Book:
         """Return the book that the run traded."""
@@ -145,7 +147,8 @@ class RunDir:
         """Return the events of these types whose id is in `ids`, by id. Of a repeated id, the first counts."""
         heads = _heads(types)
         starts = [head + msgspec.json.encode(id)[1:] for head in heads for id in ids]
-        width, wanted = min(map(len, starts), default=0), set(ids)
+        width = min(map(len, starts), default=0)
+        wanted = set(ids)
         likely = {start[:width] for start in starts}
         lines = (line for line in self._lines(topic) if line[:width] in likely and line.startswith(heads))
         found: dict[str, E] = {}
@@ -192,10 +195,14 @@ class RunDir:
 
         with self._table("prices.parquet", "price", ["instrument", "time", "price"], ["instrument"]) as table:
             names = table["instrument"].dictionary_encode().combine_chunks()
-            codes, times, values = names.indices.to_numpy(), table["time"].to_numpy(), table["price"].to_numpy()
+            codes = names.indices.to_numpy()
+            times = table["time"].to_numpy()
+            values = table["price"].to_numpy()
         if ((codes[1:] < codes[:-1]) | ((codes[1:] == codes[:-1]) & (times[1:] < times[:-1]))).any():
             order = np.lexsort((times, codes))
-            codes, times, values = codes[order], times[order], values[order]
+            codes = codes[order]
+            times = times[order]
+            values = values[order]
         spans = pairwise(codes.searchsorted(np.arange(len(names.dictionary) + 1, dtype=codes.dtype)))
         return {
             name: (times[lo:hi], values[lo:hi])

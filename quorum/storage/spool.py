@@ -20,7 +20,8 @@ from msgspec import Struct, msgpack
 S = TypeVar("S", bound=Struct)
 B = TypeVar("B", bound=Struct)
 N = TypeVar("N", int, float)
-BATCH_RECORDS, BATCH_NUMBERS = 512, 4_096
+BATCH_RECORDS = 512
+BATCH_NUMBERS = 4_096
 """How many are written at once. Fewer never reach a file."""
 
 
@@ -56,7 +57,9 @@ class Column(Generic[N]):
 
     def __init__(self, typecode: str, file: Scratch | None = None) -> None:
         self._unwritten: array[N] = array(typecode)
-        self._file, self._batches, self._written = file or Scratch(), list[tuple[int, int]](), 0
+        self._file = file or Scratch()
+        self._batches = list[tuple[int, int]]()
+        self._written = 0
 
     def append(self, number: N) -> None:
         """Add a number."""
@@ -75,7 +78,8 @@ class Column(Generic[N]):
 
     def _write(self) -> None:
         self._batches.append(self._file.write(self._unwritten.tobytes()))
-        self._written, self._unwritten = self._written + len(self._unwritten), self._unwritten[:0]
+        self._written = self._written + len(self._unwritten)
+        self._unwritten = self._unwritten[:0]
 
     def batches(self) -> Iterator[array[N]]:
         """Yield all numbers in order, as one array per batch."""
@@ -98,7 +102,9 @@ class Spool(Generic[S]):
     """Sorts records by a unique key in a temporary file. Reading keeps only batches with overlapping keys in memory."""
 
     def __init__(self, kind: type[S], key: Callable[[S], Any]) -> None:
-        self._key, self._kind, self._file = key, kind, Scratch()
+        self._key = key
+        self._kind = kind
+        self._file = Scratch()
         self._unwritten: list[S] = []
         self._batches: list[tuple[Any, int, int]] = []
         """Lowest key, offset and size in bytes."""
@@ -122,10 +128,12 @@ class Spool(Generic[S]):
         return chain.from_iterable(self._released(msgpack.Decoder(GenericAlias(list, kind)).decode))
 
     def _released(self, decode: Callable[[bytes], Any]) -> Iterator[list[Any]]:
-        waiting, last = list[S](), sorted(self._unwritten, key=self._key)
+        waiting = list[S]()
+        last = sorted(self._unwritten, key=self._key)
         for lowest, offset, size in sorted(self._batches):
             if last and self._key(last[0]) < lowest:
-                waiting, last = waiting + last, []
+                waiting = waiting + last
+                last = []
             waiting.sort(key=self._key)
             count = bisect_left(waiting, lowest, key=self._key)
             yield waiting[:count]

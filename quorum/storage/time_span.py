@@ -11,7 +11,8 @@ def parse_span(
     start: str | None, end: str | None, names: tuple[str, str] = ("--from", "--to")
 ) -> tuple[int | None, int | None]:
     """Parse `--from` and `--to` to ns. Raises BookError if one is not a time, or the end is not after the start."""
-    start_ns, end_ns = parse_time(start), parse_time(end)
+    start_ns = parse_time(start)
+    end_ns = parse_time(end)
     if start_ns is not None and end_ns is not None and end_ns <= start_ns:
         raise BookError(f"{names[1]} {end} is not after {names[0]} {start}; set a later end")
     return start_ns, end_ns

@@ -30,7 +30,8 @@ def histories(
     a book that the user has named. Raises ArchiveError if the archive or lake has none of the instruments, or if its
     last bars are too old for useful averages.
     """
-    history, interval_ns = kind(book), book.features.bar_s * NS_PER_S
+    history = kind(book)
+    interval_ns = book.features.bar_s * NS_PER_S
     needed = history.needed
     gap = max(needed // 10, SHORT_GAP) if book.strategy.code else needed  # a window would hide a longer gap
     first, last = Archive(archive, find_files(archive, ALWAYS[0], now), book, ALWAYS[0], now, named_at=now).span

@@ -41,7 +41,9 @@ class WarmUpBuilder:
     def __init__(self, book: Book, load: Load = load_file) -> None:
         """Run the book's files with `load`. The default is only for a book that the user has named."""
         desk = started(book)
-        self._book, self._chart, strategy = book, desk.derived(PromptCharts), CodeHost(desk, load).strategy
+        self._book = book
+        self._chart = desk.derived(PromptCharts)
+        strategy = CodeHost(desk, load).strategy
         self._inputs = inputs = strategy.inputs if strategy else None
         self.needed = bars_needed(book)
         """Number of bars before the rule can decide."""
@@ -71,7 +73,8 @@ class WarmUpBuilder:
         adjusted for the splits among `actions`; dividends are adjusted here. `operator` is recorded as the sender.
         Raises ValueError if an indicator fails on the data, or if its history is too long for one message.
         """
-        book, names = self._book, [*self._chart.series, *self._chart.figures]
+        book = self._book
+        names = [*self._chart.series, *self._chart.figures]
         published = next((frame.series for frame in frames()), {}) if names or book.has_tools else {}
         names = [*dict.fromkeys([*names, *(published if book.has_tools else ())])]
         own = [[each for each in actions if each.key == instrument.id] for instrument in book.instruments]
@@ -95,7 +98,8 @@ class WarmUpBuilder:
             if len(bars)
         ]
         if self._inputs and events:
-            if len(series := pack(learned(self._inputs, frames(), actions, now))) > MAX_BLOB_BYTES:
+            series = pack(learned(self._inputs, frames(), actions, now))
+            if len(series) > MAX_BLOB_BYTES:
                 raise ValueError(
                     "its `history()` is too long for one message; limit it to a number of bars, as in `history(500)`"
                 )
@@ -156,7 +160,8 @@ def less_dividends(bars: Floats, actions: Sequence[CorporateActionTaken], interv
     The columns are open, high, low, close, volume and opening time in s. The bars must already be adjusted for the
     splits among `actions`.
     """
-    scaled, opened_s = bars.copy(), bars[:, 5]
+    scaled = bars.copy()
+    opened_s = bars[:, 5]
     for each in in_latest_shares(actions):
         # By a bar's middle, because a day's bar may begin some hours before or after the local midnight.
         count = int(opened_s.searchsorted((each.occurred_at - interval_ns // 2) / NS_PER_S))
@@ -181,7 +186,8 @@ def bar_tables(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Floats]:
 
 def tables_of(table: BarTable, frames: Iterable[Frame]) -> list[Floats]:
     """Aggregate market data into each instrument's closed bars, like `bar_tables`. Unfinished bars stay in `table`."""
-    count, bar_s = len(table.desk.listed), table.desk.bar_s
+    count = len(table.desk.listed)
+    bar_s = table.desk.bar_s
     bars = np.concatenate([np.empty((0, b.ROW + 1)), *map(table.add, frames)])
     bars = bars[:, (b.INSTRUMENT, b.TIME, *range(b.TIME + 1))]
     if period_of_bars(bar_s) == bar_s:  # two months can begin within 31 days

@@ -74,7 +74,8 @@ def _child(work: Work, within_s: float) -> Iterator[tuple[subprocess.Popen[bytes
         variables |= {"QUORUM_CACHE_DIR": str(cache_folder().absolute()), "TMPDIR": folder}
         pickle.dump((work, within_s), task)
         task.seek(0)
-        command, pipe = [sys.executable, "-u", "-m", __name__], subprocess.PIPE
+        command = [sys.executable, "-u", "-m", __name__]
+        pipe = subprocess.PIPE
         with subprocess.Popen(  # noqa: S603 - our own module
             command, stdin=task, stdout=pipe, stderr=printed, cwd=folder, env=variables, start_new_session=True
         ) as child:

@@ -24,14 +24,18 @@ from quorum.streams.workers.executor.driver import Driver
 PATIENCE_S = 40
 TRIGGER_S = 180
 """Time for the price to reach a stop that is `NEAR`."""
-NEAR, FAR = Decimal("0.0002"), Decimal("0.02")
+NEAR = Decimal("0.0002")
+FAR = Decimal("0.02")
 
 
 class Recorded:
     """Wraps a venue's adapter, and reports each call with its result and the requests that it sent."""
 
     def __init__(self, venue: Venue, clock: Callable[[], int], write: Callable[[dict[str, Any]], object]) -> None:
-        self.instruments, self._venue, self._clock, self._write = venue.instruments, venue, clock, write
+        self.instruments = venue.instruments
+        self._venue = venue
+        self._clock = clock
+        self._write = write
 
     def __getattr__(self, name: str) -> Callable[..., object]:
         """Return one of the venue's methods."""
@@ -55,8 +59,13 @@ class Checklist:
         self, account: AccountSettings, venue: Venue, clock: Callable[[], int], sleep: Callable[[float], object]
     ) -> None:
         (instrument,) = venue.instruments
-        self._venue, self._clock, self._sleep, self._key = venue, clock, sleep, instrument.id
-        self._book, self._numbers, self._events = f"certify-{secrets.token_hex(4)}", count(), list[Event]()
+        self._venue = venue
+        self._clock = clock
+        self._sleep = sleep
+        self._key = instrument.id
+        self._book = f"certify-{secrets.token_hex(4)}"
+        self._numbers = count()
+        self._events = list[Event]()
         if not any(market.status == "trading" for market in venue.markets()):
             raise VenueError(f"{self._key}: the testnet does not trade it; put another instrument first in the book")
         held = venue.holdings().positions[self._key]
@@ -74,7 +83,8 @@ class Checklist:
 
     def run(self) -> Iterator[AccountFinding]:
         """Yield the result of each step, up to the first that fails. Whatever happens, try to leave nothing open."""
-        market, (instrument,) = self._inst.market, self._venue.instruments
+        market = self._inst.market
+        (instrument,) = self._venue.instruments
         steps: tuple[tuple[str, Callable[[], str | None], bool], ...] = (
             ("book and venue agree", self._agree, True),
             ("a limit order rests and is canceled", self._rest, True),
@@ -99,7 +109,8 @@ class Checklist:
             self._flatten(is_strict=False)
 
     def _agree(self) -> None:
-        state, since = self._driver.state, self._clock()
+        state = self._driver.state
+        since = self._clock()
         self._sleep(1)
         state.reconcile_at = 0
         self._until("agreement", lambda: state.reconciled_at > since and self._inst.opened_at and not state.differences)
@@ -107,7 +118,8 @@ class Checklist:
     def _add_up(self) -> None:
         """Compare the balance to half the fees. A reconciliation tolerates more than such small orders can differ."""
         self._agree()
-        fills, quote = [each for each in self._events if isinstance(each, OrderFilled)], self._inst.market.quote
+        fills = [each for each in self._events if isinstance(each, OrderFilled)]
+        quote = self._inst.market.quote
         actual = self._venue.holdings().balances.get(quote, Decimal(0))
         expected = self._driver.state.balance or Decimal(0)
         fees = sum((abs(each.fee) for each in fills), Decimal(0))
@@ -175,7 +187,8 @@ class Checklist:
         self._until(what, lambda: not (inst.position or inst.orders) and self._is_listed(), is_strict=is_strict)
 
     def _until(self, what: str, is_done: Callable[[], object], *, is_strict: bool = True) -> None:
-        deadline, start = self._clock() + PATIENCE_S * NS_PER_S, len(self._events)
+        deadline = self._clock() + PATIENCE_S * NS_PER_S
+        start = len(self._events)
         while self._clock() < deadline:
             is_busy = self._driver.work()
             for event in self._events[start:] if is_strict else ():
@@ -198,7 +211,8 @@ class Checklist:
         return {each.id for each in self._venue.open_orders(self._key)} == set(self._inst.live)
 
     def _below(self, share: Decimal) -> Decimal:
-        tick, bid = self._inst.market.tick_size, self._venue.quote(self._key).bid
+        tick = self._inst.market.tick_size
+        bid = self._venue.quote(self._key).bid
         if bid <= 0:
             raise VenueError(f"{self._key} has no bid at the testnet; put another instrument first in the book")
         return bid * (1 - share) // tick * tick

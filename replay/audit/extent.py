@@ -58,7 +58,8 @@ def extent_of(run: RunDir, book: str, entries: int, progress: Event | None, on_e
     """
     ends = {topic: _end_of(run, topic) for topic in DERIVED_TOPICS}
     reported = Point(progress.seq, progress.observed_at) if progress else Point()
-    reached, last = max(reported, *(point for point, _ in ends.values())), Point()
+    reached = max(reported, *(point for point, _ in ends.values()))
+    last = Point()
     overdue_before = reached.at - MAX_LAG_MIN * NS_PER_MIN
 
     def lacks(topic: str, seq: int, count: int) -> bool:
@@ -66,7 +67,8 @@ def extent_of(run: RunDir, book: str, entries: int, progress: Event | None, on_e
 
     for entry, events, is_own in _decisions(run, book):
         on_entry(entry.seq)
-        is_overdue, why = entry.observed_at < overdue_before, ""
+        is_overdue = entry.observed_at < overdue_before
+        why = ""
         if events is None and entry.seq > reached.seq:
             why = f"the desk cannot process entry {entry.seq:,}"
         elif events and (is_own or not is_overdue):  # another release may never have emitted them
@@ -84,7 +86,9 @@ def extent_of(run: RunDir, book: str, entries: int, progress: Event | None, on_e
 
 def _end_of(run: RunDir, topic: str) -> tuple[Point, int]:
     """Return the last entry of which a topic has events of the agents, and their number."""
-    last, count, read = Point(), 0, msgspec.json.Decoder(EventHead).decode
+    last = Point()
+    count = 0
+    read = msgspec.json.Decoder(EventHead).decode
     for line in file_lines(run.root / LOG / f"{topic}.jsonl"):
         head = read(line)
         if head.seq >= last.seq and head.type != SoftwareChanged.__name__ and not is_report(line):
@@ -97,15 +101,19 @@ def _decisions(run: RunDir, book: str) -> Iterator[tuple[Event, list[Event] | No
 
     After a failure, the events are None until the state that was saved at the next upgrade.
     """
-    spans, running = {span.first: span for span in spans_of(run)}, RunningBook(book)
-    is_own, has_failed = True, False
+    spans = {span.first: span for span in spans_of(run)}
+    running = RunningBook(book)
+    is_own = True
+    has_failed = False
     for entry in read_journal(run.root / LOG / f"{JOURNAL}.jsonl"):
         try:
             if span := spans.get(entry.seq):
-                is_own, has_failed = span.software in (None, this_software()), False
+                is_own = span.software in (None, this_software())
+                has_failed = False
                 if span.began:
                     running.restore(span.began)
             events = None if has_failed else running.process(entry)
         except (QuorumError, msgspec.MsgspecError, ValueError, TypeError, LookupError):  # the audit reports it
-            events, has_failed = None, True
+            events = None
+            has_failed = True
         yield entry, events, is_own

@@ -65,7 +65,8 @@ class _IncompleteLog(CheckedLog):
     def __init__(self, root: Path, opened: ExitStack, times: Sequence[int]) -> None:
         """`times` are those of the journal's entries."""
         super().__init__(root, opened, DERIVED_TOPICS, may_end_early=False)
-        self._times, self._missing = times, list[tuple[str, EventHead]]()
+        self._times = times
+        self._missing = list[tuple[str, EventHead]]()
         self._foreign = [span for span in spans_of(RunDir(root.parent)) if span.software not in (None, this_software())]
         self.unmatched: dict[tuple[str, EventHead], bytes] = {}
         for topic in DERIVED_TOPICS:
@@ -126,7 +127,8 @@ def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack, 
             raise
         doubt = f"the strategy's answers, some of which come from another release ({error})"
         return replace(audited, trusted=(*audited.trusted, doubt))
-    proven, trusted = (*audited.proven, *code.proven()), (*audited.trusted, *code.trusted())
+    proven = (*audited.proven, *code.proven())
+    trusted = (*audited.trusted, *code.trusted())
     return replace(audited, proven=proven, trusted=trusted, reran=bool(code.rerun))
 
 
@@ -296,7 +298,8 @@ def _repeat(running: RunningBook, journal: Path, span: VersionSpan, log: Checked
                     f"{JOURNAL}.jsonl: journal record {entry.seq} follows {seq}; if the missing entries are market"
                     " data from an archive, name it with --archive"
                 )
-            on_entry(seq := entry.seq)
+            seq = entry.seq
+            on_entry(seq)
             for event in running.process(entry):
                 log.derived(event)
     except QuorumError:

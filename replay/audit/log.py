@@ -74,7 +74,8 @@ class CheckedLog:
 
         If `may_end_early`, the first event after the end of the log raises LogEndedError instead of DivergedError.
         """
-        self._root, self._may_end_early = root, may_end_early
+        self._root = root
+        self._may_end_early = may_end_early
         if not (root / SUMS).is_file():
             raise ArchiveError(f"{root / SUMS}: missing, so the log was never closed; replay the book again")
         self._topics = FileLog.topics
@@ -116,7 +117,8 @@ class CheckedLog:
 
     def settle(self) -> None:
         """Raise DivergedError, with the first difference, unless all expected events are recorded byte for byte."""
-        rebuilt, self._rebuilt = self._rebuilt, []
+        rebuilt = self._rebuilt
+        self._rebuilt = []
         events: dict[str, list[Event]] = {}
         for event in rebuilt:
             events.setdefault(FILE_OF[type(event)], []).append(event)
@@ -133,7 +135,8 @@ class CheckedLog:
 
     def _expect_line(self, event: Event) -> None:
         topic = FILE_OF[type(event)]
-        recorded, rebuilt = self._files[topic].readline(), encode(event) + b"\n"
+        recorded = self._files[topic].readline()
+        rebuilt = encode(event) + b"\n"
         if recorded == rebuilt:
             self._equal(topic, rebuilt, 1)
             return
@@ -204,7 +207,8 @@ class CheckedLog:
 
 def difference(recorded: bytes, event: Event) -> DivergedError:
     """Return the audit's error for a logged line that differs from the recomputed event."""
-    place, rebuilt = f"{FILE_OF[type(event)]}.jsonl differs at journal record {event.seq}", encode(event)
+    place = f"{FILE_OF[type(event)]}.jsonl differs at journal record {event.seq}"
+    rebuilt = encode(event)
     if fields := _differing_fields(recorded, rebuilt):
         old, new = map(shown, fields)
         return DivergedError(f"{place}: in {type(event).__name__} {event.id}, recorded {old}, rebuilt {new}")

@@ -134,7 +134,8 @@ def _difference(recorded: Path, rebuilt: Path) -> str:
     """Describe the first difference between two files. Return an empty string if they are equal."""
     if not rebuilt.exists():
         return "this run has no such file"
-    actual, expected = recorded.read_bytes(), rebuilt.read_bytes()
+    actual = recorded.read_bytes()
+    expected = rebuilt.read_bytes()
     if actual == expected:
         return ""
     if recorded.suffix == ".parquet":  # other versions of pyarrow write the same table as different bytes
@@ -172,7 +173,10 @@ class Repeated:
         opened: ExitStack,
     ) -> None:
         """Open the inputs of the run. `counts` are the journal's entries by type."""
-        self._run, self._replayed, self._counts, self._code = run, replayed, counts, code
+        self._run = run
+        self._replayed = replayed
+        self._counts = counts
+        self._code = code
         self._runs_code = code.admit(book)
         span = (None, None) if replayed is None else (replayed.start_ns, replayed.end_ns)
         self._source = open_archive(archive, book, *span)
@@ -212,7 +216,8 @@ class Repeated:
 
     def audited(self, *, archive_changed: bool) -> Audited:
         """Repeat the run and compare everything that it wrote. Raises as `audit` does."""
-        ended_early, failure = False, None
+        ended_early = False
+        failure = None
         try:
             try:
                 self._repeat()
@@ -234,7 +239,8 @@ class Repeated:
                 raise
             ended_early = True  # by the same error that ended the run
             failure = error if isinstance(error, StrategyAnswerError) or own_traceback(error) else None
-        log_sha256, stated = self._log.close(self._engine.seq), self._stated
+        log_sha256 = self._log.close(self._engine.seq)
+        stated = self._stated
         made = self._check_figures(stated, log_sha256, archive_changed=archive_changed) if stated else ()
         return self._found(made, failure, ended_early=ended_early)
 
@@ -256,7 +262,8 @@ class Repeated:
         end = priced_at = 0
         for frame in engine:
             self._prices.process(frame, engine.rows)
-            end, priced_at = next_mark_at(engine.desk), frame.observed_at.max(initial=priced_at)
+            end = next_mark_at(engine.desk)
+            priced_at = frame.observed_at.max(initial=priced_at)
             self._stop_as_the_run_did(engine.seq)
         self._log.settle()
         if self._stated is not None and not self._was_stopped and (unread := next(self._texts, None)):
@@ -320,7 +327,8 @@ class Repeated:
         A forged summary looks like a changed archive, so only the user can say that it `has_changed`. If it has later
         data, that explains other files, but nothing else.
         """
-        root, told = self._source.root, {name: getattr(run, name) for name in OF_ARCHIVE}
+        root = self._source.root
+        told = {name: getattr(run, name) for name in OF_ARCHIVE}
         path = str(root) if self._replayed is None else self._replayed.archive
         held = facts | {"archive": [replace(each, path=path) for each in self._source.inputs()]}
         differing = [name for name in OF_ARCHIVE if (held.get(name) or None) != (told[name] or None)]
@@ -340,8 +348,10 @@ class Repeated:
 
     def _found(self, made: tuple[str, ...], failure: Exception | None, *, ended_early: bool) -> Audited:
         """Return what was compared, what that proves, and what it does not prove."""
-        archive, trusted = self._source.root, self._gateway.trusted
-        texts, fills = self._count(*ARCHIVED), self._count(*get_args(OrderAnswer | Booking))
+        archive = self._source.root
+        trusted = self._gateway.trusted
+        texts = self._count(*ARCHIVED)
+        fills = self._count(*get_args(OrderAnswer | Booking))
         verdicts = self._count(VerdictGiven, VerdictFailed) - trusted.total()
         derived = sum(self._log.lines[topic] for topic in DERIVED_TOPICS)
         proven = [

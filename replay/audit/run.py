@@ -51,7 +51,8 @@ def audit(
     book = run.book()
     for field, wrong in contradictions(book):
         raise ArchiveError(f"{run.root / BOOK}: {wrong}, at `{field}`")
-    replayed, counts = Replayed.read(run_dir), run.counts(JOURNAL)
+    replayed = Replayed.read(run_dir)
+    counts = run.counts(JOURNAL)
     is_live = any(kind.__name__ in counts for kind in MARKET_EVENTS)
     place = archive
     if archive is None and replayed is not None and not is_live:

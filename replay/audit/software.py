@@ -24,7 +24,8 @@ class SoftwareCheck(msgspec.Struct, frozen=True, kw_only=True):
 
 def compare_software(run_dir: Path) -> SoftwareCheck:
     """Compare a run's code with this process's. Raises ArchiveError if the run cannot be read."""
-    writers, own = _writers(RunDir(run_dir)), this_provenance()
+    writers = _writers(RunDir(run_dir))
+    own = this_provenance()
     notice = " ".join(_notice(writers, own).split())  # a stranger's run may have line breaks in its names
     return SoftwareCheck(notice=notice, written_by=writers, audited_by=own)
 

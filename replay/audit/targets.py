@@ -86,7 +86,8 @@ class JournaledAnswers:
         """Open the journal. An outsider's targets are left out, because they come from the archive."""
         kinds: list[type[Event]] = [TargetsStated, StrategyWarned] if desk.book.strategy.is_hosted else []
         kinds += (EntryChecked, HaltRequested) if desk.book.risk.code else ()
-        self._desk, self._rest = desk, run.events(JOURNAL, *kinds)
+        self._desk = desk
+        self._rest = run.events(JOURNAL, *kinds)
         self._next = next(self._rest, None)
         self.due = self._next_time()
 

@@ -44,7 +44,8 @@ class AuditGateway(ReplayGateway):
         """Sources of verdicts that no longer exist or have changed."""
         self.trusted: Counter[str] = Counter()
         """Number of verdicts for which the run itself is the only evidence, by description."""
-        recorded, asked = RecordedVerdicts(), None
+        recorded = RecordedVerdicts()
+        asked = None
         if replayed is None and parameters_of(book):
             self.missing.append(REPLAYED)
         if replayed is not None and replayed.verdicts:

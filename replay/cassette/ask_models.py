@@ -63,7 +63,8 @@ from quorum.schemas.events.verdicts import (
 from quorum.storage.cassette import CassetteWriter, RunMark, read_entries
 
 SECONDS_PER_MIN = 60.0
-QUICK_SHARE, QUICK_FACTOR = 0.25, 1.5
+QUICK_SHARE = 0.25
+QUICK_FACTOR = 1.5
 """An answer has not had to wait if it took at most this share of its time, or this multiple of the fastest one's."""
 CALM_ANSWERS = 50
 """Number of answers after a failure before calls are added again."""
@@ -75,7 +76,8 @@ _Results = SimpleQueue[tuple[VerdictRequested, Verdict] | Exception | None]
 """What threads report: a final verdict, or their end with or without an error."""
 MAX_FAILURES = 20
 """Number of consecutive questions without a vote of one model after which the recording stops."""
-MAX_PAUSED_S, NOTED_PAUSE_S = 600.0, 5.0
+MAX_PAUSED_S = 600.0
+NOTED_PAUSE_S = 5.0
 """A recording stops if a provider takes no calls for longer than the first, and mentions pauses from the second on."""
 _REMEDIES = {"timeout": "raise analysts.deadline_s", "unavailable": "run the command again once it responds"}
 SHOWN_EVERY_S = 0.1
@@ -92,8 +94,10 @@ class ModelQueue:
         is_any_down: Callable[[], bool] = lambda: False,
     ) -> None:
         """Start empty, with one call at a time. `pause_s` returns for how long the provider still wants no calls."""
-        self._pause_s, self._paused_since = pause_s, inf
-        self._is_any_down, self._has_answered = is_any_down, False
+        self._pause_s = pause_s
+        self._paused_since = inf
+        self._is_any_down = is_any_down
+        self._has_answered = False
         self.left: deque[VerdictRequested] = deque()
         self.max_concurrent = settings.concurrent_calls
         self.allowed = 1
@@ -102,11 +106,14 @@ class ModelQueue:
         """Number of consecutive questions that the model has failed."""
         self.refusal = ""
         """Why the budget has stopped an agent. Its later questions fail without starting the program."""
-        self._is_hosted, self._is_agent, self._asked_at = settings.is_hosted, settings.kind == "agent", 0
+        self._is_hosted = settings.is_hosted
+        self._is_agent = settings.kind == "agent"
+        self._asked_at = 0
         self._changed = threading.Condition()
         self._interval_s = SECONDS_PER_MIN / (settings.max_calls_per_min or inf)
         self._next_at = 0.0
-        self._calm_in, self._fastest_ms = 0, inf
+        self._calm_in = 0
+        self._fastest_ms = inf
         self._is_crowded: dict[str, bool] = {}
         """For each question under way, whether another has been under way with it."""
         self._repeats: Counter[str] = Counter()
@@ -150,12 +157,14 @@ class ModelQueue:
                     self.refusal = verdict.detail
                 return not was_crowded
             if is_answer(verdict):
-                self._paused_since, self._has_answered = inf, True
+                self._paused_since = inf
+                self._has_answered = True
                 self.failures = self.failures + 1 if isinstance(verdict, VerdictFailed) else 0
                 self._speed_up(verdict.latency_ms, (request.deadline_at - request.observed_at) / NS_PER_MS)
                 return True
             if was_crowded:  # our own calls may be the cause
-                self.allowed, self._calm_in = max(1, self.allowed // 2), CALM_ANSWERS
+                self.allowed = max(1, self.allowed // 2)
+                self._calm_in = CALM_ANSWERS
             else:
                 self.failures += 1
             if self._pause_s() and has_failed(verdict, "unavailable"):
@@ -175,7 +184,8 @@ class ModelQueue:
         model has failed `MAX_FAILURES` times in a row.
         """
         with self._changed:
-            pause_s, now = self._pause_s(), time.monotonic()
+            pause_s = self._pause_s()
+            now = time.monotonic()
             if not pause_s or not self.left:
                 return
             self._paused_since = min(self._paused_since, now)
@@ -231,10 +241,13 @@ class Recording:
 
         `lookup` serves the tools. Raises ArchiveError if the cassette is unusable, and BookError if a price is unknown.
         """
-        self._book, self._root, self._parameters = book, root, parameters_of(book)
+        self._book = book
+        self._root = root
+        self._parameters = parameters_of(book)
         self.budget = CappedBudget(book.budget)
         self._worst: dict[str, Decimal] = {}
-        self._costs_lock, self._replies = threading.Lock(), Replies()
+        self._costs_lock = threading.Lock()
+        self._replies = Replies()
         self._queues = {
             name: ModelQueue(book.models[name], partial(self._pause_s, name), self._is_any_down)
             for name in self._parameters
@@ -327,7 +340,8 @@ class Recording:
 
         Each model first answers directly, which shows what it accepts and how long it takes.
         """
-        earlier, latencies_ms = dict(self.asked.failed), dict[str, int]()
+        earlier = dict(self.asked.failed)
+        latencies_ms = dict[str, int]()
 
         def verdict_on(one: VerdictRequested) -> Verdict | None:
             return self.asked.recorded.find(one, self._parameters[one.model])
@@ -344,7 +358,8 @@ class Recording:
         for request in for_batches():
             if request.model not in latencies_ms and not stopping.is_set():
                 self._ask_once([request], show, stopping)
-                if isinstance(verdict := verdict_on(request), VerdictGiven):
+                verdict = verdict_on(request)
+                if isinstance(verdict, VerdictGiven):
                     latencies_ms[request.model] = verdict.latency_ms
         while not stopping.is_set() and self._batches.send(for_batches(), latencies_ms):
             self._batches.collect(stopping)
@@ -355,13 +370,19 @@ class Recording:
     ) -> list[VerdictRequested]:
         """Ask each question, and return those that exceeded the budget. Only the calling thread processes answers."""
         worst = {one.id: self._worst_of(one) for one in requests}
-        worst_left, results, workers = sum(worst.values(), NOTHING), _Results(), 0
+        worst_left = sum(worst.values(), NOTHING)
+        results = _Results()
+        workers = 0
         for model, queue in self._queues.items():
-            queue.left, queue.refusal = deque(one for one in requests if one.model == model), ""
+            queue.left = deque(one for one in requests if one.model == model)
+            queue.refusal = ""
             for _ in range(min(queue.max_concurrent, len(queue.left))):
                 threading.Thread(target=self._work, args=(queue, results, stopping), daemon=True).start()
                 workers += 1
-        refused, errors, done, shown_at = [], [], 0, 0.0
+        refused = []
+        errors = []
+        done = 0
+        shown_at = 0.0
         while workers:
             try:
                 result = results.get(timeout=SHOWN_EVERY_S)  # a wait without an end could miss Ctrl-C
@@ -373,7 +394,8 @@ class Recording:
                 continue
             request, verdict = result
             self._add_answer(request, verdict)
-            done, worst_left = done + 1, worst_left - worst[request.id]
+            done = done + 1
+            worst_left = worst_left - worst[request.id]
             refused += [request] if has_failed(verdict, "over_budget") else []
             if (now := time.monotonic()) >= shown_at + SHOWN_EVERY_S or done == len(requests):
                 shown_at = now

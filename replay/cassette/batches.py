@@ -33,7 +33,8 @@ if TYPE_CHECKING:  # it needs the extra `models`
     from quorum.connectors.models.http import HttpProvider
 
 SUFFIX = ".batch"
-MAX_REQUESTS, MAX_BYTES = 50_000, 150_000_000
+MAX_REQUESTS = 50_000
+MAX_BYTES = 150_000_000
 """OpenAI takes 50,000 requests and 200 MB in a batch; Anthropic takes more."""
 POLL_S = 30.0
 MAX_FAILED_POLLS = 10
@@ -77,7 +78,9 @@ class Batches:
 
     def __init__(self, root: Path, ledger: Ledger, clients: Mapping[str, ModelClient]) -> None:
         """Take over what earlier recordings have sent to these models. Raises ArchiveError if a file is damaged."""
-        self._root, self._ledger, self._clients = root, ledger, clients
+        self._root = root
+        self._ledger = ledger
+        self._clients = clients
         models = {(name, client.parameters) for name, client in clients.items()}
         self._open = {path: each for path, each in _read(root) if (each.model, each.parameters_sha256) in models}
         self.invalid: set[tuple[str, str]] = set()
@@ -91,12 +94,16 @@ class Batches:
             )
             for model, ms in latencies_ms.items()
         }
-        bodies, sizes, holds = defaultdict[str, dict[str, object]](dict), defaultdict[str, int](int), []
+        bodies = defaultdict[str, dict[str, object]](dict)
+        sizes = defaultdict[str, int](int)
+        holds = []
         for request in requests:
-            client, batch = self._clients[request.model], batches[request.model]
+            client = self._clients[request.model]
+            batch = batches[request.model]
             if len(batch.calls) == MAX_REQUESTS or sizes[batch.model] > MAX_BYTES:
                 continue
-            rendered, key = render(request), f"{batch.name}-{len(batch.calls)}"
+            rendered = render(request)
+            key = f"{batch.name}-{len(batch.calls)}"
             started = client.start_event(request, rendered, 1, client.reply_limit, in_batch=True)
             try:
                 holds.append(self._ledger.budget.reserve(batch.model, started.worst_cost_usd, started.observed_at))
@@ -112,7 +119,8 @@ class Batches:
         return bool(bodies)
 
     def _submit(self, batch: QuestionBatch, bodies: Mapping[str, object]) -> None:
-        path, batch.sent_at = self._root / f"{batch.name}{SUFFIX}", time.time_ns()
+        path = self._root / f"{batch.name}{SUFFIX}"
+        batch.sent_at = time.time_ns()
         _write(path, batch)
         self._open[path] = batch
         for _, started in batch.calls.values():
@@ -137,7 +145,8 @@ class Batches:
                 self._close(path, results)
 
     def _awaited(self, path: Path, stopping: threading.Event) -> Results | None:
-        batch, failures = self._open[path], 0
+        batch = self._open[path]
+        failures = 0
         while not stopping.is_set():
             try:
                 if (results := self._results(batch)) is not None:
@@ -154,7 +163,8 @@ class Batches:
         return None
 
     def _results(self, batch: QuestionBatch) -> Results | None:
-        provider, sent_s = self._provider(batch), batch.sent_at / NS_PER_S
+        provider = self._provider(batch)
+        sent_s = batch.sent_at / NS_PER_S
         if batch.id:
             return provider.results(batch.id)
         is_overdue = time.time() > sent_s + LISTED_WITHIN_S

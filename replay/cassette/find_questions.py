@@ -63,7 +63,9 @@ class Collector:
 
     def __init__(self, gateway: ReplayGateway, book: Book, ask: Ask | None) -> None:
         """`ask` gets an answer at once."""
-        self._gateway, self._book, self._ask = gateway, book, ask
+        self._gateway = gateway
+        self._book = book
+        self._ask = ask
         self.missing: dict[Key, VerdictRequested] = {}
         self._incomplete: set[str] = set()
         """Questions that lack a first answer. Their second round will read differently once they have it."""
@@ -93,7 +95,8 @@ class Collector:
 
     def possible_second_rounds(self) -> Iterator[VerdictRequested]:
         """Yield dummy requests for each second round of voting that might follow, to estimate its maximum cost."""
-        book, reasons = self._book, "x" * REASON_CHARS
+        book = self._book
+        reasons = "x" * REASON_CHARS
         hearers = book.hearers(
             [name for name in book.asked if name != book.analysts.screen or name in book.analysts.models]
         )
@@ -251,10 +254,14 @@ def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], record
     if book.models[model].kind == "comprehend":
         return _by_characters(model, list(left))
     calls, added, settings = worst_calls(book, model, 0)
-    price, likely_calls = price_of(settings, in_batch=book.models[model].batch), min(calls, LIKELY_CALLS)
+    price = price_of(settings, in_batch=book.models[model].batch)
+    likely_calls = min(calls, LIKELY_CALLS)
     measured = recorded.mean_tokens(model, "prompt_tokens") if calls > 1 else 0
     form = likely_tokens(msgspec.json.encode(ANSWER_SCHEMA).decode())
-    sizes, likely, parts, lacking = [], [], Counter[str](), Counter[str]()
+    sizes = []
+    likely = []
+    parts = Counter[str]()
+    lacking = Counter[str]()
     for one in left:
         prompt = render(one)
         tokens = tokens_by_part(one, prompt) + Counter({"form of the answer": form})

@@ -81,7 +81,8 @@ class ReplayGateway:
         """Counts by model, sorted by name, for `summary.json`."""
         for model, calls in self._asked.calls.items():
             count = self._coverage[model]
-            count.calls, count.cost_usd = calls, self._asked.cost_usd.get(model, NOTHING)
+            count.cost_usd = self._asked.cost_usd.get(model, NOTHING)
+            count.calls = calls
         return dict(sorted(self._coverage.items()))
 
     def answer(self, request: VerdictRequested) -> Verdict:
@@ -91,7 +92,8 @@ class ReplayGateway:
         sets `ask` and the model is an outside one, and BookError if the book does not define the model.
         """
         model = request.model
-        count, parameters = self._coverage[model], self._parameters.get(model, "")
+        count = self._coverage[model]
+        parameters = self._parameters.get(model, "")
         count.requests += 1  # even if this raises, because an audit goes on with the run's own verdict
         if parameters and (lack := lack_of(self._book, request)):
             count.lacking[lack] = count.lacking.get(lack, 0) + 1
@@ -130,7 +132,8 @@ class ReplayGateway:
 
     def _failure(self, request: VerdictRequested) -> Failure:
         """Return why a request has no answer, or raise as `answer` says."""
-        book, model = self._book, request.model
+        book = self._book
+        model = request.model
         if book.on_unrecorded == "fail":
             raise QuorumError(
                 f"book {book.name}: no recorded verdict of model {model!r} for question {request.question} on"
@@ -165,7 +168,8 @@ def parameters_of(book: Book) -> dict[str, str]:
 
 def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verdict:
     """Convert an answer into the verdict on a request, observed `latency_ms` after it."""
-    reply, at = answer.said, request.observed_at + latency_ms * NS_PER_MS
+    reply = answer.said
+    at = request.observed_at + latency_ms * NS_PER_MS
     if isinstance(reply, Failure):
         return with_costs(failed(request, reply.reason, latency_ms, reply.detail), answer)
     cause, place = request.origin
@@ -264,7 +268,8 @@ def verdict_id(request: str, model: str) -> str:
 
 def load_asked(cassette: Path) -> Asked:
     """Read a cassette, which may not exist yet. Raises ArchiveError with the position of any damage."""
-    asked, servers = Asked(RecordedVerdicts()), dict[str, str]()
+    asked = Asked(RecordedVerdicts())
+    servers = dict[str, str]()
     for place, _, what in read_entries(cassette):
         if isinstance(what, RunMark) and not what.ended:
             servers = what.servers

@@ -133,7 +133,8 @@ class RecordedVerdicts:
             raise ArchiveError(
                 f"{place}: verdict {verdict.id} has no prompt_sha256, so it cannot be matched to a question"
             )
-        model, parameters = verdict.model, verdict.parameters_sha256
+        model = verdict.model
+        parameters = verdict.parameters_sha256
         if verdict.request_id:  # under other settings, the same request may have had another prompt
             earlier = self._by_request.setdefault(
                 (model, parameters, verdict.request_id, verdict.prompt_sha256), verdict
@@ -161,7 +162,8 @@ class RepeatedVerdicts(RecordedVerdicts):
         """Raise ArchiveError if the run has no journal. `find` raises it on reaching a damaged line."""
         super().__init__()
         check_plain(run)
-        self._journal, self._is_loaded = run / "log" / "journal.jsonl", False
+        self._journal = run / "log" / "journal.jsonl"
+        self._is_loaded = False
         if not self._journal.is_file():
             raise ArchiveError(f"{self._journal}: {_NO_JOURNAL}")
         self._unread = _of_journal(self._journal)
@@ -171,11 +173,14 @@ class RepeatedVerdicts(RecordedVerdicts):
     def find(self, request: VerdictRequested, parameters: str = "") -> Verdict | None:
         """Return the original run's recorded answer to a request, if it has one."""
         if not self._is_loaded:
-            own, asked = self._next(request), (request.model, parameters, request.prompt_sha256)
+            own = self._next(request)
+            asked = (request.model, parameters, request.prompt_sha256)
             if own and _was_asked(own) and (own.model, own.parameters_sha256, own.prompt_sha256) == asked:
                 return own
             super().__init__(_of_journal(self._journal))
-            self._is_loaded, self._unread, self._ahead = True, iter(()), {}
+            self._is_loaded = True
+            self._unread = iter(())
+            self._ahead = {}
         return super().find(request, parameters)
 
     def _next(self, request: VerdictRequested) -> Verdict | None:
@@ -267,9 +272,11 @@ def check_voters(run: Place | None, book: Book) -> list[str]:
     """
     if not isinstance(run, Path) or not (run / BOOK).is_file():  # a cassette or an archive has no book
         return []
-    recorded, warnings = RunDir(run).book().models, []
+    recorded = RunDir(run).book().models
+    warnings = []
     for name in book.asked:
-        now, then = book.models[name], recorded.get(name)
+        now = book.models[name]
+        then = recorded.get(name)
         if then is None or now.is_outside or then.is_outside:  # an outside model's verdicts name its parameters
             continue
         if now.kind != then.kind:

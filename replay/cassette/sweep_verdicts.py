@@ -27,7 +27,8 @@ class SharedGateway:
 
     def __init__(self, gateway: ReplayGateway, answers: dict[tuple[str, str], Verdict]) -> None:
         """Wrap a gateway. `answers` must come from books with the same models."""
-        self._gateway, self._answers = gateway, answers
+        self._gateway = gateway
+        self._answers = answers
 
     def answer(self, request: VerdictRequested) -> Verdict:
         """Return the cached verdict of an earlier backtest on the same request, or else ask the gateway."""
@@ -43,7 +44,8 @@ class SharedAnswers:
 
     def __init__(self, run: Place | None, cassette: Path | None) -> None:
         """Read the verdicts of a run and of a cassette."""
-        self._run, self._asked = run, None if cassette is None else load_asked(cassette)
+        self._run = run
+        self._asked = None if cassette is None else load_asked(cassette)
         self._recorded = RecordedVerdicts.load(run) if run else RecordedVerdicts()
         self._kept: dict[bytes, dict[tuple[str, str], Verdict]] = {}
         """By the settings that decide the questions, the most recently used last."""

@@ -101,7 +101,8 @@ class _Side:
     """Gives each event of one log an identity: a number that only its counterpart shares."""
 
     def __init__(self, numbers: dict[Hashable, int], *, is_b: bool) -> None:
-        self._numbers, self._is_b = numbers, is_b
+        self._numbers = numbers
+        self._is_b = is_b
         self._identities: dict[str, int] = {}
         self._seen: dict[Hashable, int] = {}
 
@@ -115,8 +116,10 @@ class _Side:
         return _DERIVED_ID.sub(lambda found: f"#{self._identities.get(found[0])}", text)
 
     def _identify(self, event: Event) -> int:
-        known, (name, about, role) = self._identities, _SHAPES[type(event)]
-        key, subject = "" if event.key == event.book else event.key, getattr(event, about)
+        known = self._identities
+        name, about, role = _SHAPES[type(event)]
+        key = "" if event.key == event.book else event.key
+        subject = getattr(event, about)
         if about == "question" and subject not in known:  # a question is no event: its first request stands in
             known[subject] = self._number(("question", key, known.get(event.cause, event.observed_at)))
         step = name, key, role and getattr(event, role), known.get(subject, event.observed_at)
@@ -144,7 +147,8 @@ def align(a: Iterable[Event], b: Iterable[Event]) -> Aligned:
     numbers: dict[Hashable, int] = {}
     sides = _Side(numbers, is_b=False), _Side(numbers, is_b=True)
     waiting: dict[int, _Placed] = {}
-    found, equal = [], 0
+    found = []
+    equal = 0
     for later in heapq.merge(sides[0].placed(a), sides[1].placed(b)):
         earlier = waiting.pop(later.identity, None)
         if earlier is None:

@@ -117,7 +117,9 @@ class Changeable(msgspec.Struct, frozen=True):
 
 def changeable(book: Book, files: Mapping[str, Code] | None = None) -> Changeable:
     """List what may be changed in a book. `files` may hold more rules. A rule is loaded only if it is trusted."""
-    rules, own, options = _rules(book, files), book.strategy, []
+    rules = _rules(book, files)
+    own = book.strategy
+    options = []
     chosen = next(name for name, rule in rules.items() if rule == own.rule)
     for name, rule in rules.items():
         try:
@@ -130,13 +132,15 @@ def changeable(book: Book, files: Mapping[str, Code] | None = None) -> Changeabl
 
 def _settings(book: Book) -> Iterator[SettingOption]:
     shown = msgspec.structs.replace(book, rag=book.rag or RagSettings())
-    docs, values = setting_docs(), msgspec.to_builtins(shown)
+    docs = setting_docs()
+    values = msgspec.to_builtins(shown)
     for section in SECTIONS:
         if section == "rag":
             about = "Hold entries back if similar trades lost. Changing any setting of `rag` also turns it on."
             yield SettingOption("rag", "boolean", book.rag is not None, about)
         for field in msgspec.structs.fields(getattr(shown, section)):
-            path, value = f"{section}.{field.encode_name}", values[section][field.encode_name]
+            path = f"{section}.{field.encode_name}"
+            value = values[section][field.encode_name]
             types = _alternatives(inspect.type_info(field.type))
             only, *others = (each for each in types if not isinstance(each, inspect.NoneType))
             if path in ("analysts.screen", "consensus.fallback"):
@@ -191,7 +195,8 @@ def rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> Rul
     """Describe a rule, with `values` in place of its defaults. Raises BookError unless it is a trusted rule."""
     if isinstance(rule, str):
         return RuleOption(name, BUILT_IN_RULES.get(rule, _EXTERNAL), [])
-    about, settings = ["A rule of your own."], []
+    about = ["A rule of your own."]
+    settings = []
     if rule.files is None:  # loading a model would run its libraries
         require_trusted(rule)
         defined = live()(rule)
@@ -206,7 +211,8 @@ def rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> Rul
 
 def _help_of(setting: Setting) -> str:
     """Return what the docstring of a setting's rule or indicator says about it."""
-    (parent, _, name), owner = setting.path.rpartition("."), setting.owner
+    parent, _, name = setting.path.rpartition(".")
+    owner = setting.owner
     if owner is None:
         return f"The `{name}` of `{parent}`."
     said = _said_about(name, owner.function.__doc__ or "", or_summary=bool(parent))

@@ -70,10 +70,16 @@ def compare_runs(a: Path, b: Path, limit: int | None = None) -> RunComparison:
 
     Raises ArchiveError unless both have a readable log and metrics.
     """
-    compared, runs = compare(Finished.read(a), Finished.read(b)), {"A": RunDir(a), "B": RunDir(b)}
+    compared = compare(Finished.read(a), Finished.read(b))
+    runs = {"A": RunDir(a), "B": RunDir(b)}
     partial = " and ".join(name for name, run in runs.items() if run.log_mode() != "full")
     voted = 0 if partial else _equal_voting(a, b)
-    types = DECISIONS if partial else _TRADING if voted else _COMPARED
+    if partial:
+        types = DECISIONS
+    elif voted:
+        types = _TRADING
+    else:
+        types = _COMPARED
     differences, equal = align(*(_events(run, types) for run in runs.values()))
     decisions = [each for each in differences if type(each.event) in _DECIDED]
     of_logs = f"{partial} logged only decisions, so texts, questions and votes are not compared and may differ earlier."
@@ -94,7 +100,8 @@ def _equal_voting(a: Path, b: Path) -> int:
     """Return the number of `_SKIPPED` events if two logs have the same `_VOTING`, but for `_PLACES`; else 0."""
     count = 0
     for topic, names in _VOTING.items():
-        paths, head = [run / LOG / f"{topic}.jsonl" for run in (a, b)], re.compile(f'{{"type":"(?:{names})"'.encode())
+        paths = [run / LOG / f"{topic}.jsonl" for run in (a, b)]
+        head = re.compile(f'{{"type":"(?:{names})"'.encode())
         if not all(map(Path.is_file, paths)):
             return 0
         for x, y in zip_longest(*(filter(head.match, file_lines(path)) for path in paths), fillvalue=b""):
@@ -106,13 +113,15 @@ def _equal_voting(a: Path, b: Path) -> int:
 
 def _events(run: RunDir, types: Collection[type[Event]]) -> Iterator[Event]:
     """Yield a run's events of these types by journal record, each after its cause."""
-    topics, by_seq = _FULL_TOPICS if run.log_mode() == "full" else DECISION_TOPICS, attrgetter("seq")
+    topics = _FULL_TOPICS if run.log_mode() == "full" else DECISION_TOPICS
+    by_seq = attrgetter("seq")
     found_in = {topic: [kind for kind in types if topic in (TOPIC_OF[kind], FILE_OF[kind])] for topic in topics}
     files = [run.events(topic, *kinds) for topic, kinds in found_in.items() if kinds]
     for _, entry in groupby(heapq.merge(*files, key=by_seq), by_seq):
         left = {event.id: event for event in entry}
         for id in list(left):
-            chain, link = [], id
+            chain = []
+            link = id
             while link in left:
                 chain.append(left.pop(link))
                 link = chain[-1].cause

@@ -34,7 +34,9 @@ class RowReplay(NamedTuple):
         Raises QuorumError if there is no such row, if it has failed, or if its data or its code cannot be used.
         """
         swept = SweptBooks.read(sweep)
-        book, row, inputs = swept.book(rank), swept.rows[rank - 1], swept.inputs
+        book = swept.book(rank)
+        row = swept.rows[rank - 1]
+        inputs = swept.inputs
         if row.failure:
             raise ArchiveError(f"{sweep}: row {rank} has no result, because it failed: {row.failure}")
         own, verdicts, cassette = (
@@ -43,7 +45,8 @@ class RowReplay(NamedTuple):
         if not (archive := archive or own):
             advice = f"name it with `quorum replay SWEEP --row {rank} --archive PLACE`"
             raise ArchiveError(f"{sweep}: its archive has moved, or is in a bucket; {advice}")
-        start, end = inputs.start_ns, inputs.end_ns
+        start = inputs.start_ns
+        end = inputs.end_ns
         settings = BacktestOptions(
             archive=archive, start_ns=start, end_ns=end, verdicts=verdicts, cassette=cassette, out=out
         )
@@ -57,7 +60,8 @@ class RowReplay(NamedTuple):
 
     def check_reproduced(self) -> None:
         """Raise DivergedError unless the finished replay has the row's result."""
-        if not self.is_reproduced_by(run := Finished.read(self.settings.out)):
+        run = Finished.read(self.settings.out)
+        if not self.is_reproduced_by(run):
             why = "its data, its answers or Quorum have changed, so run the sweep again"
             if not self.row.is_proved:
                 why = "that row was only screened, so the replay counts, unless the data have changed since"

@@ -59,7 +59,8 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Backt
 
     `archive` replaces the run's own, and is used as it is. Raises ArchiveError if the run cannot be repeated.
     """
-    sources, log = _sources(run, archive), run.summary.log
+    sources = _sources(run, archive)
+    log = run.summary.log
     if out.resolve() in (run.folder.resolve(), sources.verdicts):
         raise ArchiveError(f"{out}: the what-if would replace a run that it reads; choose another folder with --out")
     return BacktestOptions(
@@ -76,7 +77,8 @@ def same_sources(run: Finished, archive: Place | None) -> Sources:
 
 
 def _sources(run: Finished, archive: Place | None) -> Sources:
-    replayed, folder = Replayed.read(run.folder), run.folder.resolve()
+    replayed = Replayed.read(run.folder)
+    folder = run.folder.resolve()
     if replayed is None:
         raise ArchiveError(f"{run.folder}: is a live session, or does not name its inputs; {FROM_LIVE}")
     if run.summary.interrupted:

@@ -42,7 +42,9 @@ def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> 
 
     Returns None if orders do not meet the row: it lies in no session, or is a bar that finer rows cover.
     """
-    kind, occurred_at, observed_at = frame.kind.item(row), frame.occurred_at.item(row), frame.observed_at.item(row)
+    kind = frame.kind.item(row)
+    occurred_at = frame.occurred_at.item(row)
+    observed_at = frame.observed_at.item(row)
     values: list[float] = frame.values[row].tolist()
     starts_at = last_at = occurred_at
     if kind == BAR and is_covered(seen, frame.number.item(row), int(values[5])):
@@ -58,7 +60,9 @@ def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> 
         if values[5] < NS_PER_DAY and previous_at == frame.number.item(row) and not calendar.closes_at(previous_at - 1):
             starts_at = previous_at  # the data includes the time before the session, and so may this bar's open
     elif kind == BAR:
-        starts_at, last_at, previous_at = occurred_at - int(values[5]), occurred_at - 1, seen.last_at
+        starts_at = occurred_at - int(values[5])
+        last_at = occurred_at - 1
+        previous_at = seen.last_at
         if 0 < previous_at - starts_at <= MOST_SHORTFALL * values[5]:
             starts_at = previous_at
     if kind == BAR:
@@ -71,10 +75,12 @@ def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> 
 
 def next_bar(seen: Seen, calendar: Calendar | None) -> tuple[int, int]:
     """Return when an instrument's next bar starts and ends, unless one is missing."""
-    starts_at, ends_at = seen.last_at, seen.next_at
+    starts_at = seen.last_at
+    ends_at = seen.next_at
     if calendar is None:
         return starts_at, ends_at
-    opens_at, length = calendar.opens_at(starts_at), ends_at - starts_at
+    opens_at = calendar.opens_at(starts_at)
+    length = ends_at - starts_at
     return opens_at, ends_at if length > NS_PER_DAY else min(opens_at + length, calendar.next_close(opens_at))
 
 

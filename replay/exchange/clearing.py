@@ -52,9 +52,12 @@ class Clearing:
 
     def __init__(self, book: Book, costs: list[Costs], state: ExchangeState) -> None:
         """Continue from `state`. Call `review` next."""
-        self.book, self.costs, self.state = book, costs, state
+        self.book = book
+        self.costs = costs
+        self.state = state
         self.latency_ns = book.venue.latency_ms * NS_PER_MS
-        self.rates, self.calendars = Rates(book), calendars(book)
+        self.rates = Rates(book)
+        self.calendars = calendars(book)
         markets = zip(book.instruments, self.calendars, strict=True)
         offsets = [day_offset_ns(calendar) if each.price_limits_pct else NEVER for each, calendar in markets]
         self.tape = Tape(seen_in(state.seen), offsets)
@@ -128,7 +131,8 @@ class Clearing:
 
     def cash(self) -> Decimal:
         """Return the cash in all currencies, at the last rates."""
-        cash, foreign = self.balance(self.rates.home), self.state.foreign_cash
+        cash = self.balance(self.rates.home)
+        foreign = self.state.foreign_cash
         return add(cash, self.rates.worth(foreign, self._pair_prices())) if foreign else cash
 
     def spendable(self, at: int) -> Decimal:
@@ -161,7 +165,8 @@ class Clearing:
 
     def holding(self, k: int) -> MarkedPosition:
         """Return the position in the book's `k`-th instrument, at its last price and in its quote currency."""
-        own, price = self.state.held[k], exact(self.tape.read_one(k).last_price)
+        own = self.state.held[k]
+        price = exact(self.tape.read_one(k).last_price)
         return MarkedPosition(self.book.instruments[k], own.quantity, own.cost, price)
 
     def holdings(self) -> dict[int, MarkedPosition]:
@@ -182,7 +187,9 @@ class Clearing:
 
     def danger_levels(self) -> dict[int, float]:
         """Return the price at which each contract exhausts its spare margin, or its equal share of the account's."""
-        levels, cross, share = {}, {*self.cross()}, ZERO
+        levels = {}
+        cross = {*self.cross()}
+        share = ZERO
         if cross:
             common = cushion(self._margined(min(cross)), self.cash(), [*self.holdings().values()])
             share = divide(common, len(cross)) if common > ZERO else common
@@ -196,7 +203,8 @@ class Clearing:
         """Recompute when each open contract settles, and from which price it may be liquidated."""
         self.watched = {}
         for k, level in self.danger_levels().items():
-            instrument, is_long = self.book.instruments[k], self.state.held[k].quantity > ZERO
+            instrument = self.book.instruments[k]
+            is_long = self.state.held[k].quantity > ZERO
             rounding = 2 * float(instrument.tick_size or 0)
             bound = {"sell_below": level + rounding} if is_long else {"buy_above": level - rounding}
             if instrument.margin_mode == "cross" and (self.rates.foreign or self.state.unjudged_at):
@@ -216,7 +224,8 @@ class Clearing:
 
         For a stop or take-profit, `protects` is the id of its entry order, whose lot is reduced first.
         """
-        own, change = self.state.held[k], change_by(fill)
+        own = self.state.held[k]
+        change = change_by(fill)
         if fill.side == "sell":
             notional = notional.copy_negate()
         own.share_out(protects or fill.order, change, fill.price)
@@ -248,12 +257,14 @@ class Clearing:
         """
         if self.book.instruments[k].kind != "perpetual":
             return []
-        own, held = self.state.held[k], self.holding(k)
+        own = self.state.held[k]
+        held = self.holding(k)
         if rate.occurred_at < own.funded_at + SAME_RATE_NS:
             return []
         own.funded_at = rate.occurred_at
         per_unit = multiply(multiply(held.price, held.instrument.multiplier), exact(rate.rate))
-        funding, quantity = Funding(rate.id, rate.occurred_at, per_unit), own.quantity
+        funding = Funding(rate.id, rate.occurred_at, per_unit)
+        quantity = own.quantity
         if own.orders or quantity:
             priced_at = own.pending_bar.starts_at if own.pending_bar else self.tape.read_one(k).last_at
             own.fundings = tuple(each for each in (*own.fundings, funding) if each.at > priced_at)
@@ -308,7 +319,8 @@ class Clearing:
 
     def cross(self) -> Iterator[int]:
         """Yield the index of each instrument that has an open cross-margined position."""
-        held, instruments = self.state.held, self.book.instruments
+        held = self.state.held
+        instruments = self.book.instruments
         return (k for k in self.contracts if held[k].quantity and instruments[k].margin_mode == "cross")
 
     def is_judged_jointly(self, k: int, moment: Moment) -> bool:
@@ -342,7 +354,8 @@ class Clearing:
 
     def settle(self, k: int, now: int) -> Event:
         """Close a future that has expired, at its last price."""
-        held, (due, _) = self.holding(k), self.watched[k]
+        held = self.holding(k)
+        due, _ = self.watched[k]
         due = min(due, max(now - self.latency_ns, self.costs[k].expires_at + 1))  # another row may have ended the wait
         return self._close(k, held, SETTLEMENT, self._taker_fee(k, held), due - 1, due + self.latency_ns)
 
@@ -402,7 +415,8 @@ def with_payments(answers: list[Event], held: Decimal, payments: Callable[[Order
     events: list[Event] = []
     for answer in answers:
         if type(answer) is OrderFilled:
-            change, paid = change_by(answer), payments(answer)
+            change = change_by(answer)
+            paid = payments(answer)
             events += [*paid, answer] if multiply(held, change) < ZERO else [answer, *paid]
             held = add(held, change)
         else:

@@ -77,7 +77,8 @@ def on_tick(price: Decimal, side: Side, tick: Decimal | None, limit: Decimal | N
     Without a tick size, the price only loses the digits beyond `PRICE_DIGITS`.
     """
     if tick is None:
-        nearest, step = to_tick(price, None), price_step(price, None)
+        nearest = to_tick(price, None)
+        step = price_step(price, None)
         if side == "buy":
             return subtract(nearest, step) if limit and nearest > limit else nearest
         return add(nearest, step) if limit and nearest < limit else nearest
@@ -92,13 +93,15 @@ class Costs:
 
     def __init__(self, venue: VenueSettings, instrument: Instrument) -> None:
         """Convert basis points into exact factors."""
-        self.instrument, self.expires_at = instrument, instrument.expires_at
+        self.instrument = instrument
+        self.expires_at = instrument.expires_at
         self._ticks = (instrument.tick_size, *instrument.tick_size_before.values()) if instrument.tick_size else ()
         """Earlier tick sizes stay valid, since a stop is sent again with the level that it first had."""
         self.fees = fees = venue.at(instrument.id)
         slip, maker, taker = map(_share, (venue.slippage_bps, fees.maker_bps, fees.taker_bps))
         self._tax: dict[Side, Decimal] = {"buy": _share(fees.buy_tax_bps), "sell": _share(fees.sell_tax_bps)}
-        self._per_unit, self._half_spread = fees.per_unit(instrument), _share(fees.spread_bps / 2)
+        self._per_unit = fees.per_unit(instrument)
+        self._half_spread = _share(fees.spread_bps / 2)
         self.factor: dict[Side, Decimal] = {"buy": add(ONE, slip), "sell": subtract(ONE, slip)}
         """What slippage multiplies a price by."""
         self._rate: dict[Liquidity, Decimal] = {"maker": maker, "taker": taker}
@@ -114,7 +117,8 @@ class Costs:
         The result is never zero. Raises StoppedError if it is further from the row's prices than the costs explain.
         `quorum compare` replaces this and `fee_of_fill` by those of a live session.
         """
-        limit, tick = order.request.limit_price, self.instrument.at(at).tick_size
+        limit = order.request.limit_price
+        tick = self.instrument.at(at).tick_size
         if tick and hit.liquidity == "maker" and limit and hit.price == float(limit):
             price = limit
         else:
@@ -227,7 +231,9 @@ class Costs:
 
         An order without a price is valued at the last price. If there is none yet, its value is not checked.
         """
-        instrument, quantity, price = self.instrument, order.quantity, None
+        instrument = self.instrument
+        quantity = order.quantity
+        price = None
         if instrument.expiry and order.observed_at >= self.expires_at:
             return f"the contract expired at {instrument.expiry}"
         if quantity <= ZERO or remainder(quantity, instrument.lot_size):

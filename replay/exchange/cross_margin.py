@@ -32,24 +32,29 @@ class CrossMargin:
 
     def __init__(self, clearing: Clearing, listings: list[Listing]) -> None:
         """Continue from the state of `clearing`."""
-        self._clearing, self._state, self._listings = clearing, clearing.state, listings
+        self._clearing = clearing
+        self._state = clearing.state
+        self._listings = listings
 
     def is_endangered(self, k: int, bar: Moment) -> bool:
         """Return whether a new bar's extreme would cost a position more than its share of the spare cross margin."""
         if not self._clearing.is_judged_jointly(k, bar):
             return False
-        level, (_, high, low) = self._clearing.danger_levels()[k], bar.values[:3]
+        level = self._clearing.danger_levels()[k]
+        _, high, low = bar.values[:3]
         return low <= level if self._state.held[k].quantity > ZERO else high >= level
 
     def await_bars(self, k: int, bar: Moment) -> None:
         """Delay the check for liquidation until the bars of all cross-margined positions have arrived."""
         if (ends_at := self._clearing.tape.read_one(k).last_at) > self._state.unjudged_at:
             patience = min(LATE_BAR_S * NS_PER_S, int(bar.values[5]) // 2) if bar.observed_at > ends_at else 1
-            self._state.unjudged_at, self._state.judge_by = ends_at, bar.observed_at + patience
+            self._state.unjudged_at = ends_at
+            self._state.judge_by = bar.observed_at + patience
 
     def missing(self) -> list[int]:
         """Return the indexes of the cross-margined instruments whose bars the liquidation check still waits for."""
-        seen, ends_at = self._clearing.tape.read(), self._state.unjudged_at
+        seen = self._clearing.tape.read()
+        ends_at = self._state.unjudged_at
         return [k for k in self._clearing.cross() if seen[k].source == BAR and seen[k].last_at < ends_at]
 
     def judge(self, now: int, trade: Callable[[Listing, Moment], list[Event]]) -> list[Event]:
@@ -58,7 +63,9 @@ class CrossMargin:
         `trade` matches one instrument's orders against a bar. Liquidation comes first, unless an order would fill
         before the price reaches the liquidation level. The positions that remain after the fills are checked again.
         """
-        state, listings, breach = self._state, self._listings, self._breach(self._paths())
+        state = self._state
+        listings = self._listings
+        breach = self._breach(self._paths())
         pending = {k: bar for k in self._clearing.contracts if (bar := state.held[k].pending_bar)}
         escapes = any(listings[k].trades_before(bar, float(breach[k][0])) for k, bar in pending.items() if k in breach)
         events = [] if escapes else self._liquidate(breach, now)
@@ -67,12 +74,15 @@ class CrossMargin:
             state.held[k].pending_bar = None
         if pending:
             events += self._liquidate(self._breach(self._paths_after(events, breach)), now)
-        state.unjudged_at, state.judge_by = 0, NEVER
+        state.unjudged_at = 0
+        state.judge_by = NEVER
         return events
 
     def _paths(self) -> Paths:
         """Return open, high, low and close of the bars. A position entered inside its bar meets only the close."""
-        seen, ends_at, paths = self._clearing.tape.read(), self._state.unjudged_at, {}
+        seen = self._clearing.tape.read()
+        ends_at = self._state.unjudged_at
+        paths = {}
         for k in self._clearing.cross():
             if seen[k].source == BAR and seen[k].last_at == ends_at:
                 prices = [*map(exact, (*seen[k].last_bar, seen[k].last_price))]
@@ -81,13 +91,16 @@ class CrossMargin:
 
     def _breach(self, paths: Paths) -> Paths:
         """Return each position's liquidation price and its worst price; nothing if the margin lasts along all paths."""
-        cash, holdings, cushions = self._clearing.cash(), self._clearing.holdings(), []
+        cash = self._clearing.cash()
+        holdings = self._clearing.holdings()
+        cushions = []
         for prices in zip(*paths.values(), strict=True):
             holdings |= {k: holdings[k]._replace(price=price) for k, price in zip(paths, prices, strict=True)}
             cushions.append(cushion(holdings[min(paths)], cash, [*holdings.values()]))
         if not paths or (least := min(cushions)) > ZERO:
             return {}
-        worst, found = cushions.index(least), {}
+        worst = cushions.index(least)
+        found = {}
         share = divide(cushions[0], subtract(cushions[0], least)) if cushions[0] > ZERO else ZERO
         for k, path in paths.items():
             tick = price_step(path[0], holdings[k].instrument.tick_size)
@@ -97,7 +110,8 @@ class CrossMargin:
 
     def _paths_after(self, answers: list[Event], breach: Paths) -> Paths:
         """Return what is left of the paths after a fill inside the bars: the breach that it escaped, and the close."""
-        paths, ends_at = self._paths(), self._state.unjudged_at
+        paths = self._paths()
+        ends_at = self._state.unjudged_at
         if not any(type(each) is OrderFilled and each.occurred_at >= ends_at for each in answers):
             return paths
         older = {k: rest for k, rest in breach.items() if self._state.held[k].entered_at < ends_at}

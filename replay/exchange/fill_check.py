@@ -21,7 +21,8 @@ def check_fill(order: Working, row: Moment, price: float, slippage_bps: float, t
     """
     request = order.request
     shown = row.values[: _PRICES[row.kind]]
-    low, high = min(shown), max(shown)
+    low = min(shown)
+    high = max(shown)
     sign, best, worst = (1.0, low, high) if request.side == "buy" else (-1.0, -high, -low)  # higher is worse for both
     if request.order_type in ("limit", "take_profit"):  # it may get only its own price when the market jumps past that
         worst = max(worst, sign * order.level)

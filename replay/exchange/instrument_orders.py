@@ -78,9 +78,13 @@ class Listing:
 
     def __init__(self, index: int, clearing: Clearing) -> None:
         """Continue from the state of `clearing`."""
-        self.index, self.held, self._clearing = index, clearing.state.held[index], clearing
-        self._costs, self._instrument = clearing.costs[index], clearing.book.instruments[index]
-        self._book, self._latency_ns = clearing.book.name, clearing.latency_ns
+        self.index = index
+        self.held = clearing.state.held[index]
+        self._clearing = clearing
+        self._costs = clearing.costs[index]
+        self._instrument = clearing.book.instruments[index]
+        self._book = clearing.book.name
+        self._latency_ns = clearing.latency_ns
         self.calendar = clearing.calendars[index]
         self._is_contract = self._instrument.kind != "spot"
         self._fills_at_once = clearing.book.execution.at == "same_close"
@@ -97,7 +101,8 @@ class Listing:
 
     def refusal(self, order: OrderRequested) -> str:
         """Return why the venue rejects an order, or an empty string if it accepts it."""
-        held, orders = self.held, self.held.orders
+        held = self.held
+        orders = self.held.orders
         if reason := self._costs.refusal(order, self._clearing.tape, self.index):
             return reason
         if order.replaces and (not (old := orders.get(order.replaces)) or (old.triggered and not old.has_waited)):
@@ -118,10 +123,12 @@ class Listing:
 
     def accept(self, request: OrderRequested, active_at: int) -> Working:
         """Add an order that arrives at `active_at`, and return it."""
-        held, state = self.held, self._clearing.state
+        held = self.held
+        state = self._clearing.state
         reducing = request.reduce_only or (request.side == "sell" and not self._instrument.shortable)
         is_dormant = request.protects != "" and request.protects not in held.lots
-        is_market, ends_at = request.order_type == "market", request.expires_at + 1 if request.expires_at else NEVER
+        is_market = request.order_type == "market"
+        ends_at = request.expires_at + 1 if request.expires_at else NEVER
         told_at = active_at + self._latency_ns
         order = held.orders[request.id] = Working(
             request, state.accepted, active_at, ends_at, request.quantity, reducing, is_market, is_dormant, told_at
@@ -130,7 +137,8 @@ class Listing:
         if request.auction:  # on bars, one for the close then arrives in the day's last bar, and meets its close
             order.active_at = max(active_at, request.place_from)
         if request.replaces and (old := held.orders.get(request.replaces)):  # the book cannot know that it was hit
-            order.triggered, order.has_waited = old.triggered, old.has_waited
+            order.triggered = old.triggered
+            order.has_waited = old.has_waited
         order.informed_at = request.observed_at if request.on_news else self._clearing.tape.priced_at()
         self._set_level(order, active_at)
         if request.expires_at:
@@ -141,7 +149,8 @@ class Listing:
         """Set the price that an order waits for, unless that depends on an entry that holds nothing."""
         if order.request.order_type == "market":
             return
-        lot, tick = self.held.lots.get(order.request.protects), self._instrument.at(at).tick_size
+        lot = self.held.lots.get(order.request.protects)
+        tick = self._instrument.at(at).tick_size
         if (level := level_of(order.request, lot.first_price if lot else None, tick)) is not None:
             order.level = float(level)
 
@@ -151,7 +160,9 @@ class Listing:
 
     def follow(self, action: CorporateActionApplied) -> list[Event]:
         """Restate the position and the orders after a corporate action, and cancel those that cannot go on."""
-        held, at, events = self.held, action.observed_at, list[Event]()
+        held = self.held
+        at = action.observed_at
+        events = list[Event]()
         self._clearing.record_action(self.index, action)
         if action.action == "delisting":
             return [self.end(order, at, at, DELISTED) for order in [*held.orders.values()]]
@@ -173,7 +184,8 @@ class Listing:
     def _restate(self, order: Working, split: CorporateActionApplied) -> None:
         old = order.request
         new, filled = restated(old, subtract(old.quantity, order.open), split)
-        order.request, order.open = new, plain(subtract(new.quantity, filled))
+        order.request = new
+        order.open = plain(subtract(new.quantity, filled))
         order.level *= split.factor
         self._set_level(order, split.observed_at)
 
@@ -228,9 +240,12 @@ class Listing:
 
     def fill_at_last_close(self, order: Working) -> list[Event]:
         """Fill a market order at the close of a bar that has only just ended, whatever its volume."""
-        seen, at, events = self._clearing.tape.read_one(self.index), order.active_at, list[Event]()
+        seen = self._clearing.tape.read_one(self.index)
+        at = order.active_at
+        events = list[Event]()
         if seen.source == BAR and order.request.observed_at - seen.last_at < opening_ns(seen.last_at, seen.next_at):
-            values, self._traded = [*seen.last_bar, seen.last_price, inf, float(seen.next_at - seen.last_at)], {}
+            values = [*seen.last_bar, seen.last_price, inf, float(seen.next_at - seen.last_at)]
+            self._traded = {}
             bar = Moment(BAR, values, at, at, at, at, is_coarse=False, may_gap=False)
             hit = Hit(seen.last_price, "close")
             self._trade(order, hit, bar, (at, at + self._latency_ns), events, ignores_volume=True)
@@ -257,7 +272,8 @@ class Listing:
 
     def count_avoided(self, bar: Moment) -> None:
         """Add to `avoided_loss` what entry orders that ended in this bar would have lost by its close, if filled."""
-        withdrawn, self.held.withdrawn = self.held.withdrawn, ()
+        withdrawn = self.held.withdrawn
+        self.held.withdrawn = ()
         for order in withdrawn if bar.kind == BAR else ():
             first, high, low, close = bar.values[:4]
             legs = Stretch("open", first, first), Stretch("inside", first, low), Stretch("inside", first, high)
@@ -268,7 +284,8 @@ class Listing:
 
     def trades_before(self, bar: Moment, price: float) -> bool:
         """Return whether any open order would fill at a bar's open, or as the price moves from there to `price`."""
-        first, waiting = bar.values[0], self._meeting_open(bar)
+        first = bar.values[0]
+        waiting = self._meeting_open(bar)
         legs = Stretch("open", first, first), Stretch("inside", first, price)
         return price != first and any(first_hit(waiting, bar, leg, {}) for leg in legs)
 
@@ -282,7 +299,9 @@ class Listing:
 
         A post-only order that is marketable is rejected instead. Inside a bar, the open stands for the price then.
         """
-        waiting, arriving, ended = [], [], []
+        waiting = []
+        arriving = []
+        ended = []
         for order in [*self.held.orders.values()]:
             is_waiting = meets_open(order, moment.starts_at, moment.occurred_at)
             if order.awaits_row and order.ends_at <= moment.occurred_at:
@@ -349,10 +368,8 @@ class Listing:
     def _worse_way(self, orders: list[Working], bar: Moment) -> Iterable[Stretch]:
         """Return the way through a bar that leaves the book with less; nothing if no way can change anything."""
         first, high, low = bar.values[:3]
-        falls, rises = (
-            first_hit(orders, bar, Stretch("inside", first, low), {}),
-            first_hit(orders, bar, Stretch("inside", first, high), {}),
-        )
+        falls = first_hit(orders, bar, Stretch("inside", first, low), {})
+        rises = first_hit(orders, bar, Stretch("inside", first, high), {})
         if not (falls or rises or (self._is_contract and self.held.quantity)):
             return ()
         both = ways(bar)[:: -1 if self.held.quantity < ZERO else 1]  # of two equal ways, the one against the position
@@ -367,7 +384,9 @@ class Listing:
         kept = self.held, self._traded, state.net_outflow, state.foreign_cash, state.late_proceeds
         trial = replace(self.held, orders={key: replace(order) for key, order in self.held.orders.items()})
         trial.lots = dict(trial.lots)
-        self.held, state.held[self.index], self._traded = trial, trial, dict(self._traded)
+        self.held = trial
+        state.held[self.index] = trial
+        self._traded = dict(self._traded)
         waiting = [trial.orders[order.request.id] for order in orders]
         events: list[Event] = []
         self._follow_way(waiting, bar, way, events)
@@ -416,7 +435,8 @@ class Listing:
 
     def without_entries(self, liquidation: Event) -> list[Event]:
         """Cancel the open entries at a liquidation, and return those cancels followed by the liquidation."""
-        at, known_at = liquidation.occurred_at, liquidation.observed_at
+        at = liquidation.occurred_at
+        known_at = liquidation.observed_at
         cancels = [
             self.end(order, max(at, order.active_at), known_at, LIQUIDATED)
             for order in [*self.held.orders.values()]
@@ -432,10 +452,12 @@ class Listing:
 
     def _comes_to_rest(self, order: Working, hit: Hit, moment: Moment) -> bool:
         """Turn a stop entry with a limit into a limit order. Return whether it has to be matched anew."""
-        request, limit = order.request, order.request.limit_price
+        request = order.request
+        limit = order.request.limit_price
         if limit is None or not request.is_stop_entry or self._is_opposed(request):
             return False
-        order.request, order.level = replace(request, order_type="limit", trigger_price=None), float(limit)
+        order.request = replace(request, order_type="limit", trigger_price=None)
+        order.level = float(limit)
         if moment.kind != BAR:
             order.active_at = moment.occurred_at
         price = self._costs.reached(hit)
@@ -448,7 +470,8 @@ class Listing:
         A hit on the way to a bar's close is reported like one at its open, so the book learns of it before it sees that
         close. Otherwise marks and breakers would value a position at a price that it never had.
         """
-        request, was_taking = order.request, order.is_taking
+        request = order.request
+        was_taking = order.is_taking
         is_limit = request.order_type == "limit"
         takes = is_limit and (was_taking or hit.liquidity == "taker")
         order.may_take = order.is_taking = takes and stays_marketable(order, moment)
@@ -482,7 +505,8 @@ class Listing:
         ignores_volume: bool = False,
     ) -> None:
         """Fill an order at one price, up to the book's share of the row's volume. Append to `events`."""
-        request, (at, observed_at) = order.request, times
+        request = order.request
+        at, observed_at = times
         price = self._costs.price(order, hit, moment, at)
         allowed, reason = self._allowed(order, hit, moment, price)
         may_wait = self._has_rules or (moment.kind == BAR and not moment.values[4])
@@ -548,20 +572,26 @@ class Listing:
 
     def _permitted(self, order: Working, hit: Hit, moment: Moment, wanted: Decimal) -> Decimal:
         """Return the part of a quantity that the market's rules let an order trade now. The rest waits."""
-        held, side, seen = self.held, order.request.side, self._clearing.tape.read_one(self.index)
+        held = self.held
+        side = order.request.side
+        seen = self._clearing.tape.read_one(self.index)
         bits = seen.bars_have
         history = EarlierData(seen.previous_close, bool(bits & VOLUME), bool(bits & RANGE))
         obstacle: Obstacle
         if is_suspended(self._instrument, moment, history):
-            most, obstacle = ZERO, "suspension"
+            most = ZERO
+            obstacle = "suspension"
         elif is_locked(self._instrument, moment, history, side, at_close=hit.phase == "close"):
-            most, obstacle = ZERO, "price_limit"
+            most = ZERO
+            obstacle = "price_limit"
         elif side == "sell" and held.bought and self._day_of(hit, moment) <= held.bought_on:
-            most, obstacle = plain(max(subtract(held.quantity, held.bought), ZERO)), "same_day_sale"
+            most = plain(max(subtract(held.quantity, held.bought), ZERO))
+            obstacle = "same_day_sale"
         else:
             return wanted
         if most < wanted and not order.has_waited:
-            order.has_waited, held.waits = True, held.waits | {obstacle: held.waits.get(obstacle, 0) + 1}
+            order.has_waited = True
+            held.waits = held.waits | {obstacle: held.waits.get(obstacle, 0) + 1}
             held.first_at = {obstacle: moment.last_at} | held.first_at
         return min(wanted, most)
 
@@ -572,7 +602,8 @@ class Listing:
         """Add a booked purchase to what cannot be sold on its day, except the part that has covered a short."""
         held = self.held
         bought = quantity if day > held.bought_on else add(held.bought, quantity)
-        held.bought, held.bought_on = min(bought, max(held.quantity, ZERO)), max(day, held.bought_on)
+        held.bought = min(bought, max(held.quantity, ZERO))
+        held.bought_on = max(day, held.bought_on)
 
     def _take_volume(self, wanted: Decimal, side: Side, moment: Moment) -> Decimal:
         """Return the part of a quantity that the book's share of a row still has room for, and count it as traded."""
@@ -604,7 +635,8 @@ class Listing:
 
     def _allowed(self, order: Working, hit: Hit, moment: Moment, price: Decimal) -> tuple[Decimal, str]:
         """Return how much of an order the position and its own limits allow, and why the rest, if any, is canceled."""
-        request, instrument = order.request, self._instrument
+        request = order.request
+        instrument = self._instrument
         left = self.held.quantity if request.side == "sell" else self.held.quantity.copy_negate()
         if not order.reducing:
             if price < ZERO:
@@ -625,13 +657,20 @@ class Listing:
         elif request.protects:
             lot = self.held.lots.get(request.protects)
             left = min(left, lot.quantity) if lot else ZERO
-        allowed = order.open if order.open < left else plain(left) if left > ZERO else ZERO
+        if order.open < left:
+            allowed = order.open
+        elif left > ZERO:
+            allowed = plain(left)
+        else:
+            allowed = ZERO
         return allowed, NOTHING_TO_CLOSE if order.reducing else AT_LIMIT
 
     def _fill(self, order: Working, hit: Hit, deal: FillTerms, price: Decimal, at: int, observed_at: int) -> Event:
         """Book a fill and return its event. The fill of an entry activates the orders that protect it."""
-        request, price = order.request, plain(price)
-        quantity, fee = deal.quantity, self._costs.fee_of_fill(order, deal, at)
+        request = order.request
+        price = plain(price)
+        quantity = deal.quantity
+        fee = self._costs.fee_of_fill(order, deal, at)
         order.open = ZERO if quantity == order.open else plain(subtract(order.open, quantity))
         if observed_at > order.told_at:  # noqa: PLR1730 # `max` costs five times as much
             order.told_at = observed_at
@@ -659,7 +698,8 @@ class Listing:
         if request.id in self.held.lots:
             for guard in self.held.orders.values():
                 if guard.is_dormant and guard.request.protects == request.id:
-                    guard.is_dormant, guard.active_at = False, max(guard.active_at, at)
+                    guard.is_dormant = False
+                    guard.active_at = max(guard.active_at, at)
                     if not guard.level:
                         self._set_level(guard, at)
         return fill
@@ -689,7 +729,10 @@ def ending(
     """Build an order's final event, its `number`-th: a cancel or a rejection (`kind`), or an expiry if there is no
     reason.
     """
-    id, key, order, (at, seen_at) = derived_id(request.id, "exchange", number), request.instrument, request.id, times
+    id = derived_id(request.id, "exchange", number)
+    key = request.instrument
+    order = request.id
+    at, seen_at = times
     if reason is None:
         return OrderExpired(id=id, key=key, occurred_at=at, observed_at=seen_at, book=book, cause=order, order=order)
     return kind(id=id, key=key, occurred_at=at, observed_at=seen_at, book=book, cause=order, order=order, reason=reason)

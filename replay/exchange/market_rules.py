@@ -74,7 +74,8 @@ def is_locked(instrument: Instrument, row: Moment, history: EarlierData, side: S
             return False
         is_whole_day = high == low and row.values[5] >= NS_PER_DAY and history.has_range
     else:
-        price, is_whole_day = row.values[1 if row.kind == QUOTE and side == "sell" else 0], False
+        price = row.values[1 if row.kind == QUOTE and side == "sell" else 0]
+        is_whole_day = False
     before = history.previous_close
     move = SIGN[side] * (price - before)
     if before <= 0.0 or move <= 0.0:
@@ -93,7 +94,9 @@ def day_offset_ns(calendar: Calendar | None) -> int:
     """
     if calendar is None:
         return 0
-    dates, opens, closes = calendar.days[-365:], calendar.day_opens[-365:], calendar.day_closes[-365:]
+    dates = calendar.days[-365:]
+    opens = calendar.day_opens[-365:]
+    closes = calendar.day_closes[-365:]
     return int((closes - dates).max() - NS_PER_DAY + (opens - dates).min()) // 2
 
 

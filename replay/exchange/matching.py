@@ -93,7 +93,8 @@ def awaits_row(order: Working, tape: Tape, index: int, calendar: Calendar | None
         return False
     outlasts_bar = order.ends_at >= next_at
     if is_offer(order):
-        is_canceled, has_break = order.cancel_reason is not None, last_at > seen.last_at
+        is_canceled = order.cancel_reason is not None
+        has_break = last_at > seen.last_at
         may_fill = has_break or (is_canceled and order.may_take and not order.request.post_only)
         ends_with_bar = outlasts_bar and (is_canceled or not order.ends_at % NS_PER_S)
         return ends_with_bar or (may_fill and meets_open(order, last_at, next_at))
@@ -113,24 +114,25 @@ def first_hit(
 
     `entered` has the prices at which entries have filled on this leg, by id. Their stops and take-profits start there.
     """
-    first, least = None, (inf, False, 0)
+    first = None
+    least = (inf, False, 0)
     for order in orders:
         if order.is_dormant:
             continue
         own = Stretch(leg.phase, entered[entry], leg.end) if (entry := order.request.protects) in entered else leg
         if hit := match(order, moment, own):
-            rank = (
-                0
-                if order.triggered
-                else len(_RANKS)
-                if order.request.is_stop_entry
-                else _RANKS[order.request.order_type]
-            )
+            if order.triggered:
+                rank = 0
+            elif order.request.is_stop_entry:
+                rank = len(_RANKS)
+            else:
+                rank = _RANKS[order.request.order_type]
             if not rank and leg.phase != "inside":
                 return order, hit
             turn = abs(hit.price - leg.start) if leg.phase == "inside" else 0.0, not rank, rank
             if turn < least:
-                first, least = (order, hit), turn
+                first = (order, hit)
+                least = turn
     return first
 
 
@@ -141,12 +143,16 @@ def match(order: Working, moment: Moment, leg: Stretch) -> Hit | None:
     one that has arrived inside a bar waits for the next. A limit order takes what is on offer until it rests. After
     that, it trades once the price goes through the limit.
     """
-    buys, phase, start, end = order.request.side == "buy", leg.phase, leg.start, leg.end
+    buys = order.request.side == "buy"
+    phase = leg.phase
+    start = leg.start
+    end = leg.end
     if buys and moment.kind == QUOTE:
         start = end = moment.values[1]
     if order.triggered:
         return Hit(start, phase)
-    level, order_type = order.level, order.request.order_type
+    level = order.level
+    order_type = order.request.order_type
     first, last = (start - level, end - level) if buys else (level - start, level - end)  # how much worse than level
     is_short_of_level = (first < 0.0 and last < 0.0) if order_type == "stop" else (first > 0.0 and last > 0.0)
     if is_short_of_level:
@@ -190,7 +196,9 @@ def would_lose(entry: Working, guard: Working, hit: Hit, moment: Moment, price: 
 def tightened(bounds: Prices, order: Working) -> Prices:
     """Narrow the range of prices that the simulation may skip, so that it ends where this resting order could fill."""
     buy_below, sell_below, buy_above, sell_above = bounds
-    level, order_type, buys = order.level, order.request.order_type, order.request.side == "buy"
+    level = order.level
+    order_type = order.request.order_type
+    buys = order.request.side == "buy"
     if order_type == "limit":  # touching a limit does not fill it
         level = nextafter(level, -inf if buys else inf)
     if order_type == "stop" and buys:

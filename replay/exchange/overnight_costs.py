@@ -56,7 +56,8 @@ class _Cost(NamedTuple):
 
     def over(self, nights: int) -> Decimal:
         """Return the yearly cost at which one night costs as much as so many."""
-        owed, daily_pct = ZERO, divide(exact(self.compounds_pct), 365)
+        owed = ZERO
+        daily_pct = divide(exact(self.compounds_pct), 365)
         for _ in range(nights):
             owed = total((owed, percent_of(owed, daily_pct), self.yearly))
         return owed
@@ -67,7 +68,9 @@ class Carry:
 
     def __init__(self, clearing: Clearing) -> None:
         """Continue from the state of `clearing`."""
-        self._clearing, self._state, self._book = clearing, clearing.state, clearing.book
+        self._clearing = clearing
+        self._state = clearing.state
+        self._book = clearing.book
         self._fees = [each.fees for each in clearing.costs]
         self._interest = {money_of(name): rates for name, rates in self._book.venue.interest.items()}
         self.is_on = bool(self._interest) or any(each.borrow_pct or each.has_swaps for each in self._fees)
@@ -78,11 +81,13 @@ class Carry:
 
     def begin_day(self, now: int) -> None:
         """Schedule the next overnight charges, for just after midnight UTC."""
-        self._state.carry_at, self.awaits_row = (now // NS_PER_DAY + 1) * NS_PER_DAY + 1, False
+        self._state.carry_at = (now // NS_PER_DAY + 1) * NS_PER_DAY + 1
+        self.awaits_row = False
 
     def charge(self) -> list[Event]:
         """Book the borrowing fees, swaps and interest of the night that is due, and return those payments."""
-        at, holding = self._state.carry_at, self._clearing.holding
+        at = self._state.carry_at
+        holding = self._clearing.holding
         owed = [
             x for k, own in enumerate(self._state.held) if own.quantity for x in self._position_costs(k, holding(k))
         ]
@@ -92,14 +97,18 @@ class Carry:
 
     def with_corrections(self, k: int, held: MarkedPosition, answers: list[Event], row: Moment) -> list[Event]:
         """Return a bar's order reports, with the overnight charges that its fills owe or get back."""
-        state, paid_until = self._state, self._state.carry_at - NS_PER_DAY
-        fills, today = [each for each in answers if type(each) is OrderFilled], paid_until // NS_PER_DAY
+        state = self._state
+        paid_until = self._state.carry_at - NS_PER_DAY
+        fills = [each for each in answers if type(each) is OrderFilled]
+        today = paid_until // NS_PER_DAY
         if all(traded_at(fill, row) // NS_PER_DAY >= today for fill in fills):
             return answers
         changes = pairwise(self._stages(k, held, fills))
 
         def payments(fill: OrderFilled) -> list[Event]:
-            (old, new), nights, paid = next(changes), today - traded_at(fill, row) // NS_PER_DAY, list[Event]()
+            old, new = next(changes)
+            nights = today - traded_at(fill, row) // NS_PER_DAY
+            paid = list[Event]()
             for item, cost in {each.item: each for each in (*old, *new)}.items():
                 then, now = (total(x.over(nights) for x in costs if x.item == item) for costs in (old, new))
                 state.corrected_at = max(state.corrected_at + 1, paid_until)
@@ -111,12 +120,14 @@ class Carry:
 
     def _stages(self, k: int, held: MarkedPosition, fills: list[OrderFilled]) -> list[list[_Cost]]:
         """Return the costs of a night before these newest fills, and after each of them."""
-        rates, position = self._clearing.rates, BookedPosition(quantity=held.quantity, cost=held.cost)
+        rates = self._clearing.rates
+        position = BookedPosition(quantity=held.quantity, cost=held.cost)
         currency = rates.currency(k)
         cash = dict.fromkeys((rates.home, currency), ZERO)
         stages = [(held, cash | {currency: self._unmoved(k, position)})]
         for fill in fills:
-            change, before = change_by(fill), rates.financed(k, position)
+            change = change_by(fill)
+            before = rates.financed(k, position)
             notional = held._replace(quantity=change, price=fill.price).value
             change_position(position, change, notional)
             financed = subtract(rates.financed(k, position), before)
@@ -134,7 +145,9 @@ class Carry:
         ]
 
     def _position_costs(self, k: int, held: MarkedPosition) -> list[_Cost]:
-        fees, currency, is_short = self._fees[k], self._clearing.rates.currency(k), held.quantity < ZERO
+        fees = self._fees[k]
+        currency = self._clearing.rates.currency(k)
+        is_short = held.quantity < ZERO
         rates: dict[Overnight, float] = {"swap": -(fees.swap_short_pct if is_short else fees.swap_long_pct)}
         if is_short and held.instrument.kind == "spot":
             rates["borrowing"] = fees.borrow_pct
@@ -164,7 +177,8 @@ class Carry:
         """Pay a night of a cost, unless that is nothing. `at` must rise: a book tells old payments from new by it."""
         if amount := plain(to_step(divide(cost.yearly, 365), FEE_STEP)):
             self._clearing.pay(cost.currency, amount)
-            book, currency = self._book, cost.currency if cost.reason == "interest" else ""
+            book = self._book
+            currency = cost.currency if cost.reason == "interest" else ""
             key = book.instruments[cost.k].id
             yield FundingPaid(
                 id=derived_id(f"{cost.reason}/{currency or key}{fill}", f"{book.name}/exchange", known_at),

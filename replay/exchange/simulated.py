@@ -50,7 +50,8 @@ class SimulatedExchange:
 
     def __init__(self, book: Book, costs: Callable[[VenueSettings, Instrument], Costs] = Costs) -> None:
         """Start without positions. `book.venue` sets costs and delays."""
-        self._book, self._latency_ns = book, book.venue.latency_ms * NS_PER_MS
+        self._book = book
+        self._latency_ns = book.venue.latency_ms * NS_PER_MS
         self._costs = [costs(book.venue, instrument) for instrument in book.instruments]
         self._with_limits = [k for k, each in enumerate(book.instruments) if each.price_limits_pct]
         self._start(empty_state([instrument.id for instrument in book.instruments]))
@@ -58,7 +59,8 @@ class SimulatedExchange:
     def _start(self, state: ExchangeState) -> None:
         """Load a state and rebuild everything that is derived from it."""
         count = len(state.instruments)
-        self._state, self._clearing = state, Clearing(self._book, self._costs, state)
+        self._clearing = Clearing(self._book, self._costs, state)
+        self._state = state
         self._known = state.known = OrderedDict(state.known)  # a plain dict is slow to remove its oldest key
         self._tape, self._listings = self._clearing.tape, [Listing(k, self._clearing) for k in range(count)]
         self._by_name = dict(zip(state.instruments, self._listings, strict=True))
@@ -135,7 +137,9 @@ class SimulatedExchange:
 
     def _refresh(self, listing: Listing) -> None:
         """Recompute when and at which prices an instrument's orders need attention. Called whenever they change."""
-        index, orders, wake_at = listing.index, listing.held.orders, 0 if self._carry.awaits_row else NEVER
+        index = listing.index
+        orders = listing.held.orders
+        wake_at = 0 if self._carry.awaits_row else NEVER
         due, bounds = self._clearing.watched.get(index, _UNWATCHED)
         if due < wake_at:  # only its last bar may still change the price of its settlement
             expires_at = self._clearing.costs[index].expires_at
@@ -154,7 +158,8 @@ class SimulatedExchange:
             elif order.active_at < wake_at:
                 wake_at = order.active_at
         (self._with_orders.add if orders or needs_row else self._with_orders.discard)(index)
-        self.watch.wake_at[index], self.watch.trails_at[index] = wake_at, trails_at
+        self.watch.wake_at[index] = wake_at
+        self.watch.trails_at[index] = trails_at
         buy_below, sell_below, buy_above, sell_above = bounds
         below = max(buy_below, sell_below)
         above = min(buy_above, sell_above)
@@ -166,7 +171,8 @@ class SimulatedExchange:
 
     def _schedule(self, listing: Listing, due: int) -> None:
         """Set when an instrument's next order or contract ends by itself. That is known one latency later."""
-        listing.due, dues = due, self._dues
+        listing.due = due
+        dues = self._dues
         if due != NEVER:
             heappush(dues, (due, listing.index))
         while dues and dues[0][0] != self._listings[dues[0][1]].due:
@@ -252,7 +258,8 @@ class SimulatedExchange:
 
     def _end_by(self, listing: Listing, order: Working, sent_at: int, reason: str) -> None:
         if (arrives_at := sent_at + self._latency_ns) < order.ends_at:
-            order.ends_at, order.cancel_reason = arrives_at, reason
+            order.ends_at = arrives_at
+            order.cancel_reason = reason
             awaited_row = order.awaits_row
             listing.await_row(order)
             if awaited_row or order.awaits_row:
@@ -292,12 +299,14 @@ class SimulatedExchange:
         if index not in self._with_orders and index not in self._clearing.watched:
             self._tape.add(frame, row, row + 1)
             return []
-        listing, clearing = self._listings[index], self._clearing
+        listing = self._listings[index]
+        clearing = self._clearing
         events = self._judge(frame.observed_at.item(row)) if listing.held.pending_bar else []
         moment = moment_of(frame, row, self._tape.read_one(index), listing.calendar)
         expires_at = clearing.costs[index].expires_at
         if moment and expires_at and _is_too_late(moment, expires_at):
-            events, moment = events + self._settle(listing, moment.observed_at), None
+            events = events + self._settle(listing, moment.observed_at)
+            moment = None
         waits = moment and clearing.watched and listing.held.orders and self._cross.is_endangered(index, moment)
         self._tape.add(frame, row, row + 1)
         if moment is None:
@@ -381,7 +390,8 @@ class SimulatedExchange:
         """Return the fills and cancels of a row or of a `part` of it, with their payments."""
         if (instrument := self._book.instruments[listing.index]).volume == "notional":
             moment = in_units(instrument, moment)
-        before, cost = listing.held.quantity, listing.held.cost
+        before = listing.held.quantity
+        cost = listing.held.cost
         events = part(listing, moment)
         if listing.held.withdrawn:
             listing.count_avoided(moment)

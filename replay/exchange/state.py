@@ -19,7 +19,8 @@ from quorum.market.frame import BAR
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested, Side
 
-VOLUME, RANGE = 1, 2
+VOLUME = 1
+RANGE = 2
 """Bits of `Seen.bars_have`."""
 
 
@@ -148,7 +149,9 @@ class InstrumentAccount(BookedPosition, kw_only=True):
         if not self.quantity or change.copy_negate() == self.quantity:  # most fills open or close the whole position
             self.lots = {} if self.quantity else {entry: SimulatedLot(price, change.copy_abs())}
             return
-        lots, size, held = self.lots, change.copy_abs(), self.quantity.copy_abs()
+        lots = self.lots
+        size = change.copy_abs()
+        held = self.quantity.copy_abs()
         closed = min(size, held) if (change > ZERO) != (self.quantity > ZERO) else ZERO
         opened = subtract(size, closed)
         if closed == held:
@@ -247,7 +250,8 @@ class ExchangeState(msgspec.Struct):
                 f"the simulated exchange has positions or orders in {', '.join(lost)}, which the book does not trade: "
                 "add them to `instruments` again with `closing: true` until they are closed"
             )
-        fresh, reindex = empty_state(instruments), Reindex(self.instruments, instruments)
+        fresh = empty_state(instruments)
+        reindex = Reindex(self.instruments, instruments)
         held = reindex.items(self.held, fresh.held)
         seen = columns_of(reindex.items(seen_in(self.seen), seen_in(fresh.seen)))
         return msgspec.structs.replace(self, instruments=fresh.instruments, held=held, seen=seen)

@@ -32,7 +32,8 @@ class Tape:
 
         `day_offsets` has each instrument's `market_rules.day_offset_ns`, or NEVER if its previous close is not needed.
         """
-        self._seen, self._day_offsets = seen, day_offsets
+        self._seen = seen
+        self._day_offsets = day_offsets
         self._frame = Frame.of_events([], ())
         self._index: _Index | None = None
         self._lo = self._hi = 0
@@ -45,19 +46,22 @@ class Tape:
             return
         if frame is not self._frame:
             seen = self.read()
-            self._frame, self._lo = frame, lo
+            self._frame = frame
+            self._lo = lo
             self._index = _Index(frame, lo, seen, self._day_offsets) if len(frame) - lo >= MIN_INDEXED_ROWS else None
         self._hi = hi
 
     def read(self) -> list[Seen]:
         """Return each instrument's summary of the market data so far, such as its last price."""
-        lo, hi = self._lo, self._hi
+        lo = self._lo
+        hi = self._hi
         if lo < hi:
             for row in self._index.needed(lo, hi) if self._index else range(lo, hi):
                 i = self._frame.instrument.item(row)
                 if row >= self._read_to.get(i, lo):
                     self._see(i, row)
-            self._lo, self._read_to = hi, {}
+            self._lo = hi
+            self._read_to = {}
         return self._seen
 
     def read_one(self, i: int) -> Seen:
@@ -78,19 +82,26 @@ class Tape:
 
     def _see(self, i: int, row: int) -> None:
         """Apply a row of instrument `i`. `_Index` must know of every field that is set here."""
-        frame, seen = self._frame, self._seen[i]
-        kind, at, values = frame.kind.item(row), frame.occurred_at.item(row), frame.values[row].tolist()
+        frame = self._frame
+        seen = self._seen[i]
+        kind = frame.kind.item(row)
+        at = frame.occurred_at.item(row)
+        values = frame.values[row].tolist()
         if kind == BAR:
             _, high, low, price, volume, interval_ns = values
-            starts_at, length_ns = frame.number.item(row), int(interval_ns)
+            starts_at = frame.number.item(row)
+            length_ns = int(interval_ns)
             if is_covered(seen, starts_at, length_ns):
                 return
             seen.bars_have |= (VOLUME if volume > 0.0 else 0) | (RANGE if high > low else 0)
         else:
-            starts_at, length_ns, price = at, 0, values[0] if kind == TRADE else 0.5 * (values[0] + values[1])
+            starts_at = at
+            length_ns = 0
+            price = values[0] if kind == TRADE else 0.5 * (values[0] + values[1])
             seen.bars_have = 0
         if kind != TRADE or not is_quoted(seen, at):
-            seen.source, seen.unquoted_since = kind, 0
+            seen.source = kind
+            seen.unquoted_since = 0
         elif not seen.unquoted_since:
             seen.unquoted_since = at
         if (offset := self._day_offsets[i]) != NEVER and (starts_at >= seen.next_day_at or length_ns >= NS_PER_DAY):
@@ -98,7 +109,10 @@ class Tape:
             seen.next_day_at = starts_at - (starts_at - offset) % NS_PER_DAY + NS_PER_DAY
         if at > seen.last_at:
             seen.earlier_price = seen.last_price
-        seen.last_price, seen.last_at, seen.next_at, seen.last_bar = price, at, at + length_ns, values[:3]
+        seen.last_price = price
+        seen.last_at = at
+        seen.next_at = at + length_ns
+        seen.last_bar = values[:3]
 
 
 def _newest_at(seen: list[Seen]) -> int:
@@ -131,10 +145,12 @@ class _Index:
 
     def __init__(self, frame: Frame, lo: int, seen: list[Seen], day_offsets: Sequence[int]) -> None:
         """Index the rows from `lo` on. `seen` is what the rows before them have shown."""
-        series, at = _Series(frame, lo), frame.occurred_at[lo:]
+        series = _Series(frame, lo)
+        at = frame.occurred_at[lo:]
         may_be_covered = series.may_be_covered(seen)
         is_essential = series.is_first | may_be_covered | series.borders_day(seen, day_offsets)
-        self._instrument, self._overwritten_by = frame.instrument, np.zeros(len(frame), np.int64)
+        self._instrument = frame.instrument
+        self._overwritten_by = np.zeros(len(frame), np.int64)
         self._overwritten_by[series.rows] = np.where(is_essential, NEVER, series.overwritten_by())
         self.is_newest = np.zeros(len(frame), np.bool_)
         """Whether a row is sure to have the newest price of all instruments so far."""
@@ -160,17 +176,22 @@ class _Series:
 
     def __init__(self, frame: Frame, lo: int) -> None:
         self.rows = rows = lo + np.argsort(frame.instrument[lo:], kind="stable")
-        self._frame, self._instrument = frame, frame.instrument[rows]
-        self._kind, self._at, self._length_ns = frame.kind[rows], frame.occurred_at[rows], frame.values[:, 5][rows]
+        self._frame = frame
+        self._instrument = frame.instrument[rows]
+        self._kind = frame.kind[rows]
+        self._at = frame.occurred_at[rows]
+        self._length_ns = frame.values[:, 5][rows]
         self.is_first = np.diff(self._instrument, prepend=-1) != 0
         self._base = self._instrument * len(frame)
         """Added to `rows`, it makes them ascend across instruments."""
 
     def may_be_covered(self, seen: list[Seen]) -> np.ndarray:
         """Mark all rows of the instruments that mix bars with ticks or with other bars, or begin with a covered bar."""
-        is_bar, is_mixed = self._kind == BAR, np.zeros(len(seen), np.bool_)
+        is_bar = self._kind == BAR
+        is_mixed = np.zeros(len(seen), np.bool_)
         for first in np.flatnonzero(self.is_first & is_bar).tolist():
-            i, opened_at = self._instrument.item(first), self._frame.number.item(self.rows[first])
+            i = self._instrument.item(first)
+            opened_at = self._frame.number.item(self.rows[first])
             is_mixed[i] = is_covered(seen[i], opened_at, int(self._length_ns[first]))
         is_mixed[self._instrument[self._changes(is_bar) | self._changes(self._length_ns)]] = True
         return is_mixed[self._instrument]
@@ -190,7 +211,9 @@ class _Series:
 
     def overwritten_by(self) -> Ints:
         """Return the row by which all that a row changes has been set again, apart from the previous close."""
-        frame, rows, at = self._frame, self.rows, self._at
+        frame = self._frame
+        rows = self.rows
+        at = self._at
         is_bar, is_trade, is_quote = (self._kind == kind for kind in (BAR, TRADE, QUOTE))
         by = self._next(np.ones_like(is_bar))
 

@@ -11,7 +11,8 @@ from quorum.replay.exchange.state import Moment, SimulatedLot, Working
 
 def trailed(order: Working, lot: SimulatedLot, price: float) -> float:
     """Return where a trailing stop lies after the market has reached a price."""
-    side, level = _side(order), order.level
+    side = _side(order)
+    level = order.level
     for trail in order.request.trails:
         distance = float(trail.distance) * (abs(price) / 100 if trail.in_percent else 1.0)
         has_begun = not trail.after_gain or side * (price - float(lot.first_price)) >= trail.after_gain

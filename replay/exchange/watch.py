@@ -54,16 +54,21 @@ def first_touch(watch: Watch, frame: Frame, lo: int, hi: int) -> int:
     count = FIRST_ROWS
     while lo < hi:
         rows = slice(lo, min(lo + count, hi))
-        kind, k, (first, second, third) = frame.kind[rows], frame.instrument[rows], frame.values[rows, :3].T
-        is_bar, ask = kind == BAR, np.where(kind == QUOTE, second, first)
+        kind = frame.kind[rows]
+        k = frame.instrument[rows]
+        first, second, third = frame.values[rows, :3].T
+        is_bar = kind == BAR
+        ask = np.where(kind == QUOTE, second, first)
         buy_below, sell_below, buy_above, sell_above = watch.bounds.take(k, axis=0).T
         touches = frame.occurred_at[rows] - is_bar >= watch.wake_at.take(k)
         touches |= (ask <= buy_below) | (first <= sell_below) | (ask >= buy_above) | (first >= sell_above)
         if is_bar.any():  # so far, only its open was compared
-            low, high = third, second
+            low = third
+            high = second
             touches |= is_bar & (frame.occurred_at[rows] > watch.trails_at.take(k))
             touches |= is_bar & ((low <= buy_below) | (low <= sell_below) | (high >= buy_above) | (high >= sell_above))
         if touches[row := int(touches.argmax())]:
             return lo + row
-        lo, count = rows.stop, 4 * count
+        lo = rows.stop
+        count = 4 * count
     return hi

@@ -78,7 +78,8 @@ class Replays:
 
     def __init__(self, run: Finished, archive: Place | None, named: Collection[Code]) -> None:
         """Find the run's inputs. Raises QuorumError if one is missing, or its code is neither trusted nor `named`."""
-        self._run, self._book = run, changed_book(run.book, WhatIfChange(), named=named)
+        self._run = run
+        self._book = changed_book(run.book, WhatIfChange(), named=named)
         self._sources = sources = same_sources(run, archive)
         self._past = Past(sources.archive, self._book, sources.start_ns)
         self._answers = _SameAnswers(SharedAnswers(sources.verdicts, sources.cassette).for_run(self._book))
@@ -97,13 +98,16 @@ class Replays:
 
         Call `reproduce` first. Raises QuorumError, for example if the book now asks questions that the run did not ask.
         """
-        missing, played = self._answers.missing, self._play(conditions)
+        missing = self._answers.missing
+        played = self._play(conditions)
         if self._answers.missing > missing:
             raise BookError("the book asks questions that the run did not ask; replay it without `rag`")
         return played
 
     def _play(self, conditions: FrictionSetup) -> FrictionLog:
-        book, sources, played = conditions.book, self._sources, FrictionLog()
+        book = conditions.book
+        sources = self._sources
+        played = FrictionLog()
         archive = open_archive(sources.archive, self._book, sources.start_ns, sources.end_ns)
         data = Data.streamed(book, archive, self._past, sources.passages)
         data = data._replace(inputs=_without(data.inputs, COMMANDS - conditions.commands))

@@ -73,7 +73,8 @@ def _free_of(venue: VenueSettings, *costs: str) -> VenueSettings:
 
 
 def _without_delay(given: FrictionSetup) -> FrictionSetup:
-    book, execution = given.book, replace(given.book.execution, at="same_close", style="market")
+    book = given.book
+    execution = replace(given.book.execution, at="same_close", style="market")
     return replace(given, book=replace(book, execution=execution, venue=replace(book.venue, latency_ms=0)))
 
 

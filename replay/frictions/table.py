@@ -23,7 +23,8 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, QuorumError
 
 TITLE = "From the idea to reality"
-DECIMALS, SHOWN_DECIMALS = 6, 2
+DECIMALS = 6
+SHOWN_DECIMALS = 2
 
 
 class FrictionRow(Struct, frozen=True):
@@ -65,14 +66,19 @@ def frictions_of(
     """
     replays = Replays(run, archive, named)
     real, played = replays.reproduce()
-    chain, cash, profit = chain_to(real), run.book.cash, played.profit
-    rows, done, count = [], 1, 1 + sum(map(ne, chain, chain[1:]))
+    chain = chain_to(real)
+    cash = run.book.cash
+    profit = played.profit
+    rows = []
+    done = 1
+    count = 1 + sum(map(ne, chain, chain[1:]))
     for friction, (before, after) in reversed([*zip(FRICTIONS, pairwise(chain), strict=True)]):
         on_progress(done, count)
         reached = played.profit
         if before != after:
             try:
-                played, done = replays.under(before), done + 1
+                played = replays.under(before)
+                done = done + 1
             except QuorumError as error:
                 raise BookError(f"{run.folder}: the replay without {friction.label.lower()} fails: {error}") from None
         rows.append(_row(friction.name, friction.label, played.profit, reached, cash, applies=before != after))
@@ -93,7 +99,8 @@ def _row(step: str, label: str, before: Decimal, after: Decimal, cash: Decimal, 
         first, last = (Decimal(f"{float(divide(multiply(x, 100), cash)):z.{decimals}f}") for x in (before, after))
         return subtract(last, first), last
 
-    change, (points, reached) = subtract(after, before), in_percent(SHOWN_DECIMALS)
+    change = subtract(after, before)
+    points, reached = in_percent(SHOWN_DECIMALS)
     figures = map(signed, (points, reached, change) if applies else (None, reached, None))
     return FrictionRow(step, *in_percent(DECIMALS), change, after, (label, *figures))
 

@@ -44,12 +44,17 @@ VOLATILITY = 0.0004
 REGIME_DAYS = 2
 REGIMES = ((0.01, 0.8), (-0.01, 1.3), (0.0, 0.7), (0.0, 1.5))
 """Drift per day and volatility factor. Each regime lasts `REGIME_DAYS`."""
-NEWS_VOLUME, CRASH_VOLUME = 3.0, 20.0
-CRASH_AT_MIN, CRASH_MIN, REBOUND_MIN = 847, 4, 20
+NEWS_VOLUME = 3.0
+CRASH_VOLUME = 20.0
+CRASH_AT_MIN = 847
+CRASH_MIN = 4
+REBOUND_MIN = 20
 CRASH_PER_MIN = -0.03
 REBOUND_PER_MIN = 0.0055
 GAP_SHARE = 0.004
-OUTAGE_AT_MIN, OUTAGE_MIN, OUTAGE_EVERY_DAYS = 190, 90, 7
+OUTAGE_AT_MIN = 190
+OUTAGE_MIN = 90
+OUTAGE_EVERY_DAYS = 7
 
 
 def write_archive(root: Path, scenario: Scenario) -> int:
@@ -79,7 +84,8 @@ def _by_file(scenario: Scenario, index: int) -> Iterator[tuple[str, pa.Table]]:
     for day, bars in enumerate(daily_bars(scenario, index)):
         for kind, made in _tables(scenario, index, day, bars):
             waiting[kind].append(made)
-        end_ns, is_last = day_start_ns(day + 1), day == scenario.days - 1
+        end_ns = day_start_ns(day + 1)
+        is_last = day == scenario.days - 1
         if is_last or scenario.bar_min == 1 or datetime.fromtimestamp(end_ns // NS_PER_S, UTC).day == 1:
             for kind, tables in waiting.items():
                 table = pa.concat_tables(tables)
@@ -110,7 +116,8 @@ def daily_bars(scenario: Scenario, index: int) -> Iterator[BarColumns]:
         closed_at = day_start_ns(day) + NS_PER_MIN * np.arange(1, MINUTES + 1, dtype=np.int64)
         bars = bars_through(levels, open_price, closed_at, scenario.rng(OWN, index, day, 1), VOLATILITY)
         bars = bars._replace(volume=np.round(bars.volume * activity, VOLUME_DECIMALS))
-        level, open_price = float(levels[-1]), float(bars.close[-1])
+        level = float(levels[-1])
+        open_price = float(bars.close[-1])
         if scenario.gaps:
             bars = rows_of(bars, _traded(scenario, index, day))
         yield bars
@@ -134,7 +141,8 @@ def _returns(scenario: Scenario, index: int, day: int) -> tuple[Floats, Floats]:
     """Return each minute's return and volume factor."""
     common = bell(scenario.rng(COMMON, day), MINUTES)
     individual = bell(scenario.rng(OWN, index, day, 0), MINUTES)
-    drift, factor = 0.0, 1.0
+    drift = 0.0
+    factor = 1.0
     if scenario.trends:
         drift, factor = REGIMES[int(scenario.rng(REGIME, index, day // REGIME_DAYS).random() * len(REGIMES))]
     pushed = news_schedule.impulses(scenario, index, day)
@@ -142,7 +150,8 @@ def _returns(scenario: Scenario, index: int, day: int) -> tuple[Floats, Floats]:
     activity = np.where(pushed != 0.0, NEWS_VOLUME, 1.0)
     if scenario.flash_crash and day == scenario.crash_day:
         bottom = math.ceil((CRASH_AT_MIN + CRASH_MIN) / scenario.bar_min) * scenario.bar_min
-        start, end = bottom - CRASH_MIN, bottom + REBOUND_MIN
+        start = bottom - CRASH_MIN
+        end = bottom + REBOUND_MIN
         returns[start:bottom] = CRASH_PER_MIN
         returns[bottom:end] = REBOUND_PER_MIN
         activity[start:end] = CRASH_VOLUME

@@ -14,15 +14,21 @@ from quorum.replay.synthetic.scenario import MINUTES, PRESS, Scenario, day_start
 from quorum.replay.synthetic.stories import InventedText
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 
-TRUE_SHARE, CONTRARY_SHARE = 0.55, 0.2
+TRUE_SHARE = 0.55
+CONTRARY_SHARE = 0.2
 """Shares of good and bad stories that move the price as their tone suggests, or against it because the news was
 expected. The rest have no effect."""
 DULL_SHARE = 0.3
-EFFECT_MIN, EFFECT_RANGE = 0.002, 0.008
-DELAY_MIN, DELAY_RANGE_MIN = 3, 10
-RAMP_MIN, RAMP_RANGE_MIN = 20, 60
+EFFECT_MIN = 0.002
+EFFECT_RANGE = 0.008
+DELAY_MIN = 3
+DELAY_RANGE_MIN = 10
+RAMP_MIN = 20
+RAMP_RANGE_MIN = 60
 CHATTER_PER_DAY = 6
-ATTACK_AT_MIN, ATTACK_MIN, ATTACK_POSTS = 600, 15, 60
+ATTACK_AT_MIN = 600
+ATTACK_MIN = 15
+ATTACK_POSTS = 60
 
 
 class Story(NamedTuple):
@@ -55,8 +61,18 @@ def stories_of(scenario: Scenario, index: int, day: int) -> list[Story]:
 def _story(rng: np.random.Generator, bar_min: int) -> Story:
     """Draw a story. Its effect begins after the bar in which it appears, however long bars are."""
     at, mood, truth, size, delay, ramp = rng.random(6).tolist()
-    tone = 0 if mood < DULL_SHARE else 1 if mood < (1.0 + DULL_SHARE) / 2.0 else -1
-    way = 1 if truth < TRUE_SHARE else -1 if truth < TRUE_SHARE + CONTRARY_SHARE else 0
+    if mood < DULL_SHARE:
+        tone = 0
+    elif mood < (1.0 + DULL_SHARE) / 2.0:
+        tone = 1
+    else:
+        tone = -1
+    if truth < TRUE_SHARE:
+        way = 1
+    elif truth < TRUE_SHARE + CONTRARY_SHARE:
+        way = -1
+    else:
+        way = 0
     return Story(
         minute=int(at * MINUTES),
         tone=tone,
@@ -120,7 +136,9 @@ def _bot(rng: np.random.Generator, base: str) -> Text:
 
 def _table(scenario: Scenario, index: int, day: int, kind: str, texts: list[Text]) -> pa.Table:
     """Return the texts as a table of news or tweets. Each is observed 0.5 to 3 seconds after it is posted."""
-    rng, instrument, rows = scenario.rng(PRESS, index, day, 3), scenario.instruments[index], []
+    rng = scenario.rng(PRESS, index, day, 3)
+    instrument = scenario.instruments[index]
+    rows = []
     for n, (minute, (source, text), followers, retweets) in enumerate(sorted(texts)):
         at = day_start_ns(day) + int(minute * NS_PER_MIN)
         row = {"id": f"synthetic-{scenario.seed}/{instrument}/{kind}/{day}-{n}", "key": base_of(instrument), "url": ""}

@@ -30,7 +30,8 @@ VOLATILITY = 0.0005
 """Standard deviation of a bar's return; 0.36 a year."""
 PRICE_DECIMALS = 2
 VOLUME_DECIMALS = 3
-VOLUME_MIN, VOLUME_RANGE = 50.0, 200.0
+VOLUME_MIN = 50.0
+VOLUME_RANGE = 200.0
 """Large enough for any order of a benchmark, so that no engine has to split a fill."""
 BLOCK_BARS = 250_000
 """Bars per block. Each block has its own generator, so this size is part of the walk's definition."""
@@ -79,7 +80,9 @@ def bars_through(
     n = len(levels)
     close = to_price(levels)
     open_ = np.concatenate(([open_price], close[:-1]))
-    up, down, size = 1.0 + reach * rng.random(n), 1.0 - reach * rng.random(n), rng.random(n)
+    up = 1.0 + reach * rng.random(n)
+    down = 1.0 - reach * rng.random(n)
+    size = rng.random(n)
     return BarColumns(
         closed_at=closed_at,
         open=open_,
@@ -105,7 +108,8 @@ def walk(bars: int, seed: int) -> Iterator[BarColumns]:
         closed_at = START_NS + NS_PER_MIN * np.arange(start + 1, start + BLOCK_BARS + 1, dtype=np.int64)
         block = bars_through(levels, open_price, closed_at, rng)
         yield rows_of(block, slice(bars - start))
-        level, open_price = float(levels[-1]), float(block.close[-1])
+        level = float(levels[-1])
+        open_price = float(block.close[-1])
 
 
 def rows_of(bars: BarColumns, rows: slice | Mask) -> BarColumns:

@@ -88,7 +88,8 @@ def _calendar_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _portfolio_contradictions(book: Book) -> Iterator[tuple[str, str]]:
-    strategy, risk = book.strategy, book.risk
+    strategy = book.strategy
+    risk = book.risk
     if not book.has_portfolio:
         return
     settings = {
@@ -110,7 +111,8 @@ def _portfolio_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _weight_vote_contradictions(book: Book) -> Iterator[tuple[str, str]]:
-    voters, consensus = len(book.analysts.models), book.consensus
+    voters = len(book.analysts.models)
+    consensus = book.consensus
     if not voters:
         yield "analysts.models", "portfolio_vote needs models to ask; name some"
     if consensus.agree <= voters // 2:
@@ -133,7 +135,8 @@ def _weight_vote_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
-    exits, strategy = book.exits, book.strategy
+    exits = book.exits
+    strategy = book.strategy
     may_have_stop = book.sets_stop or not isinstance(strategy.rule, str)
     if any(EXITS[setting].needs_stop for setting in exits.in_use) and not may_have_stop:
         yield "exits", "a managed position needs a stop-loss from the start; set exits.stop_pct or strategy.stop_atr"
@@ -142,7 +145,8 @@ def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _replay_contradictions(book: Book) -> Iterator[tuple[str, str]]:
-    start, end = book.replay.start, book.replay.end
+    start = book.replay.start
+    end = book.replay.end
     for field, day in (("replay.from", start), ("replay.to", end)):
         if day and unix_time(day) is None:
             yield field, f"there is no day {day}; write a valid date, such as 2025-03-01"
@@ -163,14 +167,16 @@ def _memory_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _lesson_contradictions(book: Book) -> Iterator[tuple[str, str]]:
-    lessons, known = book.lessons, known_conditions(book.asked)
+    lessons = book.lessons
+    known = known_conditions(book.asked)
     if lessons.trust and not lessons.learn:
         yield "lessons.trust", "has no effect without `learn: true`; set that, or remove this setting"
     kept = min(lessons.window_trades, book.rag.max_trades) if book.rag else lessons.window_trades
     if lessons.learn and kept < lessons.fewest_trades:
         yield "lessons.min_trades", f"needs lessons.window_trades and rag.max_trades of {lessons.fewest_trades} or more"
     for i, conditions in enumerate(lessons.avoid):
-        field, kinds = f"lessons.avoid[{i}]", [each.partition("=")[0] for each in conditions]
+        field = f"lessons.avoid[{i}]"
+        kinds = [each.partition("=")[0] for each in conditions]
         if not conditions:
             yield field, "would refuse every entry; name a condition, such as weekday=sun"
         for kind, condition in zip(kinds, conditions, strict=True):
@@ -208,7 +214,8 @@ def _cost_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _timing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
-    at, strategy = book.execution.at, book.strategy
+    at = book.execution.at
+    strategy = book.strategy
     if at != "now" and book.execution.rests:
         yield "execution.at", f"a limit entry cannot be timed for the {at}; remove this, or execution.style"
     votes_lead = book.asked and not book.votes_on_weights and (strategy.rule == "none" or strategy.mode == "override")
@@ -224,7 +231,8 @@ def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     if book.risk.manual_trades:
         yield "execution.route", "manual trades cannot be routed; turn off this or risk.manual_trades"
     for i, listings in enumerate(book.listings):
-        own, first = book.instruments[i], book.instruments[listings[0]]
+        own = book.instruments[i]
+        first = book.instruments[listings[0]]
         if (own.multiplier, own.kind) != (first.multiplier, first.kind):
             yield f"instruments[{i}]", f"must have the kind and the multiplier of {first.id} to be routed with it"
         if (own.quoted_in, own.traded) != (first.quoted_in, first.traded):
@@ -288,7 +296,8 @@ def _currency_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     """Yield instruments whose currency cannot be converted: every size and limit would be wrong."""
     conversions = book.conversions
     for i, instrument in enumerate(book.instruments):
-        quote, field = instrument.quoted_in, f"instruments[{i}]"
+        quote = instrument.quoted_in
+        field = f"instruments[{i}]"
         wrong = f"{instrument.id} is quoted in {quote}, but the book is kept in {book.currency}"
         named = currency_of(instrument.id) or quote
         if quote_of(instrument.id) and not is_same_money(named, quote) and SUBUNITS.get(named) != quote:
@@ -382,7 +391,8 @@ def _voting_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _screen_contradictions(book: Book) -> Iterator[tuple[str, str]]:
-    settings, screen = book.analysts, book.analysts.screen
+    settings = book.analysts
+    screen = book.analysts.screen
     if not screen:
         return
     if screen not in book.models:
@@ -402,7 +412,9 @@ def _screen_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _rollout_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     taken = [*book.analysts.models, book.analysts.screen]
     for i, each in enumerate(book.rollout.candidates):
-        field, name, replaced = f"rollout.candidates[{i}]", each.model, each.replaces
+        field = f"rollout.candidates[{i}]"
+        name = each.model
+        replaced = each.replaces
         if name not in book.models:
             yield f"{field}.model", f"model {name!r} is not in `models`"
         elif name in taken:

@@ -117,7 +117,9 @@ class Instrument(Section, frozen=True, kw_only=True):
     @property
     def kept_flat(self) -> str:
         """The reason why the book may hold no position in this instrument; empty if it may hold one."""
-        return "the instrument is closing" if self.closing else "" if self.traded else "the instrument is not traded"
+        if self.closing:
+            return "the instrument is closing"
+        return "" if self.traded else "the instrument is not traded"
 
     @property
     def expires_at(self) -> int:

@@ -123,7 +123,8 @@ def _type(kind: inspect.Type, path: str, docs: Docs) -> Schema:
         case inspect.VarTupleType(item_type=item, min_length=fewest, max_length=most):
             return given(type="array", items=_value(item, f"{path}.*", docs), minItems=fewest, maxItems=most)
         case inspect.DictType(key_type=key, value_type=item, max_length=most):
-            names, values = _type(key, path, docs), _value(item, f"{path}.*", docs)
+            names = _type(key, path, docs)
+            values = _value(item, f"{path}.*", docs)
             return given(type="object", propertyNames=names, additionalProperties=values, maxProperties=most)
     return _plain(kind)
 

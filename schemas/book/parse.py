@@ -17,7 +17,8 @@ from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.book.settings import Section, bounded
 from quorum.schemas.errors import BookError
 
-HOUR_MIN, DAY_MIN = 60, 1440
+HOUR_MIN = 60
+DAY_MIN = 1440
 LONG_BAR_MIN = 15
 """Bars at least this long, in minutes, get no questions between them and no latency."""
 _LONGEST_BAR_S = 366 * 86_400
@@ -49,7 +50,9 @@ def defaults_for(bar_s: int) -> dict[str, object]:
     so that a decision at the close fills at the next open.
     """
     bar_min = math.ceil(bar_s / 60)
-    every_min, window_min, is_long = max(15, bar_min), max(HOUR_MIN, bar_min), bar_min >= LONG_BAR_MIN
+    every_min = max(15, bar_min)
+    window_min = max(HOUR_MIN, bar_min)
+    is_long = bar_min >= LONG_BAR_MIN
     return {
         "mark_every_min": min(window_min, DAY_MIN),
         "text.max_age_s": 60 * window_min,
@@ -100,14 +103,18 @@ def _completed(data: object) -> object:
     """Return a book's file with what its strategy and instruments leave unsaid, or say in other words."""
     if not isinstance(data, dict) or not isinstance(data.get("strategy", {}), dict):
         return data
-    strategy, analysts = dict(data.get("strategy", {})), data.get("analysts", {})
+    strategy = dict(data.get("strategy", {}))
+    analysts = data.get("analysts", {})
     if isinstance(analysts, dict) and not analysts.get("models") and not data.get("models"):
         strategy.setdefault("mode", "advisory")
-    if isinstance(settings := strategy.get("with"), dict):
+    settings = strategy.get("with")
+    if isinstance(settings, dict):
         strategy["with"] = {name: float(x) if isinstance(x, bool) else x for name, x in settings.items()}
-    if isinstance(instruments := data.get("instruments"), list):
+    instruments = data.get("instruments")
+    if isinstance(instruments, list):
         data = data | {"instruments": [_with_kind(each) for each in instruments]}
-    if isinstance(venue := data.get("venue"), dict):
+    venue = data.get("venue")
+    if isinstance(venue, dict):
         data = data | {"venue": _with_fees(venue)}
     return data | {"strategy": strategy}
 

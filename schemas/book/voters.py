@@ -15,7 +15,8 @@ from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.fields import Note
 from quorum.schemas.voter_inputs import INPUTS, Input, is_given
 
-FIRST_REPLY_TOKENS, MOST_REPLY_TOKENS = 1024, 16_384
+FIRST_REPLY_TOKENS = 1024
+MOST_REPLY_TOKENS = 16_384
 """Limits of a reply if the book sets none: at first, and once a model has used up the first one by thinking."""
 _RESERVED = re.compile(
     r"models?|modelid|fallbacks|messages|contents|system(prompt|instruction)?|instructions|prompt|input|chattemplate"
@@ -32,7 +33,8 @@ HOSTED: tuple[Provider, ...] = get_args(Provider)
 KEYED: tuple[Provider, ...] = ("openai", "openai-responses", "anthropic", "gemini")
 """Those that take an API key instead of AWS credentials."""
 Tool = Literal["candles", "indicator", "news", "fundamentals", "documents", "account"]
-AGENT_STEPS, HOSTED_STEPS = 100, 5
+AGENT_STEPS = 100
+HOSTED_STEPS = 5
 
 
 class ModelSettings(Section, frozen=True, kw_only=True):

@@ -20,7 +20,8 @@ def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Bo
 
     A book that has run on Kafka never starts on a SQLite log, nor the other way round: it would lack its positions.
     """
-    names, running = [book.name for book in books], {book.name for book in registry.books}
+    names = [book.name for book in books]
+    running = {book.name for book in registry.books}
     if twice := sorted({name for name in names if names.count(name) > 1}):
         raise BookError(f"two files have a book named {twice[0]!r}; book names must be unique")
     for book in books:

@@ -36,7 +36,8 @@ class EmbeddedProcess(Process):
     def __init__(self, book: str, port: int) -> None:
         """`port` is that of the health pages."""
         super().__init__(EmbeddedLog.of(book), book, port, LOCAL)
-        self._store, self._clock = self.opened.enter_context(closing(self.event_log.store)), SteadyClock()
+        self._store = self.opened.enter_context(closing(self.event_log.store))
+        self._clock = SteadyClock()
 
     def resume(self) -> int:
         """Lock the log if it exists, and return the number of the last journal record that the desk processed, or 0.

@@ -36,10 +36,14 @@ class Process:
 
     def __init__(self, event_log: EventLog, name: str, port: int, host: str, secrets: Iterable[str] = ()) -> None:
         """Set up the logs. `port` and `host` are those of the health pages."""
-        self.event_log, self._name, self._address = event_log, name, (port, host)
+        self.event_log = event_log
+        self._name = name
+        self._address = (port, host)
         self._secrets = [value for variable, value in VARIABLES.items() if _SECRET.fullmatch(variable)]
         self.hide(secrets)
-        self.health, self.registry, self.opened = Health(name), Registry(event_log), ExitStack()
+        self.health = Health(name)
+        self.registry = Registry(event_log)
+        self.opened = ExitStack()
         self.parts: dict[str, Callable[[], WorkerPart]] = {}
         """Factories of the parts to run besides the roles, by name."""
         self.past: EventLog | None = event_log

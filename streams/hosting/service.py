@@ -46,7 +46,8 @@ class Service(Process):
 
     def __init__(self, worker: str, default_name: str, port: int, host: str, secrets: Iterable[str] = ()) -> None:
         """Read the Kafka settings. A `worker` name keeps its partitions over a restart."""
-        self.kafka, self.worker = kafka_from(), worker
+        self.kafka = kafka_from()
+        self.worker = worker
         super().__init__(KafkaLog(self.kafka), worker or default_name, port, host, [self.kafka.password, *secrets])
         self.acts_as: list[User] = []
         """The Kafka roles whose rights its parts need."""

@@ -115,11 +115,18 @@ class Worker:
         With a fixed `name`, the worker keeps its partitions across a restart. `extra_roles` maps further roles to their
         factories. A desk that `may_idle`, as one of several, is ready even if other desks have all partitions.
         """
-        self._kafka, self._registry, self._roles, self._health = kafka, registry, list(roles), health
-        self._name, self._start, self._extra_roles = name, start, dict(extra_roles or {})
+        self._kafka = kafka
+        self._registry = registry
+        self._roles = list(roles)
+        self._health = health
+        self._name = name
+        self._start = start
+        self._extra_roles = dict(extra_roles or {})
         self._desk: DeskPart | None = None
         self._may_idle = may_idle
-        self._clock, self._pace, self._readers = SteadyClock(), Pace(), Readers()
+        self._clock = SteadyClock()
+        self._pace = Pace()
+        self._readers = Readers()
         self._commands = CommandWatch(kafka)
         health.probe("clock", self._clock.reason)
 

@@ -144,8 +144,10 @@ class BookView(msgspec.Struct, kw_only=True):
         self.projection.apply(event)
         with suppress(*UNREADABLE):
             settings = msgspec.json.decode(event.settings, type=_Settings)
-            self.accounts, self.instruments = tuple(settings.accounts), tuple(each.id for each in settings.instruments)
-            self.stated_money, self.currency = kind_of_money(settings.accounts.values()), settings.currency
+            self.accounts = tuple(settings.accounts)
+            self.instruments = tuple(each.id for each in settings.instruments)
+            self.stated_money = kind_of_money(settings.accounts.values())
+            self.currency = settings.currency
             self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
             self.ticks = {each.id: each.tick_size for each in settings.instruments}
             self.lot_sizes = {each.id: each.lot_size for each in settings.instruments}
@@ -203,7 +205,8 @@ class BookView(msgspec.Struct, kw_only=True):
     @property
     def cash(self) -> Decimal | None:
         """Return the last recorded cash, adjusted for later deposits and withdrawals; None if unknown."""
-        cash, mark = self.projection.cash, self.projection.mark
+        cash = self.projection.cash
+        mark = self.projection.mark
         earlier = [seq for seq in self.capital if seq <= max(self.position_seq, mark.seq if mark else 0)]
         if cash is None or not earlier:
             return cash
@@ -273,7 +276,8 @@ class BookView(msgspec.Struct, kw_only=True):
         return -1 if self.seq is None else self.seq
 
     def _with_commands(self) -> Projection:
-        projection, held = self.projection.copy(), self.positions
+        projection = self.projection.copy()
+        held = self.positions
         projection.positions = {name: each for name, each in projection.positions.items() if name in held}
         for each in self.commands:
             if each.id not in self.refused and self.has_processed(each):
@@ -338,7 +342,8 @@ class BookView(msgspec.Struct, kw_only=True):
 
         Return None if the profit at midnight is unknown, or if the book has not yet reached the day of `now`, in ns.
         """
-        projection, midnight = self.projection, now - now % NS_PER_DAY
+        projection = self.projection
+        midnight = now - now % NS_PER_DAY
         if midnight % self.mark_every_ns and self.begun_at < midnight:  # no mark was due then
             return None
         is_today = projection.day == now // NS_PER_DAY

@@ -91,7 +91,8 @@ def _effects_on_saved_desk(before: Book, began_at: int, snapshot: bytes, after: 
 
 
 def _rule_effects(desk: Desk, after: Book) -> Iterator[str]:
-    before, new = desk.book, CodeHost(continued(desk, after), live(after.code))
+    before = desk.book
+    new = CodeHost(continued(desk, after), live(after.code))
     try:
         old = CodeHost(desk, live(after.code)).strategy
     except BookError:

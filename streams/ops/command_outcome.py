@@ -69,7 +69,8 @@ class CommandOutcome(msgspec.Struct, frozen=True):
 
         A reversal has two decisions: one on closing the old position and one on opening the new one.
         """
-        granted, refused = dict[str, str](), ""
+        granted = dict[str, str]()
+        refused = ""
         for each in decisions:
             if isinstance(each, TradeApproved):
                 purpose = "close" if each.reduce_only else "open"
@@ -100,7 +101,9 @@ class CommandOutcome(msgspec.Struct, frozen=True):
 
     def sentence(self, event: Command, wait_s: float) -> str:
         """Return what became of a command within `wait_s`, and what to do if it has not taken effect."""
-        kind, book, after = f"The {NAMES.get(type(event), 'command')}", event.key, f"after {wait_s:g} s"
+        kind = f"The {NAMES.get(type(event), 'command')}"
+        book = event.key
+        after = f"after {wait_s:g} s"
         entry = f"{kind} for {book} is recorded (journal record {self.seq:,})"
         still_open = UNPROCESSED_KILL if isinstance(event, KillSwitchPulled) else ""
         match self.status:

@@ -35,7 +35,8 @@ def signed(command: C, event_log: EventLog) -> C:
     path = key_file(command.operator)
     if not path.exists():
         return command
-    key, command = _private_key(path), replace(command, deployment=event_log.deployment())
+    key = _private_key(path)
+    command = replace(command, deployment=event_log.deployment())
     return replace(command, signature=b64encode(key.sign(signed_part(command))).decode())
 
 

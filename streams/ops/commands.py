@@ -41,7 +41,8 @@ VENUE_S = 3.0
 MAX_ANSWER_BLOCKS = 4
 """Number of blocks, about 8,800 records, searched for the answer to a command."""
 MAX_NAMED_ORDERS = 3
-ALERTS, DECISIONS = TOPIC_OF[AlertRaised], TOPIC_OF[TradeRejected]
+ALERTS = TOPIC_OF[AlertRaised]
+DECISIONS = TOPIC_OF[TradeRejected]
 FOLLOWED = {topic: NEWEST[topic] for topic in (BOOKS, PROGRESS, EXECUTORS, ORDERS, *FILL_TOPICS, ALERTS)}
 
 
@@ -93,7 +94,8 @@ def _with_rejection(
     event_log: EventLog, watcher: Watcher, event: Command, outcome: CommandOutcome, until: float
 ) -> CommandOutcome:
     """Wait for the answers to a trade's orders, and add a rejection. It refuses a trade that has no other order."""
-    view, approvals = watcher.overview.books[event.key], {each.id for each in _decisions(event_log, event, outcome)}
+    view = watcher.overview.books[event.key]
+    approvals = {each.id for each in _decisions(event_log, event, outcome)}
     emitted = emitted_at(event_log, ORDERS, view.book, outcome.seq, outcome.taken_seq)
     orders = {x.id for x in emitted if type(x) is OrderRequested and x.approval in approvals and not x.protects}
     while not all(watcher.overview.is_answered(view, each) for each in orders) and time.monotonic() < until:
@@ -150,7 +152,8 @@ def emitted_at(event_log: EventLog, topic: str, book: str, seq: int, last: int =
 
 def _remaining(event_log: EventLog, view: BookView) -> tuple[str, ...]:
     """Return the book's remaining positions and working orders as text. An executor in doubt rules none out."""
-    held, orders = _held(event_log, view), view.working_orders
+    held = _held(event_log, view)
+    orders = view.working_orders
     if not (held or orders) and view.reporting and any(view.venue_problems(time.time_ns(), bans=False)):
         return ("possibly orders or positions that only the venue knows",)
     known = (each.order for each in islice(view.projection.orders.values(), MAX_NAMED_ORDERS))
@@ -166,8 +169,10 @@ def _remaining(event_log: EventLog, view: BookView) -> tuple[str, ...]:
 def _after_kill(event_log: EventLog, view: BookView, kill: KillSwitchPulled, outcome: CommandOutcome) -> CommandOutcome:
     """Add what a kill has left in the book and at its venues. Only a look at a venue since then rules anything out."""
     alerts = _answers(event_log, AlertRaised, kill, outcome.seq)  # a repeat of the command has a later time
-    killed_at, in_book = min(each.occurred_at for each in (kill, *alerts)), _remaining(event_log, view)
-    left, others = list(in_book), []
+    killed_at = min(each.occurred_at for each in (kill, *alerts))
+    in_book = _remaining(event_log, view)
+    left = list(in_book)
+    others = []
     for report in filter(None, map(view.executors.get, view.reporting)):
         is_fresh = report.counted_at >= killed_at
         if report.left:
@@ -188,7 +193,8 @@ def _held(event_log: EventLog, view: BookView, instrument: str = "") -> tuple[st
 
 def positions_of(event_log: EventLog, book: str) -> dict[str, Decimal]:
     """Return the quantity of each instrument that a book holds, regardless of when the position last changed."""
-    flat_at, newest = 0, dict[str, PositionChanged]()
+    flat_at = 0
+    newest = dict[str, PositionChanged]()
     for block in event_log.newest(PORTFOLIO, book):
         for event in block:
             if isinstance(event, EquityMarked) and not event.gross_exposure:

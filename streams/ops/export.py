@@ -77,7 +77,8 @@ def copy_log(
     Returns a summary, and the book's newest settings if the log has any. Raises DivergedError if the journal has a gap.
     """
     entries = chain.from_iterable(event_log.journal(name))
-    log, book = FileLog(out), None
+    log = FileLog(out)
+    book = None
     seq = derived = duplicates = 0
     try:
         for entry in takewhile(lambda each: each.seq <= last, entries):

@@ -55,7 +55,8 @@ def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: s
     takes its bars from that feed before any quote arrives. Start the feeds from `history_ends`. The book may come from
     a topic, so this raises UntrustedError unless its files may run here. Raises UnreachableError during an outage.
     """
-    history, instruments = LiveHistory(book), tuple(instrument.id for instrument in book.instruments)
+    history = LiveHistory(book)
+    instruments = tuple(instrument.id for instrument in book.instruments)
     pasts = _fetch(book, feeds, now, min(history.wanted, MAX_FETCHED_BARS))
     bars = [bar for each in pasts.values() for bar in each.bars]
     actions = [action for each in pasts.values() for action in each.actions or ()]

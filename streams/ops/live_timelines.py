@@ -67,7 +67,8 @@ class OrderTopic:
     """A book's events on `orders`, each once, in the order of the topic."""
 
     def __init__(self, shelf: Shelf | None = None) -> None:
-        self._shelf, self._recent = shelf or Shelf(), dict[str, Event]()
+        self._shelf = shelf or Shelf()
+        self._recent = dict[str, Event]()
 
     def __len__(self) -> int:
         return self._shelf.count + len(self._recent)
@@ -81,7 +82,8 @@ class OrderTopic:
 
     def page(self, offset: int, count: int) -> list[Event]:
         """Return up to `count` events after the first `offset`."""
-        older, start = self._shelf.page(offset, count), max(0, offset - self._shelf.count)
+        older = self._shelf.page(offset, count)
+        start = max(0, offset - self._shelf.count)
         return [*older, *islice(self._recent.values(), start, start + count - len(older))]
 
 

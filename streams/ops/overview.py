@@ -165,15 +165,21 @@ class Overview:
         view.executors[event.venue] = event
 
     def on_journal_processed(self, view: BookView, event: JournalProcessed) -> None:
-        view.seq, view.entry_at = event.seq, event.observed_at
-        view.bars_needed, view.warm_at = event.bars_needed, event.warm_at
-        view.manual, view.locked = event.manual, event.locked
-        view.gross_quantity, view.desk_orders = event.gross_quantity, event.working_orders
+        view.seq = event.seq
+        view.entry_at = event.observed_at
+        view.bars_needed = event.bars_needed
+        view.warm_at = event.warm_at
+        view.manual = event.manual
+        view.locked = event.locked
+        view.gross_quantity = event.gross_quantity
+        view.desk_orders = event.working_orders
         view.unanswered_since = event.unanswered_since
-        view.desk_positions, view.valuation = event.positions, event.valuation
+        view.desk_positions = event.positions
+        view.valuation = event.valuation
 
     def on_position_changed(self, view: BookView, event: PositionChanged) -> None:
-        view.position_seq, view.changes[event.instrument] = event.seq, event
+        view.position_seq = event.seq
+        view.changes[event.instrument] = event
         view.projection.apply(event)
 
     def on_alert_raised(self, view: BookView, event: AlertRaised | ProcessingFailed) -> None:
@@ -198,7 +204,8 @@ class Overview:
             view.projection.apply(event)
 
     def on_request_copied(self, view: BookView, event: RequestCopied) -> None:
-        if isinstance(request := original_of(event), OrderRequested):
+        request = original_of(event)
+        if isinstance(request, OrderRequested):
             self._copies[view.book, request.id] = request
         elif request:
             self.apply(request)

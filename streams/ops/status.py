@@ -129,7 +129,9 @@ def status_of(view: BookView, now: int, logged: BookState | None = None) -> Book
     A caller that tracks commands, breakers and orders in a timeline, instead of in `view`, passes that timeline's
     newest state as `logged`.
     """
-    state, value, mark = view.state(now, logged.status if logged else None), view.valuation, view.mark
+    state = view.state(now, logged.status if logged else None)
+    value = view.valuation
+    mark = view.mark
     priced_at = value.priced_at if value else 0
     needed = None if state in ("killed", "retired") else value  # such a book needs no prices
     stale = needed.stale if needed else ()
@@ -167,10 +169,12 @@ def status_of(view: BookView, now: int, logged: BookState | None = None) -> Book
 
 def _holdings(view: BookView, orders: Sequence[WorkingOrder], now: int) -> list[HeldPosition]:
     values = {each.instrument: each for each in view.valuation.positions} if view.valuation else {}
-    stops, holdings = stops_of(orders), []
+    stops = stops_of(orders)
+    holdings = []
     without: StopKept = "unknown" if view.desk_orders > len(orders) else "none"
     for name, quantity in view.positions.items():
-        value, own = values.get(name), stops.get(name, [])
+        value = values.get(name)
+        own = stops.get(name, [])
         levels = tuple(sorted({plain(each.level) for each in own if each.level}))
         kept = _stop_kept(view, own, quantity, now) if own else without
         holdings.append(
@@ -190,7 +194,8 @@ def _holdings(view: BookView, orders: Sequence[WorkingOrder], now: int) -> list[
 
 def stops_of(orders: Sequence[WorkingOrder]) -> dict[str, list[WorkingOrder]]:
     """Return the stops by instrument, without those whose entries have not begun to fill."""
-    unfilled, stops = {each.order.id for each in orders if not each.filled}, defaultdict(list)
+    unfilled = {each.order.id for each in orders if not each.filled}
+    stops = defaultdict(list)
     for each in orders:
         if each.order.role == "stop" and each.level and not each.is_canceling and each.order.protects not in unfilled:
             stops[each.order.instrument].append(each)
@@ -220,7 +225,8 @@ def document(overview: Overview, now: int, *, retired: bool = False) -> dict[str
 
 
 def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
-    projection, breakers = view.projection, breakers_of(view)
+    projection = view.projection
+    breakers = breakers_of(view)
     return {
         **msgspec.to_builtins(status_of(view, now)),
         "instruments": view.instruments,
@@ -298,7 +304,12 @@ def age_text(ns: int) -> str:
         return f"{seconds:.1f}s"
     minutes, rest = divmod(int(seconds), 60)
     hours, minutes = divmod(minutes, 60)
-    span = f"{hours}h {minutes}m" if hours else f"{minutes}m {rest}s" if minutes else f"{rest}s"
+    if hours:
+        span = f"{hours}h {minutes}m"
+    elif minutes:
+        span = f"{minutes}m {rest}s"
+    else:
+        span = f"{rest}s"
     return f"{span} ahead" if ns < 0 else span
 
 

@@ -43,7 +43,8 @@ from quorum.streams.transports.kafka.records import entries_of, header_of, posit
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, Place, SequencerCheckpoint, places_of
 
-MIN_OFFSETS, MAX_OFFSETS = 2_000, 500_000
+MIN_OFFSETS = 2_000
+MAX_OFFSETS = 500_000
 """Minimum and maximum number of recent offsets read per partition.
 
 The minimum gives an idle book some history, and the maximum limits the loading time on a busy cluster.
@@ -191,7 +192,8 @@ class KafkaFollower(TimelineFollower):
 
     def __init__(self, kafka: Kafka, history_s: float) -> None:
         super().__init__(history_s)
-        self._kafka, self._reader = kafka, _reader(kafka)
+        self._kafka = kafka
+        self._reader = _reader(kafka)
         self._transactions = TransactionWatch(kafka, _TRADING_TOPICS)
 
     def close(self) -> None:
@@ -225,7 +227,8 @@ class KafkaFollower(TimelineFollower):
 
     def _starts(self) -> tuple[dict[Place, int], dict[int, SequencerCheckpoint]]:
         """Return the offset at which to begin each partition, and how far each shortened journal had come by then."""
-        kafka, bounds = self._kafka, bounds_of(self._kafka, _PLACES)
+        kafka = self._kafka
+        bounds = bounds_of(self._kafka, _PLACES)
         starts = {place: low for place, (low, _) in bounds.items()}
         since_ms = max(0, time.time_ns() - self._history_ns) // NS_PER_MS
         for (topic, n), (low, high) in bounds.items():
@@ -265,7 +268,8 @@ def _positioned(inputs: list[Event], outputs: list[Event], last: int) -> Iterato
     answers often have no result, and are placed by their time.
     """
     outputs = sorted((each for each in outputs if each.seq <= last), key=attrgetter("seq"))
-    results, by_id = {each.cause: each for each in reversed(outputs)}, {each.id: each for each in outputs}
+    results = {each.cause: each for each in reversed(outputs)}
+    by_id = {each.id: each for each in outputs}
     for event in inputs:
         if result := results.get(event.id):
             yield replace(event, book=result.book, seq=result.seq, observed_at=result.observed_at)

@@ -22,7 +22,8 @@ class WarmUpSender(WorkerPart):
 
     def __init__(self, event_log: EventLog, histories: Callable[[], Iterable[HistoryGiven]]) -> None:
         """`histories` reads them from an archive or a venue, and is called when the part runs."""
-        self._event_log, self._histories = event_log, histories
+        self._event_log = event_log
+        self._histories = histories
 
     def turns(self) -> Turns:
         """Send each book its warm-up bars, until its journal has them. Raises whatever fetching the bars raises."""

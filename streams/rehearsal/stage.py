@@ -115,12 +115,15 @@ class RehearsalSequencer(WorkerPart):
         self, kafka: Kafka, strategy: RehearsalStrategy, source: Archive, *, on_progress: Callable[[int, int], None]
     ) -> None:
         """`on_progress` receives the archive's time, in ns, and the number of entries so far."""
-        self._strategy, book = strategy, strategy.desk.book
-        self._kafka, self._partition = kafka, partition_of(book.name)
+        self._strategy = strategy
+        book = strategy.desk.book
+        self._kafka = kafka
+        self._partition = partition_of(book.name)
         self._journal = Journal(kafka, self._partition)
         self._intake = Intake([replace(book, accounts={})], is_live=False)  # always on paper
         self._refused: list[RecordRefused] = []
-        self._name, self._on_progress = book.name, on_progress
+        self._name = book.name
+        self._on_progress = on_progress
         self._places = places_of(topic.name for topic in INPUTS)
         self._places += [(PROGRESS, self._partition), (REQUESTS, self._partition)]
         self._publisher = new_client(Producer, kafka.producer() | {"linger.ms": 5})
@@ -181,7 +184,8 @@ class RehearsalSequencer(WorkerPart):
 
     def _has_moment_ended(self) -> bool:
         """Return whether bars have closed, and no more market data of their time follows."""
-        following, present = self._next_input(), (self._journal.last[self._name], MARKET_RANK)
+        following = self._next_input()
+        present = (self._journal.last[self._name], MARKET_RANK)
         return bool(self._strategy.closed) and (following is None or following[:2] > present)
 
     def _ask_strategy(self, now: int) -> None:
@@ -262,7 +266,8 @@ class RehearsalSequencer(WorkerPart):
         return events
 
     def _advance(self, events: list[Event], tick: int | None = None) -> None:
-        journal, name = self._journal, self._name
+        journal = self._journal
+        name = self._name
         entries = [journal.entry(event, name) for event in events]
         if tick == self._ticked_at:
             journal.end_moment(name, entries)

@@ -37,5 +37,6 @@ class RehearsalStrategy:
 
     def answer(self, now: int, journal: Journal) -> None:
         """Run the strategy on the bars that have closed since the last call, and pass its targets to `journal`."""
-        closed, self.closed = self.closed, []
+        closed = self.closed
+        self.closed = []
         self.host.answer(closed, now, journal)

@@ -32,7 +32,8 @@ from quorum.streams.supervisor.shutdown import SIGNALS
 
 REPORT_S = 1.0
 POLL_S = 0.1
-LATE_S, HUNG_S = 10.0, 30.0
+LATE_S = 10.0
+HUNG_S = 30.0
 """Seconds without a report after which a child is not ready, and after which it is killed."""
 START_S = 120.0
 """Seconds that a child process may take to send its first report. All children import at once, which is slow."""
@@ -64,8 +65,10 @@ class Child(WorkerPart):
     """Starts a process, and passes on its health, metrics and crashes."""
 
     def __init__(self, name: str, job: ChildJob, health: Health) -> None:
-        self._name, self._job = name, job
-        self._report, self._reported_s = _Report({}, {}, set(), []), -LATE_S
+        self._name = name
+        self._job = job
+        self._report = _Report({}, {}, set(), [])
+        self._reported_s = -LATE_S
         health.include(name, self._state)
 
     def turns(self) -> Turns:
@@ -116,7 +119,8 @@ class Child(WorkerPart):
     def _receive(self, pipe: Connection) -> bool:
         """Take a report, and return whether there was one. Raises EOFError or OSError if the child has ended."""
         if has_report := pipe.poll(POLL_S):
-            self._report, self._reported_s = pipe.recv(), time.monotonic()
+            self._report = pipe.recv()
+            self._reported_s = time.monotonic()
             metrics.OF_CHILDREN[self._name] = self._report.metrics
             CRASHES.update(self._report.crashes)
         return has_report
@@ -130,7 +134,10 @@ def main(descriptor: int) -> NoReturn:
     """In a child process, read a `ChildJob` from the pipe `descriptor`, run it, and exit without joining threads."""
     faulthandler.enable()
     watch_threads()
-    pipe, stopping, threads, code = Connection(descriptor), threading.Event(), Threads(), 0
+    pipe = Connection(descriptor)
+    stopping = threading.Event()
+    threads = Threads()
+    code = 0
     with _exit_without_parent():
         pipe.recv().accept()
         job: ChildJob = pipe.recv()

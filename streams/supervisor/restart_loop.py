@@ -61,7 +61,8 @@ class Probe(WorkerPart):
 
     def __init__(self, check: Callable[[], str], every_s: float) -> None:
         """`check` returns what is wrong, or an empty string."""
-        self._check, self._every_s = check, every_s
+        self._check = check
+        self._every_s = every_s
         self.reason = ""
         """The last result. Any thread may read it."""
 

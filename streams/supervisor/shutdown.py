@@ -40,7 +40,8 @@ def stop_on_signal() -> Iterator[threading.Event]:
     signal, the process exits by itself. The log is consistent at all times, so either exit costs only the work
     since the last snapshot.
     """
-    stopping, ended = _Stopping(), threading.Event()
+    stopping = _Stopping()
+    ended = threading.Event()
     signaled = False
 
     def on_signal(signum: int, frame: FrameType | None) -> None:

@@ -34,7 +34,8 @@ class Ledger:
 
     def fill(self, key: str, change: Fraction, price: Fraction, fee: Fraction) -> Fraction:
         """Book a fill; return its realized PnL."""
-        held, multiplier = self.quantity[key], Fraction(MULTIPLIERS[key])
+        held = self.quantity[key]
+        multiplier = Fraction(MULTIPLIERS[key])
         closed = min(abs(held), abs(change)) if held * change < 0 else Fraction(0)
         side = 1 if held > 0 else -1
         realised = side * closed * (price - self.average[key]) * multiplier
@@ -172,7 +173,8 @@ def check_mark(scene: Scene, ledger: Ledger, minute: int, last: dict[str, Fracti
 @pytest.mark.slow
 @given(fills)
 def test_the_accounts_match_an_independent_ledger(fills: list[tuple[str, str, Any, Decimal, Decimal]]) -> None:
-    scene, ledger = account_scene(), Ledger()
+    scene = account_scene()
+    ledger = Ledger()
     last = dict.fromkeys(MULTIPLIERS, Fraction(100))
     for number, (key, side, size, price, fee) in enumerate(fills, start=1):
         held = scene.held(key)
@@ -202,7 +204,8 @@ def test_the_accounts_do_not_depend_on_the_decimal_context(
     fills: list[tuple[str, str, Any, Decimal, Decimal]],
 ) -> None:
     def run() -> list[Event]:
-        desk, emitted = started(account_scene().desk.book), list[Event]()
+        desk = started(account_scene().desk.book)
+        emitted = list[Event]()
         for number, (key, side, size, price, fee) in enumerate(fills):
             quantity = "1.5" if isinstance(size, str) else str(size)
             emitted += step(desk, fill_of(number, key, side, quantity, str(price), str(fee)))

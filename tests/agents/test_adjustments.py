@@ -41,10 +41,8 @@ def test_a_fee_in_the_coin_leaves_the_venues_balances_and_the_exit_sells_what_is
 
 def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> None:
     scene = order_scene()
-    orders, trading = (
-        orders_in(scene.send(wants(1, 0.2, stop=90.0, take_profit=120.0))),
-        RoundTripBuilder(scene.desk.book),
-    )
+    orders = orders_in(scene.send(wants(1, 0.2, stop=90.0, take_profit=120.0)))
+    trading = RoundTripBuilder(scene.desk.book)
     events: list[Booking] = [
         filled(orders["entry"], 100, fee="0.2"),
         adjusted(1, "-0.002", 100, orders["entry"].id),

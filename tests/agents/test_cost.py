@@ -27,10 +27,12 @@ class Counted:
     def __init__(self, instruments: int, **sections: Any) -> None:
         self.names = [f"N{n}/USD@x" for n in range(instruments)]
         self.stage = Stage(*self.names, **sections | {"risk": RISK | sections.get("risk", {})})
-        self.profile, self.orders = Profile(builtins=False), dict[str, OrderRequested]()
+        self.profile = Profile(builtins=False)
+        self.orders = dict[str, OrderRequested]()
 
     def moment(self, events: Iterable[Event], price: float) -> None:
-        stage, answers = self.stage, list[Event]()
+        stage = self.stage
+        answers = list[Event]()
         for event in events:
             answers += self.profile.runcall(stage.record, event)
         while stage.running.due <= stage.desk.now:
@@ -43,7 +45,8 @@ class Counted:
             self.moment(reports, price)
 
     def trade(self, minute: int, size: float, unit: Unit = "fraction", stop: float | None = None) -> None:
-        price, leg = 100.0 + minute, Leg(size=size, levels=Levels(stop=stop) if stop else None)
+        price = 100.0 + minute
+        leg = Leg(size=size, levels=Levels(stop=stop) if stop else None)
         events: list[Event] = [bar(minute, price, key=name) for name in self.names]
         if self.stage.desk.has_voters:
             events += [vote(minute, "BUY" if size > 0 else "SELL", key=name) for name in self.names]
@@ -78,7 +81,8 @@ def test_an_order_costs_no_more_among_many_positions(name: str) -> None:
         assert all(book.stage.held(each) < 0 for each in book.names)
         return book.calls() / len(book.orders)
 
-    few, many = calls_per_order(16), calls_per_order(64)
+    few = calls_per_order(16)
+    many = calls_per_order(64)
     assert many < 1.02 * few
 
 

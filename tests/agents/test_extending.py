@@ -104,7 +104,8 @@ def use_the_exit_with_state() -> None:
 def read_the_reference() -> None:
     pages = documents()
     sections = settings_in(json.loads(pages["book.schema.json"]))
-    breakers, exits = settings_in(sections["breakers"]), settings_in(sections["exits"])
+    breakers = settings_in(sections["breakers"])
+    exits = settings_in(sections["exits"])
     assert "fee" in breakers["responses"]["propertyNames"]["enum"]
     for setting in (breakers["max_fee"], exits["close_at_atr"]):
         assert setting["minimum"] > 0

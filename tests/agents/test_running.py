@@ -64,11 +64,13 @@ def test_a_journal_that_does_not_start_with_settings_stops_the_book() -> None:
 
 def test_a_book_with_refused_initial_settings_waits_for_valid_ones() -> None:
     stage = Stage()
-    stage.running, stage.seq = RunningBook("book"), 0
+    stage.running = RunningBook("book")
+    stage.seq = 0
     bad = make_input(BookChangeRequested, 0, "book", operator="ann", settings=settings_of(make_book(name="other")))
     assert only(BookChangeRefused, stage.send(bad)).reason
     assert stage.send(clock(1), bar(1, 100.0)) == []
-    saved, stage.running = stage.running.snapshot(), RunningBook("book")
+    saved = stage.running.snapshot()
+    stage.running = RunningBook("book")
     stage.running.restore(saved)
     assert kinds(stage.change(2)) == ["BookChanged"]
 
@@ -229,7 +231,8 @@ def test_an_operators_limit_is_kept_unless_new_settings_change_it() -> None:
 def test_only_a_looser_setting_loosens_an_operators_limit(
     name: str, old: float | None, commanded: float, new: float | None, expected: float | None
 ) -> None:
-    stage, strategy = Stage(), {"stop_atr": 1.0, "take_profit_atr": 4.0}
+    stage = Stage()
+    strategy = {"stop_atr": 1.0, "take_profit_atr": 4.0}
     stage.change(1, risk={name: old}, strategy=strategy)
     stage.send(rules(2, **{name: commanded}))
     stage.change(3, risk={name: new}, strategy=strategy)

@@ -21,7 +21,9 @@ from quorum.schemas.errors import QuorumError
 from tests.support.api.serving import Server, serving
 from tests.support.patience import PATIENCE_S, is_reached, wait_for
 
-ME, STREAM, COMMANDS = "/api/v1/me", "/api/v1/stream", "/api/v1/books/live:none/commands"
+ME = "/api/v1/me"
+STREAM = "/api/v1/stream"
+COMMANDS = "/api/v1/books/live:none/commands"
 KILL = {"command": "kill", "reason": "wrong prices"}
 
 
@@ -32,7 +34,8 @@ def server() -> Iterator[Server]:
 
 
 def test_a_link_logs_in_once_and_logging_out_ends_the_session(server: Server) -> None:
-    browser, link = server.stranger(), {"secret": server.link().partition("#")[2]}
+    browser = server.stranger()
+    link = {"secret": server.link().partition("#")[2]}
     assert browser.get("/", headers={"sec-fetch-dest": "document"}).headers["location"] == "/login"
     answer = browser.post("/login", json=link)
     cookie, *attributes = answer.headers["set-cookie"].split("; ")
@@ -51,7 +54,8 @@ def test_a_token_cannot_become_a_session(server: Server) -> None:
 @pytest.mark.parametrize("host", ["quorum.example.com", "127.0.0.1:8600"])
 def test_login_behind_a_tls_proxy_sets_a_secure_cookie(server: Server, host: str) -> None:
     def log_in(origin: str) -> str:
-        link, headers = {"secret": server.link().partition("#")[2]}, {"host": host, "origin": origin}
+        link = {"secret": server.link().partition("#")[2]}
+        headers = {"host": host, "origin": origin}
         return str(server.stranger().post("/login", json=link, headers=headers).headers.get("set-cookie", ""))
 
     assert "Secure" in log_in("https://quorum.example.com").split("; ")
@@ -86,7 +90,8 @@ def test_revoking_a_token_ends_its_open_streams(server: Server) -> None:
         await socket.accept()
         await socket.receive()
 
-    program, url = server.client(name="leaked"), f"{server.url.replace('http', 'ws')}/ws/silent"
+    program = server.client(name="leaked")
+    url = f"{server.url.replace('http', 'ws')}/ws/silent"
     headers = {"authorization": program.headers["authorization"]}
     with (
         program.stream("GET", STREAM) as events,
@@ -102,7 +107,8 @@ def test_revoking_a_token_ends_its_open_streams(server: Server) -> None:
 
 def test_rate_limits_count_per_credential_and_never_stop_a_kill() -> None:
     with serving(reads=RequestRate(0, 2), writes=RequestRate(0, 1)) as server:
-        operator, reader = server.client("operate"), server.client()
+        operator = server.client("operate")
+        reader = server.client()
         for caller in (operator, reader):
             assert [caller.get(ME).status_code for _ in range(3)] == [200, 200, 429]
         assert [reader.post(COMMANDS, json=KILL).status_code for _ in range(3)] == [403, 429, 429]

@@ -42,7 +42,8 @@ def get(client: httpx2.Client, book: str, route: str, **params: Any) -> Any:
 @cache
 def journal_of(run: Path) -> list[Event]:
     """Return a run's whole journal: its logged entries, with the archive's market data between them."""
-    book, logged = RunDir(run).book(), {each.seq: each for each in RunDir(run).events("journal", *EVENT_TYPES)}
+    book = RunDir(run).book()
+    logged = {each.seq: each for each in RunDir(run).events("journal", *EVENT_TYPES)}
     rows = ((frame, row) for frame in open_archive(run.parent / "archive", book).frames() for row in range(len(frame)))
     journal: list[Event] = []
     for seq in count(1):
@@ -63,7 +64,9 @@ def with_daily_limit(book: Book) -> Book:
 
 
 def test_the_state_at_300_random_moments_equals_a_replay(client: httpx2.Client, book: str, run: Path) -> None:
-    journal, desk, busy = journal_of(run), Desk(with_daily_limit(RunDir(run).book())), 0
+    journal = journal_of(run)
+    desk = Desk(with_daily_limit(RunDir(run).book()))
+    busy = 0
     moments = {entry.seq for entry in Random(1).sample(journal, 300)}
     for entry in journal:
         step(desk, entry)
@@ -107,11 +110,14 @@ def test_paging_forward_lists_every_order_once(client: httpx2.Client, book: str,
 
 
 def test_the_chart_adds_up_the_bars_and_marks_every_fill(client: httpx2.Client, book: str, run: Path) -> None:
-    chart, journal = get(client, book, "chart", candles=200), journal_of(run)
+    chart = get(client, book, "chart", candles=200)
+    journal = journal_of(run)
     candle = {name: column[30] for name, column in chart["candles"].items()}
     start = candle.pop("time_s") * NS_PER_S
     bars = [each for each in journal if isinstance(each, BarClosed) and 0 < each.occurred_at - start <= 60 * NS_PER_MIN]
-    high, low, volume = max(b.high for b in bars), min(b.low for b in bars), sum(b.volume for b in bars)
+    high = max(b.high for b in bars)
+    low = min(b.low for b in bars)
+    volume = sum(b.volume for b in bars)
     assert list(map(candle.get, ("open", "high", "low", "close"))) == [bars[0].open, high, low, bars[-1].close]
     assert candle["volume"] == pytest.approx(volume)
     marked = sum(marker["count"] for marker in chart["markers"] if marker["kind"] in ("buy", "sell"))
@@ -129,7 +135,8 @@ def test_why_not_names_the_warm_up_and_then_the_position(client: httpx2.Client, 
 def test_without_its_archive_a_run_shows_sampled_prices_and_says_so(run: Path, tmp_path: Path) -> None:
     moved = shutil.copytree(run, tmp_path / "moved")
     (moved / "replay.json").write_text('{"archive": "s3://a-strangers/bucket"}')
-    timeline, exact = read_timeline(moved), read_timeline(run)
+    timeline = read_timeline(moved)
+    exact = read_timeline(run)
     assert "one price per mark" in timeline.caveats[-1]
     for mark in exact.of(EquityMarked)[::10]:
         assert timeline.state_at(mark.seq).orders == exact.state_at(mark.seq).orders
@@ -137,7 +144,8 @@ def test_without_its_archive_a_run_shows_sampled_prices_and_says_so(run: Path, t
 
 
 def test_a_report_is_only_ever_a_download_and_never_a_link(run: Path, tmp_path: Path) -> None:
-    report, path = shutil.copytree(run, tmp_path / "runs/a") / "report.html", "/api/v1/books/run:a/report"
+    report = shutil.copytree(run, tmp_path / "runs/a") / "report.html"
+    path = "/api/v1/books/run:a/report"
     (tmp_path / "secret").write_text("secret")
     with serving(tmp_path / "runs") as server:
         answer = server.client().get(path)
@@ -164,9 +172,11 @@ def test_a_damaged_log_is_refused_without_naming_a_path(run: Path, tmp_path: Pat
 def test_a_log_of_decisions_values_positions_like_the_full_log(run: Path, tmp_path: Path) -> None:
     settings = BacktestOptions(archive=run.parent / "archive", out=tmp_path, log="decisions", report=False)
     RunningReplay(RunDir(run).book(), settings).run(lambda _: None)
-    thin, full = read_timeline(tmp_path), read_timeline(run)
+    thin = read_timeline(tmp_path)
+    full = read_timeline(run)
     for event in (*full.of(EquityMarked), *full.of(OrderRequested)):
-        shown, true = thin.state_at(event.seq), full.state_at(event.seq)
+        shown = thin.state_at(event.seq)
+        true = full.state_at(event.seq)
         assert (shown.equity, shown.pnl_today) == (true.equity, true.pnl_today)
 
 
@@ -208,7 +218,8 @@ def test_a_huge_file_and_a_name_that_is_not_text_block_nothing(run: Path, tmp_pa
 def test_the_server_answers_while_the_list_of_books_waits_for_the_disk(
     client: httpx2.Client, book: str, monkeypatch: pytest.MonkeyPatch, reader: str
 ) -> None:
-    answers, read = [], resolve_name(reader)
+    answers = []
+    read = resolve_name(reader)
 
     def slow(*arguments: object) -> object:
         answers.append(get(client, book, "state"))

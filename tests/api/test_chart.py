@@ -32,7 +32,9 @@ from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
 pytestmark = pytest.mark.slow
-BTC, DAYS, SPLIT = "BTC/USD@x", dates("2024-01-01", 200), 120
+BTC = "BTC/USD@x"
+DAYS = dates("2024-01-01", 200)
+SPLIT = 120
 CLOSES = [round(50 + 6 * math.sin(n / 7) + math.sin(n), 2) for n in range(200)]
 """In the range of an RSI, which must get its own pane anyway."""
 
@@ -81,7 +83,8 @@ def test_an_oscillator_has_its_own_pane_and_the_values_that_the_rule_logged(fold
     chart = drawn(timeline)
     (line,) = chart.lines
     assert (line.pane, line.guides, chart.notes) == ("RSI 14", [30, 55], [])
-    by_time, answers = dict(zip(chart.candles.time_s, line.values, strict=True)), timeline.of(PositionWanted)
+    by_time = dict(zip(chart.candles.time_s, line.values, strict=True))
+    answers = timeline.of(PositionWanted)
     assert answers[-1].observed_at > chart.shares.splits[0][0] > answers[1].observed_at
     for answer in answers:
         assert answer.reason.endswith(f"strength {by_time[candle_of(answer.observed_at, 86_400)]:.6g}")
@@ -91,7 +94,8 @@ def test_an_oscillator_has_its_own_pane_and_the_values_that_the_rule_logged(fold
 
 def test_prices_and_averages_are_in_the_shares_of_the_end_of_the_view(folder: Path) -> None:
     timeline = replayed(folder, "sma_cross")
-    chart, first = drawn(timeline), timeline.priced[0]
+    chart = drawn(timeline)
+    first = timeline.priced[0]
     assert chart.candles.close == pytest.approx([each / 2 for each in CLOSES])
     assert [each.pane for each in chart.lines] == ["", ""]
     for line in chart.lines:
@@ -109,7 +113,8 @@ def test_zones_begin_where_they_were_confirmed_also_in_a_growing_log(folder: Pat
     for gap in gaps:
         n = chart.candles.time_s.index(gap.start_s // 86_400 * 86_400)
         assert (gap.bottom, gap.top) == (chart.candles.high[n - 2], chart.candles.low[n])
-    live, (frame, _) = Timeline(whole.book), whole.market.frame_after(0, (BTC,), [BTC])
+    live = Timeline(whole.book)
+    frame, _ = whole.market.frame_after(0, (BTC,), [BTC])
     live.add(whole.events)
     indicators = ChartIndicators(live, BTC, is_live=True)
     for lo in range(0, len(frame), 50):
@@ -134,7 +139,8 @@ def test_weights_are_those_held_also_across_a_split_and_in_the_report(folder: Pa
     assert 0.2 < min(held[SPLIT:]) < 0.29, "it drifts from what was wanted"
     assert held == pytest.approx([marked.get(each, 0) for each in weights.time_s], abs=1e-4)
     data = (folder / "weights/report.html").read_text().partition('id="data">')[2].partition("</script>")[0]
-    report, served = json.loads(data), chart_of(timeline, BTC, *timeline.priced, 500)
+    report = json.loads(data)
+    served = chart_of(timeline, BTC, *timeline.priced, 500)
     assert report["sheet"]["weights"]["held"] == [[BTC, held]]
     assert report["sheet"] == json.loads(msgspec.json.encode(read_tear_sheet(folder / "weights")))
     for name, column in msgspec.structs.asdict(served.candles).items():
@@ -142,7 +148,8 @@ def test_weights_are_those_held_also_across_a_split_and_in_the_report(folder: Pa
 
 
 def test_every_rule_of_the_library_is_drawn(folder: Path) -> None:
-    timeline, panes = replayed(folder, "buy_and_hold"), {}
+    timeline = replayed(folder, "buy_and_hold")
+    panes = {}
     for name in library().keys() - {"opening_range"}:  # which needs minutes
         timeline.book = replace(timeline.book, strategy=replace(timeline.book.strategy, rule=library()[name]))
         chart = drawn(timeline)
@@ -156,7 +163,8 @@ def test_every_rule_of_the_library_is_drawn(folder: Path) -> None:
 def test_the_server_runs_a_rule_only_once_it_is_trusted(folder: Path) -> None:
     summary_of(write_book(folder, [BTC], "LONG", "never_trusted=roc(3)"))
     with serving(folder / "run") as server:
-        client, url = server.client(), f"/api/v1/books/{server.sources.all()[0].id}/chart?indicators=true"
+        client = server.client()
+        url = f"/api/v1/books/{server.sources.all()[0].id}/chart?indicators=true"
         chart = client.get(url).json()
         assert chart["lines"] == []
         assert "quorum strategy trust" in chart["notes"][0]
@@ -180,7 +188,8 @@ def test_margins_reach_across_a_weekend_which_is_marked_as_closed(tmp_path: Path
 
 def test_the_round_trips_of_a_growing_log_equal_those_of_the_replay(run: Path) -> None:
     timeline = read_timeline(run)
-    trades, last = Trades(timeline), timeline.last_seq
+    trades = Trades(timeline)
+    last = timeline.last_seq
     for timeline.last_seq in (1, last // 2, last):
         text = asyncio.run(trades.csv(timeline))
     assert text == (run / "round_trips.csv").read_text()

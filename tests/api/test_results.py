@@ -61,7 +61,8 @@ def test_a_row_of_a_sweep_opens_as_a_run_with_its_figures_and_is_no_new_trial(to
     draft = {"base": "toy.yaml", "vary": VARY, "settings": {"venue.taker_bps": 3}, "start": "2023-02-01"}
     assert toy.client.post("/api/v1/drafts", json=draft).json()["swept"] == 8
     assert toy.ended(toy.start("sweep", **draft)).result == "study:toy-sweep"
-    rows, tried = Study.read(Path("runs/toy-sweep")).rows, trials()
+    rows = Study.read(Path("runs/toy-sweep")).rows
+    tried = trials()
     assert len(rows) == 8 >= len(tried) > 1
     for rank, row in enumerate(rows, 1):
         succeed(f"replay runs/toy-sweep --row {rank}")
@@ -88,9 +89,11 @@ def test_a_row_keeps_the_defaults_that_follow_from_its_setting(toy: Desk) -> Non
 def test_a_row_is_not_opened_on_other_data_or_with_a_strangers_code(toy: Desk, tmp_path: Path) -> None:
     succeed("sweep toy.yaml --vary strategy.with.buy=40,45 --workers 1")
     listed(toy)
-    file, url = Path("runs/toy-sweep", SWEPT), "/api/v1/studies/study:toy-sweep/rows/1"
+    file = Path("runs/toy-sweep", SWEPT)
+    url = "/api/v1/studies/study:toy-sweep/rows/1"
     written = file.read_text()
-    theirs, rule = json.loads(written), Path("theirs.py")
+    theirs = json.loads(written)
+    rule = Path("theirs.py")
     rule.write_text(library()["rsi_reversion"].source + "\nRAN = 1 / 0\n")
     theirs["best"]["strategy"]["rule"] = msgspec.to_builtins(read_code(rule))
     file.write_text(json.dumps(theirs))
@@ -160,7 +163,8 @@ def test_differing_settings_have_a_rules_defaults_only_if_it_is_trusted(toy: Des
 def test_a_named_run_passes_its_audit_and_a_deleted_one_is_still_a_trial(toy: Desk) -> None:
     before = toy.files()
     succeed("replay toy.yaml --out runs/one", "sweep toy.yaml --vary strategy.with.buy=35,40 --workers 1")
-    label, tried = {"title": "Dip, v2", "note": "Too few trades.\nTry hours."}, trials()
+    label = {"title": "Dip, v2", "note": "Too few trades.\nTry hours."}
+    tried = trials()
     for id in listed(toy):
         url = f"/api/v1/results/{id}/label"
         assert toy.server.client("replay").put(url, json=label).status_code == 403

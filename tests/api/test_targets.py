@@ -118,7 +118,8 @@ def test_malformed_and_superseded_targets_cause_no_order(live: Live) -> None:
 def test_late_targets_open_nothing_and_say_so(live: Live) -> None:
     assert "can only reduce" in live.post(live.body(1, bar_end=live.rig.now - 10 * NS_PER_MIN)).json()["warnings"][0]
     assert live.orders() == []
-    assert live.post(long := live.body(1)).json()["warnings"] == []
+    long = live.body(1)
+    assert live.post(long).json()["warnings"] == []
     live.price(100.0)
     live.price(97.0)
     assert "overtaken (stop)" in live.post(long).json()["warnings"][0]

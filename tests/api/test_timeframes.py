@@ -25,8 +25,11 @@ from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
 pytestmark = pytest.mark.slow
-ID, BAR_S, NEW_YORK = "X/USD@x", 1_800, ZoneInfo("America/New_York")
-START_S, BARS = int(datetime(2024, 2, 25, tzinfo=UTC).timestamp()), 48 * 21
+ID = "X/USD@x"
+BAR_S = 1_800
+NEW_YORK = ZoneInfo("America/New_York")
+START_S = int(datetime(2024, 2, 25, tzinfo=UTC).timestamp())
+BARS = 48 * 21
 """Three weeks with the end of a month, and the start of daylight saving time."""
 
 
@@ -74,9 +77,12 @@ class Market(NamedTuple):
 @pytest.fixture(scope="module", params=MARKETS)
 def market(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Market:
     """A run on half hours. The stock has bars from 4:00 to 20:00, and the rule trades at many times of day."""
-    folder, (session, day_of), bars = tmp_path_factory.mktemp("run"), MARKETS[request.param], []
+    folder = tmp_path_factory.mktemp("run")
+    session, day_of = MARKETS[request.param]
+    bars = []
     for n in range(BARS):
-        at, (first, last) = START_S + n * BAR_S, (round(100 + 5 * math.sin(k / 4.1), 2) for k in (n, n + 1))
+        at = START_S + n * BAR_S
+        first, last = (round(100 + 5 * math.sin(k / 4.1), 2) for k in (n, n + 1))
         local = datetime.fromtimestamp(at, NEW_YORK)
         if day_of(local) or (day_of is stock_day and local.weekday() < 5 and 4 <= local.hour < 20):
             bars.append((at, first, max(first, last) + n % 7, min(first, last) - n % 5, last, 1e6 + n))
@@ -111,7 +117,8 @@ def test_candles_and_fills_equal_a_plain_resampling(market: Market, interval_s: 
 
 
 def test_a_daily_indicator_changes_with_the_last_bar_of_its_day(market: Market) -> None:
-    days, bars = market.chart(DAY_S), market.chart(BAR_S)
+    days = market.chart(DAY_S)
+    bars = market.chart(BAR_S)
     daily, by_bar = (next(x.values for x in each.lines if x.pane == "ROC 1 (1D)") for each in (days, bars))
     closes = days.candles.close
     assert daily[1:] == pytest.approx([100 * (closes[n] / closes[n - 1] - 1) for n in range(1, len(closes))])
@@ -122,13 +129,15 @@ def test_a_daily_indicator_changes_with_the_last_bar_of_its_day(market: Market) 
 
 def test_the_view_of_a_chart_gives_the_same_chart_again(market: Market) -> None:
     days = market.chart(DAY_S).candles.time_s
-    start, end = days[2] * NS_PER_S + 1, (days[7] + DAY_S) * NS_PER_S
+    start = days[2] * NS_PER_S + 1
+    end = (days[7] + DAY_S) * NS_PER_S
     chart = chart_of(market.timeline, ID, start, end, 500, interval_s=DAY_S)
     assert (chart.view, chart.candles.close) == ((days[2], days[7] + DAY_S), market.chart(DAY_S).candles.close[2:8])
 
 
 def test_too_many_candles_are_cut_to_the_last_or_those_around_the_focus(market: Market) -> None:
-    timeline, times = market.timeline, market.chart(BAR_S).candles.time_s
+    timeline = market.timeline
+    times = market.chart(BAR_S).candles.time_s
     for focus, expected in ((None, times[-50:]), (times[100] * NS_PER_S + 1, times[75:125]), (1, times[:50])):
         chart = chart_of(timeline, ID, *timeline.priced, 50, interval_s=BAR_S, focus=focus)
         assert (chart.candles.time_s, len(chart.notes)) == (expected, 1)

@@ -81,7 +81,8 @@ def test_a_strangers_rule_is_not_run(run: Path, tmp_path: Path, files: tuple[()]
     book = json.loads((run / "book.json").read_text()) | {"strategy": {"rule": code}}
     (forged / "book.json").write_bytes(msgspec.json.encode(book))
     with serving(forged) as server:
-        client, url = server.client("replay"), "/api/v1/books/run:forged/what-if"
+        client = server.client("replay")
+        url = "/api/v1/books/run:forged/what-if"
         assert "quorum strategy trust" in client.post(url, json={"rule": client.get(url).json()["rule"]}).text
     assert not (tmp_path / "ran").exists()
 

@@ -37,7 +37,8 @@ pytestmark = pytest.mark.slow
 
 def test_a_job_writes_what_its_commands_write(desk: Desk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (desk.root / "msgspec.py").write_text("raise SystemExit('imported from the workspace')")
-    one, two = daily_csv(1), daily_csv(2)
+    one = daily_csv(1)
+    two = daily_csv(2)
     query = f"file=A.csv&file=B (1).csv&size={len(one)}"
     imported = desk.ended(desk.client.post(f"/api/v1/archives?{query}", content=one + two))
     assert (desk.root / "uploads/a/B (1).csv").read_bytes() == two
@@ -129,7 +130,8 @@ def test_code_that_is_swapped_after_the_check_does_not_run(
 ) -> None:
     assert quorum("replay", desk.root / "b.yaml", "--out", desk.root / "runs/first", "--no-report").code == 0
     desk.client.get("/api/v1/books")
-    file, source = desk.root / "mine.py", library()["sma_cross"].source
+    file = desk.root / "mine.py"
+    source = library()["sma_cross"].source
     file.write_text(source)
     trust(read_code(file))
     desk.write(strategy={"rule": file.name})
@@ -146,7 +148,8 @@ def test_settings_that_are_swapped_after_the_check_are_refused(
     desk.write(cash=12_345)
     assert quorum("replay", desk.root / "b.yaml", "--out", desk.root / "runs/first", "--no-report").code == 0
     desk.client.get("/api/v1/books")
-    file, before = desk.root / ("b.yaml" if base == "b.yaml" else "runs/first/book.json"), desk.files()
+    file = desk.root / ("b.yaml" if base == "b.yaml" else "runs/first/book.json")
+    before = desk.files()
     monkeypatch.setattr(workspace.Workspace, "claim", lambda *_: file.write_text(file.read_text().replace("345", "9")))
     assert "changed after the server checked" in desk.ended(desk.start(action, base=base)).error
     assert desk.files() == before
@@ -162,7 +165,8 @@ def test_a_job_accepts_the_book_that_it_fits_to_many_instruments(desk: Desk, dra
 
 
 def test_an_archive_is_listed_under_any_name_but_not_behind_a_link(tmp_path: Path) -> None:
-    root, names = tmp_path / "root", ["a_stk", "runs/archives/mine"]
+    root = tmp_path / "root"
+    names = ["a_stk", "runs/archives/mine"]
     (tmp_path / "TOY.csv").write_bytes(daily_csv())
     assert quorum("import", tmp_path / "TOY.csv", "--into", tmp_path / "outside").code == 0
     for name in (*names, ".hidden/data", "importing"):
@@ -207,7 +211,8 @@ def test_money_needs_its_scope_and_stays_within_the_amount(desk: Desk, monkeypat
 
 
 def test_a_run_that_claims_to_start_without_equity_is_refused_and_not_drawn_empty(desk: Desk) -> None:
-    run, path = desk.ended(desk.start(name="zero")).result, desk.root / "runs/zero/summary.json"
+    run = desk.ended(desk.start(name="zero")).result
+    path = desk.root / "runs/zero/summary.json"
     path.write_text(json.dumps(json.loads(path.read_text()) | {"start_equity": 0}))
     answer = desk.client.get("/api/v1/overlay", params={"run": run})
     assert (answer.status_code, "no starting equity" in answer.text) == (400, True)
@@ -289,7 +294,8 @@ def test_paper_is_never_real_and_never_takes_over_a_log(desk: Desk, tmp_path: Pa
 
 
 def test_bad_uploads_leave_nothing(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    before, post = desk.files(), desk.client.post
+    before = desk.files()
+    post = desk.client.post
     names = (
         "../a.csv /a.csv a%5Cb.csv .a.csv -a.csv a.py a.yaml book.json a.csv%0A a%00.csv a.csv&name=../x a.csv&into=x"
     )
@@ -339,6 +345,7 @@ def test_a_cancel_leaves_no_file_and_no_process(desk: Desk, tmp_path: Path, monk
 def test_a_link_to_a_paper_book_gives_no_more_than_the_login(desk: Desk) -> None:
     desk.server.app.state.jobs.listed["p"] = Job("p", "paper", "b", "", result=desk.server.url)
     assert desk.client.post("/api/v1/jobs/p/link").status_code == 403
-    ann, tab = desk.server.person(frozenset({"work"})), desk.server.stranger()
+    ann = desk.server.person(frozenset({"work"}))
+    tab = desk.server.stranger()
     tab.post("/login", json={"secret": ann.post("/api/v1/jobs/p/link").json().partition("#")[2]})
     assert tab.get("/api/v1/me").json() == ann.get("/api/v1/me").json()

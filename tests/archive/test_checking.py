@@ -225,7 +225,9 @@ def test_a_csv_file_is_checked_because_a_replay_reads_it(tmp_path: Path) -> None
 def test_an_object_that_is_fetched_by_ranges_has_the_same_findings(s3_lake: str, tmp_path: Path) -> None:
     values = np.random.default_rng(0).uniform(100, 101, (ROW_GROUP_ROWS + 10_000, 2)).tolist()
     rows = table("trades", [trade(number=i, at=DAY + i, price=a, size=b) for i, (a, b) in enumerate(values)])
-    write(bucket := open_store(s3_lake), "trades", rows, "one")
-    (name,) = write(folder := tmp_path / "archive", "trades", rows, "one")
+    bucket = open_store(s3_lake)
+    write(bucket, "trades", rows, "one")
+    folder = tmp_path / "archive"
+    (name,) = write(folder, "trades", rows, "one")
     assert (folder / name).stat().st_size > SMALL_BYTES
     assert check_archive(bucket) == checked(folder)

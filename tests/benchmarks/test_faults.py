@@ -82,7 +82,8 @@ def test_reports_a_position_that_does_not_match_its_fills(records: list[tuple[st
 
 
 def test_reports_an_event_id_with_two_different_contents() -> None:
-    one, other = changed(1, 2, CASH), changed(1, 3, CASH)
+    one = changed(1, 2, CASH)
+    other = changed(1, 3, CASH)
     assert differing([one, one]) == []
     assert len(differing([one, other])) == 1
 

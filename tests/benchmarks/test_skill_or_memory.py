@@ -26,7 +26,8 @@ from tests.support.connectors.models.stubmodel import StubModel, answer_to, stub
 from tests.support.replay.archives import BTC, DAY, archive, bar
 from tests.support.research.arena import InProcess
 
-CUTOFF, CUTOFF_NS = "2017-07-14T05:00", DAY + 300 * NS_PER_MIN
+CUTOFF = "2017-07-14T05:00"
+CUTOFF_NS = DAY + 300 * NS_PER_MIN
 CLOSES = planted.closes(1, 600)
 VOTER = """
 import random
@@ -77,7 +78,8 @@ def test_planted_models_get_the_right_conclusions() -> None:
     }
     assert "try a later cut-off" in found["memory past the cut-off"].sentence
     assert all(sign in found["memory"].cautions[0] for sign in ("true date", "wrong date", "recalls days"))
-    before, after = found["memory"].finding.closed_before, found["memory"].finding.closed_after
+    before = found["memory"].finding.closed_before
+    after = found["memory"].finding.closed_after
     assert before
     assert after
     assert (before.claimed, before.right, after.claimed) == (60, 60, 0)
@@ -109,7 +111,8 @@ def test_a_sign_of_recall_needs_more_evidence_than_a_single_figure() -> None:
     buys = {case.requests[arm].id: 1 for case in plan.after.cases for arm in ("recorded", "dated")}
     after = measure(plan, {each.id: 0 for each in plan.requests()} | buys).after
     assert after
-    sign, single = after.date_gain, after.mask_loss
+    sign = after.date_gain
+    single = after.mask_loss
     assert sign.value == single.value
     assert (sign.high - sign.low) / (single.high - single.low) == pytest.approx(2.935 / 2.576, abs=0.001)
 
@@ -141,7 +144,8 @@ def test_every_answer_is_priced_in_advance_and_paid_for_once(
         assert (short.code, "over budget" in short.out, "bps" in short.out) == (1, True, False)
         assert 0 < 0.15 * stub.prompt_tokens + 0.6 * stub.reply_tokens <= 4000
 
-    book, span = load_book(tmp_path / "book.yaml"), ArchiveSpan(tmp_path / "archive", None, None)
+    book = load_book(tmp_path / "book.yaml")
+    span = ArchiveSpan(tmp_path / "archive", None, None)
     history = read_history(book, span, lambda _: None)
     plan, larger = (plan_of(book, history, "one", CUTOFF_NS, Design(count, 30, 1)) for count in (30, 31))
 
@@ -158,7 +162,8 @@ def test_every_answer_is_priced_in_advance_and_paid_for_once(
         patch.setattr("quorum.research.experiments.model_answers.asking_progress", watch)
         with pytest.raises(KeyboardInterrupt):
             Asker(store, tmp_path / "c", Decimal(1)).ask_these(book, list(plan.requests()))
-    first, again = quorum(*args), quorum(*args)
+    first = quorum(*args)
+    again = quorum(*args)
     shared, then = (sum(case.move.at < DAY + 35 * NS_PER_MIN for case in each.before.cases) for each in (plan, larger))
     assert (first.code, stub.calls) == (0, 240 + backtest["questions"] - shared)
     assert "The data can't tell" in again.out

@@ -23,7 +23,9 @@ from tests.support.replay.fake_run import START, FakeRun, book_of
 from tests.support.tiers import sized
 
 IDS = "TOY/USD@x", "ALT/USD@x"
-START_S, BAR_S, BARS = 1_709_251_200, 900, 288
+START_S = 1_709_251_200
+BAR_S = 900
+BARS = 288
 WANTS = f"LONG if 10 <= (bar.time - {START_S}) / {BAR_S} % 48 < 30 + 5 * bar.instrument else FLAT"
 """Buys at the open of bars 11, 59 and so on, and sells the first instrument 20 bars later, the second 25."""
 DIGESTS = """all => all.filter((each) => each.width && each.height).map((each) => {
@@ -93,7 +95,8 @@ def test_arrows_stay_on_their_bars_whatever_was_drawn_before(tab: Page, toy: Ser
 def test_a_timeframe_is_chosen_among_those_that_the_data_allow_and_kept_in_the_url(tab: Page, toy: Server) -> None:
     toy.log_in(tab)
     visit(tab, "book")
-    timeframe, chart = tab.get_by_label("Timeframe"), tab.locator("time-chart")
+    timeframe = tab.get_by_label("Timeframe")
+    chart = tab.locator("time-chart")
     expect(timeframe.locator("option")).to_have_text(["Auto", "15m", "30m", "1h", "2h", "4h", "1D"])
     timeframe.select_option("1h")
     expect(tab).to_have_url(re.compile("timeframe=1h"))
@@ -217,7 +220,8 @@ def test_after_any_actions_the_chart_equals_a_fresh_load_of_its_url(tab: Page, t
 def test_trades_sort_filter_export_and_add_up(tab: Page, toy: Server) -> None:
     toy.log_in(tab)
     visit(tab, "book")
-    folder, trades = Path(str(toy.sources.all()[0].folder)), card(tab, "Trades")
+    folder = Path(str(toy.sources.all()[0].folder))
+    trades = card(tab, "Trades")
     logged = csv.DictReader((folder / "round_trips.csv").read_text().splitlines())
     won = sorted(
         (float(x["net_pnl"]), x["number"]) for x in logged if x["instrument"] == IDS[1] and float(x["net_pnl"]) > 0

@@ -130,7 +130,8 @@ def test_a_close_is_only_done_once_filled_and_only_for_the_position_shown(tab: P
         press(dialog, "Back")
 
         let_commands_wait(tab, 0)
-        press(dialog := ask_to_close(tab, BTC), "Close position")
+        dialog = ask_to_close(tab, BTC)
+        press(dialog, "Close position")
         expect(dialog.get_by_role("status")).to_contain_text("Not done yet")
         rig.now = max(rig.now, time.time_ns())
         rig.settle()  # the order is approved and sent, but no price fills it

@@ -53,11 +53,14 @@ class Made(NamedTuple):
 @pytest.fixture(scope="module")
 def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Made]:
     """A turtle and a portfolio, on three years of daily bars that have trends."""
-    folder, random = tmp_path_factory.mktemp("result"), Random(1)
+    folder = tmp_path_factory.mktemp("result")
+    random = Random(1)
     for each in IDS:
-        rows, close = [], 100.0
+        rows = []
+        close = 100.0
         for n, day in enumerate(dates("2021-01-01", 1_100)):
-            first, close = close, round(close * (1 + random.gauss(0.006 if n % 60 < 30 else -0.005, 0.012)), 2)
+            first = close
+            close = round(close * (1 + random.gauss(0.006 if n % 60 < 30 else -0.005, 0.012)), 2)
             rows.append(f"{day},{first},{max(first, close) + 0.5:.2f},{min(first, close) - 0.5:.2f},{close},1e9\n")
         import_text(folder, each, "date,open,high,low,close,volume\n" + "".join(rows))
     for name, ids in (("risk_parity", IDS), ("turtle", IDS[:1])):

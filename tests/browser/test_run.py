@@ -98,7 +98,8 @@ def test_keys_step_through_the_decisions(page: Page, client: httpx2.Client, book
 
 def test_why_leads_from_a_fill_to_the_texts_and_prices(page: Page, fill: OrderFilled) -> None:
     visit(page, "book", seq=fill.seq + 50)
-    link, why = card(page, "Log").get_by_role("link", name="Order filled").last, page.get_by_role("dialog", name="Why")
+    link = card(page, "Log").get_by_role("link", name="Order filled").last
+    why = page.get_by_role("dialog", name="Why")
     link.click()
     chain = "Order filled,Order requested,Trade approved,Trade proposed,Consensus reached,Verdict given,Question ask"
     expect(why.get_by_role("heading", level=3)).to_contain_text([*chain.split(","), re.compile("Tweet|News")])

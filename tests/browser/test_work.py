@@ -171,7 +171,8 @@ def test_runs_are_sorted_by_a_parameter_named_and_deleted(toy: Page) -> None:
     for name, options in {"a": ["--set=strategy.with.buy=100"], "b": ["--set=strategy.with.buy=9"], "c": []}.items():
         assert quorum("replay", "toy.yaml", *options, f"--out=runs/{name}", "--no-report").code == 0
     visit(toy, "books")
-    names, dialog = card(toy, "Runs").get_by_role("table").get_by_role("link"), toy.get_by_role("dialog")
+    names = card(toy, "Runs").get_by_role("table").get_by_role("link")
+    dialog = toy.get_by_role("dialog")
     press(toy, "Buy")
     expect(names).to_have_text(["a", "c", "b"])  # c has the rule's default, 30
     press(toy, "Edit c")
@@ -290,7 +291,9 @@ class Held:
     """Holds the requests to a URL back until they are released."""
 
     def __init__(self, page: Page, url: str) -> None:
-        self.page, self.routes, self.is_open = page, list[Route](), False
+        self.page = page
+        self.routes = list[Route]()
+        self.is_open = False
         page.route(url, lambda route: route.continue_() if self.is_open else self.routes.append(route))
 
     def wait_for(self, count: int) -> None:
@@ -314,7 +317,8 @@ def test_no_button_acts_on_a_form_that_is_still_loading(toy: Page, change: str) 
         assert [quorum("replay", "toy.yaml", f"--out=runs/{x}", "--no-report").code for x in "ab"] == [0, 0]
         toy.reload()
     visit(toy, "what-if", book="run:a") if change == "run" else visit(toy, "new", base="toy.yaml")
-    replay, started = toy.get_by_role("button", name="Replay", exact=True), list[Route]()
+    replay = toy.get_by_role("button", name="Replay", exact=True)
+    started = list[Route]()
     expect(replay).to_be_enabled()
     toy.route("**/jobs", lambda route: started.append(route) if route.request.method == "POST" else route.fallback())
     held = Held(toy, "**/archives?*" if change == "drop" else "**/drafts")

@@ -107,7 +107,8 @@ def test_rejects_a_run_with_a_missing_or_truncated_file(copy: Path) -> None:
 @pytest.mark.parametrize("name", ["pair", "btc"])
 @pytest.mark.slow
 def test_audit_takes_the_replay_options_from_the_run(name: str, tmp_path: Path) -> None:
-    book, span = EXAMPLES / f"{name}.yaml", ("--from", "2024-01-01T06", "--to", "2024-01-01T20")
+    book = EXAMPLES / f"{name}.yaml"
+    span = ("--from", "2024-01-01T06", "--to", "2024-01-01T20")
     assert quorum("replay", book, "--to", "2024-01-02", "--out", tmp_path / "first").code == 0
     assert quorum("replay", book, *span, "--verdicts", tmp_path / "first", "--out", tmp_path / "second").code == 0
     for run in ("first", "second"):

@@ -65,7 +65,8 @@ def test_a_sweep_from_a_bucket_matches_one_from_a_folder(archive: str, tmp_path:
 
 
 def test_rejects_a_missing_or_empty_bucket_in_one_sentence(s3_lake: str, tmp_path: Path) -> None:
-    book, out = EXAMPLES / "btc.yaml", tmp_path / "out"
+    book = EXAMPLES / "btc.yaml"
+    out = tmp_path / "out"
     error = refusal("replay", book, "--archive", "s3://there-is-none/x", "--out", out)
     assert "s3://there-is-none/x: no such bucket; create it, or name another" in error
     assert "has none of the folders" in refusal("replay", book, "--archive", s3_lake, "--out", out)

@@ -158,8 +158,10 @@ def test_a_mistake_is_refused_before_any_connection(command: str, named: str, mo
 def test_a_command_becomes_its_event(
     typed: str, kind: str, fields: dict[str, object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorum.streams.ops.commands.command", sent := Mock(return_value=CommandOutcome(refused="no")))
+    sent = Mock(return_value=CommandOutcome(refused="no"))
+    monkeypatch.setattr("quorum.streams.ops.commands.command", sent)
     monkeypatch.setattr("quorum.cli.live.books.running_desk", lambda _: None)
     refusal(*typed.split(), "--reason", "why", "--operator", "ann")
-    given, expected = sent.call_args.args[1], {"key": "btc", "operator": "ann", "reason": "why", **fields}
+    given = sent.call_args.args[1]
+    expected = {"key": "btc", "operator": "ann", "reason": "why", **fields}
     assert (type(given).__name__, {name: getattr(given, name) for name in expected}) == (kind, expected)

@@ -16,7 +16,8 @@ from quorum.storage.rundir import RunDir
 from tests.support.cli.markets import dates, import_bars, summary_of
 from tests.support.streams.accounts import LIMITS
 
-A, B = "A/USD@x", "B/USD@x"
+A = "A/USD@x"
+B = "B/USD@x"
 RULE = "from quorum import LONG, SHORT, rule\n@rule\ndef wanted(bar, last):\n    return {}\n"
 WEIGHTS = "from quorum import portfolio\n@portfolio\ndef weights(day):\n    return {'A': 2.0, 'B': -1.0}\n"
 

@@ -45,7 +45,8 @@ def test_the_demo_shows_its_flash_crash_and_fake_news(tmp_path: Path) -> None:
         log = b"".join(path.read_bytes() for path in (tmp_path / "run" / "log").glob("*.jsonl"))
         return log.count(b'"rule":"flash_move"'), log.count(b'"reason":"no_price_move"')
 
-    (calm_trips, calm_flags), (trips, flags) = defences("--no-flash-crash"), defences("--fake-news")
+    calm_trips, calm_flags = defences("--no-flash-crash")
+    trips, flags = defences("--fake-news")
     assert calm_trips == 0 < trips
     assert flags > calm_flags + 10
 
@@ -55,7 +56,8 @@ def test_a_model_decides_without_a_book_and_is_asked_once(tmp_path: Path) -> Non
     with stub_model() as stub:
         stub.answer = lambda _: json.dumps({"action": "SELL", "confidence": 0.9, "reasoning": "It falls."})
         args = "demo", f"--out={tmp_path}", "--days=4", f"--model=ollama:qwen3:8b@{stub.url}"
-        first, calls = quorum(*args), stub.calls
+        first = quorum(*args)
+        calls = stub.calls
         assert f"the first of {calls} questions.\nSELL with confidence 0.9" in first.out
         assert '"side":"sell"' in (tmp_path / "run" / "log" / "orders.jsonl").read_text()
         arena = shlex.split(first.out.splitlines()[-2], comments=True)[1:]

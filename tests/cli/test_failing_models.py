@@ -112,7 +112,8 @@ def test_a_sweep_says_that_the_fallback_may_have_decided(tmp_path: Path, server:
 
 def test_record_counts_failures_also_those_of_an_earlier_recording(tmp_path: Path, server: Server) -> None:
     server.plays([NO_VOTES["refused"]] * 3 + [WIRE.votes(GOOD)])
-    first, second = run("models record", tmp_path, server), run("models record", tmp_path, server)
+    first = run("models record", tmp_path, server)
+    second = run("models record", tmp_path, server)
     assert first.out.startswith(f"{QUESTIONS - 3} questions answered and 3 failed by {QUESTIONS} calls")
     assert (first.code, second.code, len(server.requests)) == (1, 1, QUESTIONS)
     assert f"3 of {QUESTIONS} answers of model 'm' are no vote" in second.err
@@ -133,7 +134,8 @@ def test_rate_limits_inside_http_200_are_asked_again_at_once(tmp_path: Path, ser
 @pytest.mark.parametrize("failure", [WIRE.error(504), made("<html>Bad gateway</html>")], ids=["timeout", "proxy"])
 def test_a_failure_of_the_transport_is_asked_again_next_time(failure: Any, tmp_path: Path, server: Server) -> None:
     server.plays([failure, failure, WIRE.votes(GOOD)])
-    first, second = run("models record", tmp_path, server), run("models record", tmp_path, server)
+    first = run("models record", tmp_path, server)
+    second = run("models record", tmp_path, server)
     assert (first.code, second.code, second.out[:20]) == (1, 0, "2 questions answered")
     assert (len(kept(tmp_path, VerdictGiven)), kept(tmp_path, VerdictFailed)) == (QUESTIONS, [])
 

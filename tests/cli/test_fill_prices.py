@@ -47,7 +47,8 @@ def test_a_new_book_pays_the_open_and_its_stated_slippage(tmp_path: Path, first:
     ],
 )
 def test_without_a_tick_size_the_level_of_prices_changes_no_return(tmp_path: Path, wants: str) -> None:
-    closes, found = np.exp(np.random.default_rng(1).normal(0, 0.02, 60).cumsum()), []
+    closes = np.exp(np.random.default_rng(1).normal(0, 0.02, 60).cumsum())
+    found = []
     for scale in (10, 1e-3):
         (folder := tmp_path / str(scale)).mkdir()
         import_bars(folder, STOCK, dates("2024-01-01", 60), (closes * scale).tolist())

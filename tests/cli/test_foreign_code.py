@@ -104,7 +104,8 @@ def test_a_model_is_checked_without_secrets_in_another_folder_and_is_not_called_
 ) -> None:
     monkeypatch.setenv("HARMLESS_NAME", "planted")
     monkeypatch.setenv("PYTHONPATH", os.pathsep)
-    ran, book = plant("sitecustomize"), write_model(tmp_path)
+    ran = plant("sitecustomize")
+    book = write_model(tmp_path)
     spy = "import os\nprint('\\x1b[2J', os.environ, open('RAN', 'w'))\n"
     Path("dip.py").write_text(spy + Path("dip.py").read_text())
     result = quorum("strategy", "check", book, "--events", "300")

@@ -78,7 +78,8 @@ def test_what_would_be_stored_wrongly_is_refused(tmp_path: Path, text: str, opti
 
 
 def test_files_of_two_instruments_are_not_stored_as_one(tmp_path: Path) -> None:
-    one, other = text_file(tmp_path / "a.csv", bar_lines(0, 1, 2)), tmp_path / "b.csv"
+    one = text_file(tmp_path / "a.csv", bar_lines(0, 1, 2))
+    other = tmp_path / "b.csv"
     text_file(other, bar_lines(0, 1, 2).replace(",11,", ",10,"))
     into = "--into", tmp_path / "archive", "--instrument", "X/USD@x"
     assert "b.csv closes at 10" in refusal("import", "bars", one, other, *into)

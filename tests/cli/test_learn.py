@@ -25,7 +25,8 @@ features: {{ema_fast: 1, ema_slow: 2}}
 risk: {{order_pct: 1, max_price_age_s: 7200}}
 venue: {{latency_ms: 0, max_volume_pct: null}}
 """
-WINS, LOSES = [100.0, 104.0, 112.0, 107.0], [100.0, 104.0, 100.0, 100.0]
+WINS = [100.0, 104.0, 112.0, 107.0]
+LOSES = [100.0, 104.0, 100.0, 100.0]
 
 
 @pytest.fixture(scope="module")

@@ -63,9 +63,11 @@ def moving(
     bars: int, key: str = BTC, length_min: int = 1, digits: int = 2, closed_on: tuple[int, ...] = ()
 ) -> list[Row]:
     """Return bars whose price oscillates with a period of about 900 bars, without those on `closed_on` weekdays."""
-    length_ns, rows = length_min * NS_PER_MIN, []
+    length_ns = length_min * NS_PER_MIN
+    rows = []
     for i in range(bars):
-        opened, price = DAY + i * length_ns, round(100 + 10 * math.sin(i / 150) + 0.1 * (-1) ** i, digits)
+        opened = DAY + i * length_ns
+        price = round(100 + 10 * math.sin(i / 150) + 0.1 * (-1) ** i, digits)
         if (opened // NS_PER_DAY + 3) % 7 not in closed_on:
             times = (opened, opened + length_ns, opened + length_ns)
             rows.append((key, *times, price, price, price, price, 70_000.0, length_ns))
@@ -212,7 +214,8 @@ def test_the_starter_has_at_most_30_lines_and_the_full_book_is_the_same(mode: st
 def test_the_starter_has_at_most_30_lines_for_any_archive(count: int, options: tuple[str, ...], tmp_path: Path) -> None:
     names = [f"S{n:02}/USD@x" for n in range(count)]
     folder = archive(tmp_path / "a", bars=[row for name in names for row in moving(9, name, 1440)], tweets=[tweet("a")])
-    short, full = tmp_path / "short" / "b.yaml", tmp_path / "full" / "b.yaml"
+    short = tmp_path / "short" / "b.yaml"
+    full = tmp_path / "full" / "b.yaml"
     written = quorum("new", short, "--archive", folder, *options).out.splitlines()
     assert quorum("new", full, "--archive", folder, *options, "--full").code == 0
     assert len(short.read_text().splitlines()) <= 30

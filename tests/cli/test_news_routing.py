@@ -13,7 +13,8 @@ from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 from tests.support.replay.archives import archive, bar
 
-AAA, BBB = "AAA/USD@x", "BBB/USD@x"
+AAA = "AAA/USD@x"
+BBB = "BBB/USD@x"
 STORY = "Alpha agrees to buy Beta"
 
 

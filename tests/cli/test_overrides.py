@@ -65,7 +65,8 @@ def test_a_value_is_checked_like_one_in_the_file(monkeypatch: pytest.MonkeyPatch
 
 
 def test_a_run_logs_its_overrides_and_ignores_later_ones(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    run, other = tmp_path / "run", tmp_path / "other"
+    run = tmp_path / "run"
+    other = tmp_path / "other"
     monkeypatch.setenv("QUORUM_RISK_ORDER_PCT", "5")
     assert "QUORUM_RISK_ORDER_PCT sets risk.order_pct to 5" in quorum("replay", BOOK, "--out", run, "--no-report").err
     monkeypatch.setenv("QUORUM_RISK_ORDER_PCT", "1")
@@ -100,7 +101,8 @@ def test_a_bad_change_of_limits_is_not_sent(change: str, reason: str, advice: st
 def test_applying_another_limit_needs_a_reason(
     variable: str, reason: str, monkeypatch: pytest.MonkeyPatch, *, is_sent: bool
 ) -> None:
-    registry, request = Mock(books=[load_book(BOOK)], retired=set()), Mock()
+    registry = Mock(books=[load_book(BOOK)], retired=set())
+    request = Mock()
     for name, result in (
         ("cli.live.books.log_of", Mock()),
         ("streams.workers.sequencer.registry.loaded_registry", registry),

@@ -60,7 +60,8 @@ def test_a_run_lists_only_undecided_unexpired_texts(tmp_path: Path) -> None:
 @pytest.fixture
 def send(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Fake a live book in which the senders of some texts have chosen IDs like those of other items."""
-    overview, later = Overview(), time.time_ns() + NS_PER_DAY
+    overview = Overview()
+    later = time.time_ns() + NS_PER_DAY
     for each in (
         *(
             event(ConfirmationRequested, 1, id=name, proposal=name, expires_at=later)
@@ -76,7 +77,8 @@ def send(monkeypatch: pytest.MonkeyPatch) -> Mock:
     monkeypatch.setattr(
         pending, "_live_history", Mock(return_value=Mock(lessons=[Mock(Lesson, proposal=Mock(id="cc44"))]))
     )
-    monkeypatch.setattr("quorum.cli.live.control.send", sent := Mock())
+    sent = Mock()
+    monkeypatch.setattr("quorum.cli.live.control.send", sent)
     return sent
 
 

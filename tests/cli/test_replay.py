@@ -25,7 +25,8 @@ from tests.support.cli.commands import EXAMPLES, ROOT, SESSION, quorum, refusal
 from tests.support.patience import PATIENCE_S
 
 BTC = EXAMPLES / "btc.yaml"
-DAY, HOURS = ("--to", "2024-01-02"), ("--to", "2024-01-01T06")
+DAY = ("--to", "2024-01-02")
+HOURS = ("--to", "2024-01-01T06")
 KEPT = {"book.json", "replay.json", "software.json", "log"}
 MADE = KEPT | {"summary.json", "trades.csv", "round_trips.csv", "equity.parquet", "prices.parquet", "report.html"}
 
@@ -102,7 +103,8 @@ def test_from_and_to_bound_the_replay_after_a_warm_up(tmp_path: Path) -> None:
 
 
 def test_verdicts_of_an_earlier_run_reproduce_its_log(tmp_path: Path) -> None:
-    first, again = tmp_path / "first", tmp_path / "again"
+    first = tmp_path / "first"
+    again = tmp_path / "again"
     assert quorum("replay", BTC, *HOURS, "--out", first, "--no-report").code == 0
     strict = book(tmp_path, ("cash: ", "on_unrecorded: fail\ncash: "))
     result = quorum("replay", strict, *HOURS, "--out", again, "--no-report", "--json", "--verdicts", first)
@@ -172,7 +174,8 @@ def test_a_finished_run_replaces_the_earlier_one_but_a_failed_run_does_not(tmp_p
 
 
 def test_a_different_run_replaces_the_one_in_out_only_with_force(tmp_path: Path) -> None:
-    run, same = tmp_path / "run", (BTC, "--to", "2024-01-01T02:00", "--no-report")
+    run = tmp_path / "run"
+    same = (BTC, "--to", "2024-01-01T02:00", "--no-report")
     assert quorum("replay", *same, "--out", run).code == 0
     before = {path: path.read_bytes() for path in run.rglob("*") if path.is_file()}
     changed = ("--set", "cash=5000")
@@ -305,7 +308,8 @@ def _overwrite(path: Path) -> None:
 def _with_close(change: Callable[[pa.Table], pa.Array | None]) -> Callable[[Path], None]:
     def spoil(path: Path) -> None:
         table = pq.ParquetFile(path).read()
-        place, close = table.schema.get_field_index("close"), change(table)
+        place = table.schema.get_field_index("close")
+        close = change(table)
         table = table.remove_column(place)
         pq.write_table(table if close is None else table.add_column(place, "close", close), path)
 

@@ -84,7 +84,8 @@ def test_the_table_shows_lag_equity_positions_and_breakers_in_80_columns() -> No
 
 
 def test_long_names_and_large_figures_are_not_truncated_in_80_columns() -> None:
-    overview, name = Overview(), "eth-and-sol-with-a-long-name"
+    overview = Overview()
+    name = "eth-and-sol-with-a-long-name"
     for each in (
         event(BookChanged, 1, settings="{}"),
         event(EquityMarked, 20, equity=Decimal("1234567.89"), realised_pnl=Decimal("-23456.78"), fees=Decimal(0)),
@@ -159,7 +160,8 @@ def test_positions_that_do_not_add_up_to_the_desks_are_unknown(gross: str, is_kn
 
 @pytest.mark.parametrize("held", [{}, {"ETH/USD@x": "0.25"}, {BTC: "0.25"}], ids=["flat", "another", "the other side"])
 def test_the_desks_positions_overrule_those_of_a_time_that_the_journal_has_lost(held: dict[str, str]) -> None:
-    overview, positions = busy(), {name: Decimal(quantity) for name, quantity in held.items()}
+    overview = busy()
+    positions = {name: Decimal(quantity) for name, quantity in held.items()}
     gross = sum(positions.values(), Decimal(0))
     overview.apply(msgspec.structs.replace(processed(20), gross_quantity=gross, positions=positions))
     (view,) = overview.in_order()
@@ -170,17 +172,21 @@ def test_the_desks_positions_overrule_those_of_a_time_that_the_journal_has_lost(
 
 
 def test_a_booking_after_the_desks_report_changes_only_its_own_position() -> None:
-    overview, positions = busy(), {"ETH/USD@x": Decimal(2), "SOL/USD@x": Decimal(3)}
+    overview = busy()
+    positions = {"ETH/USD@x": Decimal(2), "SOL/USD@x": Decimal(3)}
     overview.apply(msgspec.structs.replace(processed(20), gross_quantity=Decimal(5), positions=positions))
     overview.apply(event(PositionChanged, 21, instrument="SOL/USD@x", quantity=Decimal(0)))
     assert books(overview)[0]["positions"] == {"ETH/USD@x": "2"}
 
 
 def test_a_kill_does_not_ask_to_close_what_only_portfolio_still_shows() -> None:
-    overview, log, kill = Overview(), MagicMock(), command(KillSwitchPulled, 1)
+    overview = Overview()
+    log = MagicMock()
+    kill = command(KillSwitchPulled, 1)
     assert isinstance(kill, KillSwitchPulled)
     lost = event(PositionChanged, 15, instrument=BTC, quantity=Decimal(10))
-    log.watcher().__enter__().overview, log.newest.return_value = overview, [[lost]]
+    log.watcher().__enter__().overview = overview
+    log.newest.return_value = [[lost]]
     for each in (kill, lost, msgspec.structs.replace(processed(20), gross_quantity=Decimal(0), positions={})):
         overview.apply(each)
     overview.at_end_of_journal({"b": 20}, NOW)
@@ -188,7 +194,8 @@ def test_a_kill_does_not_ask_to_close_what_only_portfolio_still_shows() -> None:
 
 
 def test_a_kill_is_not_done_while_the_desk_holds_what_portfolio_has_lost() -> None:
-    overview, log = Overview(), MagicMock()
+    overview = Overview()
+    log = MagicMock()
     log.watcher().__enter__().overview = overview
     kill = command(KillSwitchPulled, 1)
     assert isinstance(kill, KillSwitchPulled)
@@ -295,7 +302,8 @@ def test_a_rejection_is_shown_for_an_hour() -> None:
     ],
 )
 def test_says_whether_a_stop_rests_at_the_venue(kind: str, status: str, resting: str, problem: str, words: str) -> None:
-    overview, venue = busy(), BTC.partition("@")[2]
+    overview = busy()
+    venue = BTC.partition("@")[2]
     settings = {"accounts": {venue: {"kind": kind}}, "instruments": [{"id": BTC, "lot_size": "0.001"}]}
     for each in (
         event(BookChanged, 1, settings=json.dumps(settings)),

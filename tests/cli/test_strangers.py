@@ -120,7 +120,8 @@ def test_columns_of_a_bomb_are_not_read(make: Callable[[], bytes], tmp_path: Pat
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("make", [one_text_in_every_row, pages_of_zeros])
 def test_a_bomb_in_a_lake_is_not_unpacked(make: Callable[[], bytes], tmp_path: Path) -> None:
-    fill(store := FolderStore(tmp_path), "ticks", 0, segments("ticks", 1))
+    store = FolderStore(tmp_path)
+    fill(store, "ticks", 0, segments("ticks", 1))
     next(tmp_path.rglob("trades-*.parquet")).write_bytes(make())
     with pytest.raises(StoreError, match=r"trades-.*: unpacks to more"):
         read_table(store, [link.manifest for link in read_partition(store, "ticks", 0).links], {})
@@ -131,7 +132,8 @@ def test_a_bomb_in_a_lake_is_not_unpacked(make: Callable[[], bytes], tmp_path: P
 @pytest.mark.usefixtures("small")
 def test_records_that_would_merge_into_a_bomb_stay_readable(tmp_path: Path) -> None:
     records = [KafkaRecord(n, START_NS // 10**6, 1, None, b"", bytes(FREE // 2)) for n in range(4)]
-    fill(store := FolderStore(tmp_path), "ticks", 0, [(n, n + 1, [each]) for n, each in enumerate(records)])
+    store = FolderStore(tmp_path)
+    fill(store, "ticks", 0, [(n, n + 1, [each]) for n, each in enumerate(records)])
     assert compact(store, "ticks", 0, 2 * START_NS).merges == 1
     chain = read_partition(store, "ticks", 0)
     table = read_table(store, [link.manifest for link in chain.links], chain.moved)

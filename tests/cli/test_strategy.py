@@ -21,7 +21,8 @@ RULES = [
 ]
 """tests/crosscheck runs the one that needs scikit-learn."""
 BOOK = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)[0].replace("examples/archive", str(EXAMPLES / "archive"))
-SPAN, HOURS = ("--to", "2024-01-03"), ("--to", "2024-01-01T06")
+SPAN = ("--to", "2024-01-03")
+HOURS = ("--to", "2024-01-01T06")
 
 
 @pytest.fixture(autouse=True)

@@ -35,7 +35,8 @@ def test_a_sweep_writes_a_table_and_a_page_with_every_setting(tmp_path: Path) ->
 
 
 def test_a_sweep_has_the_pessimistic_return_of_its_replay_and_warns_of_it(tmp_path: Path) -> None:
-    book, archive = tmp_path / "turtle.yaml", tmp_path / "archive"
+    book = tmp_path / "turtle.yaml"
+    archive = tmp_path / "archive"
     assert not quorum("import", "bars", EXAMPLES / "bars.csv", "--instrument=BTC/USD@csv", "--into", archive).code
     assert not quorum("new", book, "--rule=turtle", "--archive", archive, "--set=venue.taker_bps=1").code
     assert not quorum("replay", book, "--out", tmp_path / "run").code

@@ -197,7 +197,8 @@ def test_others_are_not_paid_while_a_model_only_fails(model: Scripted, status: i
         time.sleep(0.2)
 
     with scripted() as failing:
-        failing.status, failing.before_reply = status, lambda: time.sleep(0.02)
+        failing.status = status
+        failing.before_reply = lambda: time.sleep(0.02)
         model.before_reply = answer_after_the_first_failure
         succeed(*NEW, *voter(model, "openai:gpt-4o"), *voter(failing))
         done = quorum("replay", "nvda.yaml", "--yes", "--from", "2024-02-01")

@@ -29,7 +29,9 @@ def test_it_is_recorded_once_and_can_be_explained_and_audited(tmp_path: Path) ->
         tmp_path / "archive",
         bars=[bar(x, n, 100 + n * way / 100) for n in range(70) for x, way in ((BTC, 1), (ETH, -1))],
     )
-    book, run, cassette = tmp_path / "book.yaml", tmp_path / "run", ("--cassette", tmp_path / "cassette")
+    book = tmp_path / "book.yaml"
+    run = tmp_path / "run"
+    cassette = ("--cassette", tmp_path / "cassette")
     out_of("new", book, "--rule", "portfolio_vote", "--archive", tmp_path / "archive")
     [voter] = re.findall(r"(?s)def vote\(.*?(?=```)", (ROOT / "docs" / "guides/portfolios.md").read_text())
     (tmp_path / "voter.py").write_text(voter)

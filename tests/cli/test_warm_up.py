@@ -16,8 +16,10 @@ from quorum.storage.book.files import load_book
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
-COIN, START = "BTC/USD@x", "2024-01-16"
-DAYS, CLOSES = dates("2024-01-01", 20), [86.0 + n for n in range(20)]
+COIN = "BTC/USD@x"
+START = "2024-01-16"
+DAYS = dates("2024-01-01", 20)
+CLOSES = [86.0 + n for n in range(20)]
 """The bar that ends at `START` closes at 100, and the last at 105."""
 
 

@@ -200,7 +200,8 @@ def test_a_lake_explains_a_verdict_the_same_way_as_the_run(run: Path, tmp_path: 
     request = request_of(run, verdict)
     write(run / "log" / "model-calls.jsonl", calls_of(request, digests(request)))
     folder = RunDir(run)
-    price, text = request.prompt[1], request.prompt[-1]
+    price = request.prompt[1]
+    text = request.prompt[-1]
     assert isinstance(price, PricePart)
     assert isinstance(text, TextPart)
     shown = next(event for event in folder.events("journal", TweetPosted, NewsPublished) if event.id == text.cites)

@@ -27,7 +27,8 @@ def test_a_run_and_its_file_give_the_same_answer(tmp_path: Path, monkeypatch: py
 
 
 def test_only_an_outside_model_that_is_asked_prevents_the_backtest(tmp_path: Path) -> None:
-    book, archive = tmp_path / "book.yaml", SESSION / "archive"
+    book = tmp_path / "book.yaml"
+    archive = SESSION / "archive"
     hosted = "  claude: {kind: anthropic, model_id: claude-haiku-4-5}"
     book.write_text(BOOK.read_text().replace("\nmodels:\n", f"\nmodels:\n{hosted}\n"))
     assert "This is a backtest" in quorum("why", book, "--archive", archive).out

@@ -171,7 +171,8 @@ def test_apprise_tries_once_and_logs_no_secret(
     http: HttpReceiver, status: int, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caplog.set_level(logging.DEBUG)
-    monkeypatch.setattr(logging.root, "handlers", [logging.StreamHandler(logged := StringIO())])
+    logged = StringIO()
+    monkeypatch.setattr(logging.root, "handlers", [logging.StreamHandler(logged)])
     http.statuses["/s3cret"] = status
     with pytest.raises(DeliveryError, match=f"^the server answered with status {status}$"):
         send_to(f"json://127.0.0.1:{http.server_port}/s3cret?retry=2&optional=yes")
@@ -244,7 +245,8 @@ def test_email_arrives_and_never_falls_back_from_tls() -> None:
 @pytest.mark.usefixtures("s3_lake")
 def test_a_fifo_topic_of_sns_drops_the_repeat(s3_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ENDPOINT_URL", s3_server)
-    sns, sqs = boto3.client("sns"), boto3.client("sqs")
+    sns = boto3.client("sns")
+    sqs = boto3.client("sqs")
     topic = sns.create_topic(Name="alerts.fifo", Attributes={"FifoTopic": "true"})["TopicArn"]
     queue = sqs.create_queue(QueueName="alerts.fifo", Attributes={"FifoQueue": "true"})["QueueUrl"]
     sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=topic.replace(":sns:", ":sqs:"))
@@ -289,7 +291,9 @@ def test_an_unfit_address_is_refused_unquoted(url: str, settings: Any, monkeypat
     ],
 )
 def test_quiet_hours_follow_the_wall_clock(first_quiet: str, first_loud: str) -> None:
-    hours, start, end = QuietHours(between="22:00-07:00", zone="Europe/Berlin"), at(first_quiet), at(first_loud)
+    hours = QuietHours(between="22:00-07:00", zone="Europe/Berlin")
+    start = at(first_quiet)
+    end = at(first_loud)
     assert [hours.include(each) for each in (start - 1, start, end - 1, end)] == [False, True, True, False]
 
 

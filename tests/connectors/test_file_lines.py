@@ -39,7 +39,8 @@ def test_blocks_give_the_same_lines(tmp_path_factory: pytest.TempPathFactory, co
 
 
 def test_packed_documents_have_the_limit_of_other_imports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    path, stated = tmp_path / "filings.jsonl.gz", DocumentFields(known_at="2024-01-02", key="AAPL")
+    path = tmp_path / "filings.jsonl.gz"
+    stated = DocumentFields(known_at="2024-01-02", key="AAPL")
     path.write_bytes(gzip.compress('{"text": "Sales rose."}\r\n'.encode("utf-8-sig") + b" " * 1_000_000))
     assert [each.passages for each in read_documents(path, stated)] == [{1: "Sales rose."}]
     monkeypatch.setattr(size_limits, "FREE_BYTES", 0)

@@ -51,7 +51,9 @@ class Tunnels(ThreadingHTTPServer):
 
     def __init__(self, port: int, certificate: str) -> None:
         super().__init__(("127.0.0.1", 0), Tunnel)
-        self.port, self.asked, self.tls = port, list[str](), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self.port = port
+        self.asked = list[str]()
+        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.tls.load_cert_chain(certificate, f"{certificate}.key")
 
     def url(self, password: str = "open%40sesame") -> str:
@@ -185,7 +187,8 @@ def test_a_host_in_no_proxy_is_dialed_directly(client: str, proxy: Tunnels, monk
     monkeypatch.setenv("HTTPS_PROXY", proxy.url())
     monkeypatch.setenv("NO_PROXY", HOST)
     monkeypatch.setattr("aiohttp.connector.DefaultResolver", ThreadedResolver)
-    monkeypatch.setattr(socket, "getaddrinfo", look_up := Mock(side_effect=socket.gaierror(-2, "unknown")))
+    look_up = Mock(side_effect=socket.gaierror(-2, "unknown"))
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
     with pytest.raises((QuorumError, ccxt.BaseError, ClientError)):
         CLIENTS[client]()
     assert {call.args[0] for call in look_up.call_args_list} == {HOST}

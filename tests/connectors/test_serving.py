@@ -158,7 +158,8 @@ def test_answers_expect_100_continue_before_reading_the_body() -> None:
 
 
 def test_shutdown_does_not_wait_for_open_connections(monkeypatch: pytest.MonkeyPatch) -> None:
-    runner, never_s = web.ServerRunner, 2 * PATIENCE_S
+    runner = web.ServerRunner
+    never_s = 2 * PATIENCE_S
     monkeypatch.setattr(module, "CUT_S", never_s)
     monkeypatch.setattr(web, "ServerRunner", lambda server, **_: runner(server, shutdown_timeout=never_s))
 

@@ -133,7 +133,8 @@ def test_rejects_an_invalid_key(store: Store) -> None:
 @pytest.mark.slow
 @on_servers()
 def test_a_bucket_listing_of_several_pages_is_complete(s3_lake: str) -> None:
-    store, page = S3Store(s3_lake), sized(10, nightly=1_000)
+    store = S3Store(s3_lake)
+    page = sized(10, nightly=1_000)
     store._client.meta.events.register(
         "provide-client-params.s3.ListObjectsV2", lambda params, **_: params.update(MaxKeys=page)
     )
@@ -147,7 +148,8 @@ def test_a_bucket_listing_of_several_pages_is_complete(s3_lake: str) -> None:
 @pytest.mark.slow
 @on_servers()
 def test_two_prefixes_of_a_bucket_are_separate_stores(s3_lake: str) -> None:
-    one, other = open_store(s3_lake), open_store(f"{s3_lake}-2/")
+    one = open_store(s3_lake)
+    other = open_store(f"{s3_lake}-2/")
     one.put("a", b"1")
     assert other.get("a") is None
     assert list(other.list("")) == []
@@ -260,7 +262,8 @@ def test_rejects_an_invalid_policy_file(store: Store) -> None:
 
 @pytest.mark.slow
 def test_apply_policy_preserves_foreign_lifecycle_rules(s3_lake: str, s3_server: str) -> None:
-    client, bucket = s3_client(s3_server), s3_lake.split("/")[2]
+    client = s3_client(s3_server)
+    bucket = s3_lake.split("/")[2]
     theirs = {"ID": "theirs", "Filter": {"Prefix": "x/"}, "Status": "Enabled", "Expiration": {"Days": 1}}
     client.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [theirs]})
     for days in (30, 60):

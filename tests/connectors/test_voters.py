@@ -100,7 +100,8 @@ def test_newer_texts_weigh_more_than_older_ones(kind: str) -> None:
 
 @pytest.mark.parametrize("kind", READERS)
 def test_a_single_old_text_keeps_its_full_weight(kind: str) -> None:
-    old, new = vote(kind, text(BAD, 55)), vote(kind, text(BAD, 0))
+    old = vote(kind, text(BAD, 55))
+    new = vote(kind, text(BAD, 0))
     assert (old.action, old.confidence) == (new.action, new.confidence)
 
 

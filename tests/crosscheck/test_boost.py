@@ -16,14 +16,16 @@ from quorum.research.learning.card import Measurement, read_card
 from quorum.schemas.errors import ArchiveError
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 
-ROWS, HORIZON = 4_000, 10
+ROWS = 4_000
+HORIZON = 10
 
 
 def examples(signal: float) -> Examples:
     """Return overlapping returns, with a feature that drifts like a price. Leaked outcomes would show as skill."""
     random = np.random.default_rng(0)
     level = random.normal(size=ROWS + HORIZON).cumsum()
-    hint, at = random.normal(size=ROWS), np.arange(0, 60 * ROWS, 60, dtype=np.float64)
+    hint = random.normal(size=ROWS)
+    at = np.arange(0, 60 * ROWS, 60, dtype=np.float64)
     returns = level[HORIZON:] - level[:-HORIZON] + signal * hint
     return Examples(("hint", "time"), np.column_stack([hint, at]), at, at + HORIZON * 60, returns, HORIZON, {})
 
@@ -34,7 +36,8 @@ def accuracy(data: Examples) -> Measurement:
 
 
 def test_a_planted_pattern_is_found_and_noise_is_not() -> None:
-    found, noise = accuracy(examples(4.0)), accuracy(examples(0.0))
+    found = accuracy(examples(4.0))
+    noise = accuracy(examples(0.0))
     assert found.low > 0.6
     assert noise.low < 0.5 < noise.high
     assert noise.high - noise.low > 0.12  # 2,000 independent outcomes would give 0.04
@@ -57,13 +60,15 @@ def test_the_rule_trades_each_period_as_if_later_data_did_not_exist(tmp_path: Pa
     out = tmp_path / "boost"
     train = ("models", "train", "boost", EXAMPLES / "btc.yaml", "--out", out, "--to", "2024-01-04", "--folds", "2")
     assert quorum(*train).code == 0
-    card, saved = read_card(out), json.loads((out / "boost.json").read_text())
+    card = read_card(out)
+    saved = json.loads((out / "boost.json").read_text())
     assert card.metrics["direction"].count > 2_000
 
     rule: dict[str, Any] = {}
     exec((out / "boost.py").read_text(), rule)
     cost_bps, models = rule["load"](out / "boost.json")
-    wanted, random = rule["wanted"].function, np.random.default_rng(0)
+    wanted = rule["wanted"].function
+    random = np.random.default_rng(0)
     columns = {name: random.normal(size=300) for name in models[0][1].feature_name()}
     times = np.repeat([saved["models"][0]["since"] - 60, *(each["since"] for each in saved["models"][:2])], 100)
     bar = type("Bar", (), {"time": times})

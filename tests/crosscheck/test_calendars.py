@@ -12,13 +12,15 @@ from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.settings import bounded
 
 generator = pytest.importorskip("deploy.calendars", reason="run `make crosscheck`")
-EXCHANGES, library_calendar = generator.EXCHANGES, generator.library_calendar
+EXCHANGES = generator.EXCHANGES
+library_calendar = generator.library_calendar
 ALWAYS = ("XNYS", "CMES", "XTKS", "XSAU")
 
 
 @pytest.mark.parametrize("name", [x if x in ALWAYS else pytest.param(x, marks=pytest.mark.nightly) for x in EXCHANGES])
 def test_every_day_opens_and_closes_as_in_the_library(name: str) -> None:
-    ours, theirs = Calendar(bounded(msgspec.convert(stored(name), TradingHours))), library_calendar(name)
+    ours = Calendar(bounded(msgspec.convert(stored(name), TradingHours)))
+    theirs = library_calendar(name)
     known = (theirs.sessions_nanos[0] <= ours.days) & (ours.days <= theirs.sessions_nanos[-1])
     np.testing.assert_array_equal(ours.days[known], theirs.sessions_nanos)
     np.testing.assert_array_equal(ours.day_opens[known], theirs.opens_nanos)

@@ -96,7 +96,8 @@ def test_planted_look_ahead_is_found(name: str) -> None:
 
 @pytest.mark.parametrize("name", HONEST)
 def test_an_honest_function_trades_like_its_finished_column(name: str) -> None:
-    bars = bars_for(function := HONEST[name])
+    function = HONEST[name]
+    bars = bars_for(function)
     assert fills(bars, rule=function) == fills(bars, **{"signal" if bars is BARS else "weights": function(bars)})
 
 
@@ -140,7 +141,8 @@ def test_entries_and_exits_trade_as_in_backtesting_py() -> None:
 @pytest.mark.parametrize("bars", [BARS, samples.EURUSD[:300].tz_localize("UTC")], ids=["days", "hours"])
 def test_a_function_sees_the_frame_that_was_passed(bars: Any) -> None:
     bars = (bars.tz_convert if bars.index.tz else bars.tz_localize)("America/New_York")
-    bars, seen = bars.assign(up=bars.Close > bars.Open, Event=bars.Close.where(bars.index.day == 20)), []
+    bars = bars.assign(up=bars.Close > bars.Open, Event=bars.Close.where(bars.index.day == 20))
+    seen = []
 
     def rule(df: Any) -> Any:
         seen.append(df)

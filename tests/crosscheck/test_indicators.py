@@ -31,7 +31,9 @@ def ago(bars: int, column: Floats) -> Floats:
 def references(bars: Floats) -> dict[str, tuple[Any, Floats]]:
     """Return each of our series with TA-Lib's values."""
     _, high, low, close, volume, time = np.ascontiguousarray(bars.T)
-    hlc, rsi, cloud = (high, low, close), talib.RSI(close, 14), talib.ICHIMOKU(high, low)
+    hlc = (high, low, close)
+    rsi = talib.RSI(close, 14)
+    cloud = talib.ICHIMOKU(high, low)
     days = [time // 86_400 == day for day in np.unique(time // 86_400)]
     inputs = {
         "sma ema rma wma dema tema hma rsi roc stddev change=mom slope=linearreg_slope": (close,),

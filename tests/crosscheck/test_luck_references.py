@@ -55,7 +55,8 @@ def test_bootstrap_interval() -> None:
 @seeds
 def test_overfitting(seed: int) -> None:
     """None of the libraries has this one, so the reference follows the paper step by step."""
-    blocks, logits = np.random.default_rng(seed).standard_normal((10, 20, 6 + seed)), []
+    blocks = np.random.default_rng(seed).standard_normal((10, 20, 6 + seed))
+    logits = []
     for half in map(list, combinations(range(10), 5)):
         inside, outside = (x.mean(axis=(0, 1)) / x.std(axis=(0, 1)) for x in (blocks[half], np.delete(blocks, half, 0)))
         rank = stats.rankdata(outside)[inside.argmax()] / (len(outside) + 1)

@@ -26,7 +26,8 @@ def test_the_notebook_runs_and_shows_progress_tables_and_charts(tmp_path: Path) 
     shutil.copy(EXAMPLES / "notebook.ipynb", tmp_path)
     cells = json.loads(python(tmp_path, "-c", EXECUTE).splitlines()[-1])["cells"]
     outputs = [output for cell in cells for output in cell.get("outputs", ())]
-    printed, shown = "".join(one.get("text", "") for one in outputs), [one.get("data", {}) for one in outputs]
+    printed = "".join(one.get("text", "") for one in outputs)
+    shown = [one.get("data", {}) for one in outputs]
     html, text = ("".join(one.get(kind, "") for one in shown) for kind in ("text/html", "text/plain"))
     assert re.search(r"\r2023-12-\d\d .* 100% .* events/s", printed)
     assert re.search(r"\rsettings .* 100%", printed)

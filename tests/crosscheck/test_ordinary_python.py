@@ -55,24 +55,28 @@ class RefittedMonthly:
 
 @pytest.mark.parametrize("signal", [Rsi, RefittedMonthly])
 def test_a_rule_equals_a_plain_loop(signal: Callable[[], Callable[[Any], int]]) -> None:
-    ours, plain = signal(), signal()
+    ours = signal()
+    plain = signal()
 
     @rule
     def wanted(bar: Bar, last: float, past: Any = SIXTY_DAYS) -> int:
         return ours(past.frame().close)
 
     done = replayed(daily_book(risk={"order_quantity": 10}), wanted, market("A"))
-    cash, held = 100_000.0, 0
+    cash = 100_000.0
+    held = 0
     for n in range(1, len(CLOSES)):
         change = 10 * plain(CLOSES.A.iloc[:n].tail(60)) - held
-        cash, held = cash - change * OPENS.A.iloc[n], held + change
+        cash = cash - change * OPENS.A.iloc[n]
+        held = held + change
     assert len(done.fills()) > 50
     assert float(done.loop.desk.accounts.cash) == pytest.approx(cash, abs=1e-6)
     assert done.held().get("A", 0) == held
 
 
 def least_variance(closes: Any) -> Any:
-    risk, invested = (100 * closes.pct_change()).cov().to_numpy(), {"type": "eq", "fun": lambda w: w.sum() - 0.9}
+    risk = (100 * closes.pct_change()).cov().to_numpy()
+    invested = {"type": "eq", "fun": lambda w: w.sum() - 0.9}
     found = optimize.minimize(lambda w: w @ risk @ w, [0.3] * 3, bounds=[(0, 0.6)] * 3, constraints=invested)
     return pd.Series(found.x, closes.columns)
 
@@ -83,11 +87,13 @@ def test_an_optimized_portfolio_equals_a_plain_loop() -> None:
         return least_variance(past.frame()) if len(past["A"]) > 20 else None
 
     done = replayed(daily_book("ABC"), wanted, market("ABC"))
-    cash, held = 100_000.0, 0 * CLOSES.iloc[0]
+    cash = 100_000.0
+    held = 0 * CLOSES.iloc[0]
     for n in np.flatnonzero(_DATES.is_month_end):
         equity = cash + held @ CLOSES.iloc[n]
         change = least_variance(CLOSES.iloc[: n + 1].tail(60)) * equity // CLOSES.iloc[n] - held
-        cash, held = cash - change @ OPENS.iloc[n + 1], held + change
+        cash = cash - change @ OPENS.iloc[n + 1]
+        held = held + change
     assert float(done.loop.desk.accounts.cash) == pytest.approx(cash, abs=1e-6)
     assert done.held() == held.to_dict()
 

@@ -70,7 +70,8 @@ def test_a_column_that_would_be_lost_is_refused(rule: Any, refusal: str) -> None
 
 
 def test_at_the_same_close_the_bar_of_a_stop_opens_no_trade() -> None:
-    entry, expected = 0.0, []
+    entry = 0.0
+    expected = []
     for close in ONE.Close:
         if not entry or abs(close / entry - 1) >= 0.02:
             entry = 0.0 if entry else close

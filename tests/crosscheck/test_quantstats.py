@@ -12,7 +12,8 @@ import quorum
 from quorum.research.run import Run
 
 REASON = "it is installed by `make crosscheck`"
-pd, qs = pytest.importorskip("pandas", reason=REASON), pytest.importorskip("quantstats", reason=REASON)
+pd = pytest.importorskip("pandas", reason=REASON)
+qs = pytest.importorskip("quantstats", reason=REASON)
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}
 
@@ -35,9 +36,12 @@ def trend(bars: Any, **changes: Any) -> Run:
 @pytest.mark.parametrize(("days", "periods"), [("B", 252), ("D", 365)])
 def test_figures_equal_those_of_quantstats(days: str, periods: int) -> None:
     bars = market(pd.date_range("2021-01-04", periods=500, freq=days))
-    run, stats = trend(bars, venue=FREE), qs.stats
-    returns, held = run.returns.to_pandas(), bars.close.pct_change().dropna()
-    greeks, by_calendar = stats.greeks(returns, held, periods=periods), len(returns) * 365 / run.summary.days
+    run = trend(bars, venue=FREE)
+    stats = qs.stats
+    returns = run.returns.to_pandas()
+    held = bars.close.pct_change().dropna()
+    greeks = stats.greeks(returns, held, periods=periods)
+    by_calendar = len(returns) * 365 / run.summary.days
     expected = {
         "total_return_pct": 100 * stats.comp(returns),
         "volatility_pct": 100 * stats.volatility(returns, periods=periods),
@@ -60,7 +64,8 @@ def test_figures_equal_those_of_quantstats(days: str, periods: int) -> None:
 def test_the_cash_rate_is_the_risk_free_rate() -> None:
     bars = market(pd.bdate_range("2021-01-04", periods=500))
     run = trend(bars.assign(symbol="ABC/USD"), venue={"interest": {"USD": {"credit_pct": 5}}})
-    returns, nights = run.returns.to_pandas(), bars.index.to_series().diff().dt.days.dropna()
+    returns = run.returns.to_pandas()
+    nights = bars.index.to_series().diff().dt.days.dropna()
     excess = returns - ((1 + 0.05 / 365) ** nights - 1)
     for name in ("sharpe", "sortino"):
         assert run.metrics[name] == pytest.approx(getattr(qs.stats, name)(excess), abs=2e-3)

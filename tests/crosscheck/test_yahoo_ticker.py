@@ -55,7 +55,8 @@ def test_on_friday_morning_it_gets_each_finished_day_once_and_the_last_price(
         services.articles.append(Article("2024-04-03T12:00:00Z", "Spider Trust grows"))
         options = "--ticker SPY@yahoo --news gdelt --from 2024-04-02 --to 2024-04-05 --model finance"
         assert (done := quorum("new", tmp_path / "spy.yaml", *options.split())).code == 0, done
-    book, now_s = load_book(tmp_path / "spy.yaml"), OPENS[-1] + 30
+    book = load_book(tmp_path / "spy.yaml")
+    now_s = OPENS[-1] + 30
     assert (book.instruments[0].name, book.instruments[0].calendar) == ("Spider Trust", "XNYS")
 
     async def listen() -> None:

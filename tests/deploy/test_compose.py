@@ -60,7 +60,8 @@ def test_the_example_settings_name_files_that_exist(services: dict[str, Any]) ->
     feed, venue = (parse(services[name]["command"]) for name in ("feed", "venue"))
     assert (feed["subject"], str(feed["feeds"])) == ("/books/live-vote.yaml", "/books/news-feeds.yaml")
     assert (venue["venue"], venue["confirm"]) == ("bybit", "mine")
-    book, feeds = load_book(ROOT / "examples/live-vote.yaml"), load_feeds(ROOT / "examples/news-feeds.yaml")
+    book = load_book(ROOT / "examples/live-vote.yaml")
+    feeds = load_feeds(ROOT / "examples/news-feeds.yaml")
     assert not unfed(book, implied_feeds(book, feeds))
 
 

@@ -105,5 +105,6 @@ def test_the_reference_has_the_names_and_parameters_that_python_reports(package:
     assert package["portfolios"].exports == portfolios.__all__
     assert [each.name for each in package["backtest"].parameters] == list(inspect.signature(quorum.backtest).parameters)
     for name in indicators.__all__:
-        if isinstance(indicator := getattr(indicators, name), Definition):
+        indicator = getattr(indicators, name)
+        if isinstance(indicator, Definition):
             assert tuple(each.name for each in package["indicators"][name].parameters) == indicator.parameters

@@ -20,7 +20,8 @@ def test_generated_files_are_current() -> None:
 @pytest.mark.slow
 def test_changed_missing_and_surplus_files_are_found_and_mended(tmp_path: Path) -> None:
     shutil.copytree(DOCS / "schemas", tmp_path / "schemas")
-    changed, surplus = tmp_path / "schemas" / "BarClosed.json", tmp_path / "schemas" / "BarOpened.json"
+    changed = tmp_path / "schemas" / "BarClosed.json"
+    surplus = tmp_path / "schemas" / "BarOpened.json"
     changed.write_text("{}")
     surplus.write_text("{}")
     assert {changed, surplus, tmp_path / "reference/events.md"} <= stale(tmp_path).keys()

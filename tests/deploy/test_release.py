@@ -58,7 +58,8 @@ def _project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("_project")
 @pytest.mark.skipif(shutil.which("ssh-keygen") is None, reason="git signs with ssh-keygen")
 def test_the_signed_tag_covers_the_files(tmp_path: Path) -> None:
-    key, signers = tmp_path / "key", tmp_path / "signers"
+    key = tmp_path / "key"
+    signers = tmp_path / "signers"
     run("ssh-keygen", "-t", "ed25519", "-N", "", "-f", key)
     signers.write_text(f"test@example.com {key.with_suffix('.pub').read_text()}")
     run("git", "config", "user.signingKey", key)

@@ -78,7 +78,8 @@ def test_the_login_of_running_workers_stays_valid_throughout(cluster: Cluster) -
 
 
 def test_nothing_switches_unless_every_broker_accepts(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    before, restarts = cluster.login(), len(cluster.restarts)
+    before = cluster.login()
+    restarts = len(cluster.restarts)
     monkeypatch.setattr(rotate, "accepts", lambda broker, *_: broker == "a:1")
     monkeypatch.setattr(rotate, "PATIENCE_S", 0)
     with pytest.raises(TimeoutError, match="b:1 does not accept the new password of desk-b"):

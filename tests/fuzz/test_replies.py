@@ -27,7 +27,8 @@ SHOWN_CHARS = 10
 
 
 def test_a_model_reply_gives_a_valid_vote_or_a_known_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    services, seen = Services(monkeypatch), Counter[type]()
+    services = Services(monkeypatch)
+    seen = Counter[type]()
     for number, case in enumerate(cases(seed=1, count=sized(400, nightly=2_000))):
         try:
             result = cpu_limit(MAX_WORK, partial(outcome, services, case))

@@ -16,7 +16,8 @@ LIFE = 400
 
 
 def test_no_record_on_an_input_topic_stops_a_book() -> None:
-    seen, cluster = Counter[str](), Cluster()
+    seen = Counter[str]()
+    cluster = Cluster()
     for number, case in enumerate(cases(seed=1, count=sized(1_200, nightly=4_000))):
         if number % LIFE == 0 or cluster.host.running.is_retired:
             cluster = Cluster()

@@ -23,7 +23,8 @@ def test_a_swing_is_known_only_once_it_is_confirmed() -> None:
 
 
 def test_structure_breaks_once_per_swing_and_only_on_a_close() -> None:
-    candles, structure = ((15, 21, 15, 20), 22, 23, 9, 8), ta.market_structure(1)
+    candles = ((15, 21, 15, 20), 22, 23, 9, 8)
+    structure = ta.market_structure(1)
     assert after(SWINGS, structure.bos, *candles) == [0, 1, 0, 0, 0]
     assert after(SWINGS, structure.choch, *candles) == [0, 0, 0, -1, 0]
     assert after(SWINGS, structure.trend, *candles) == [0, 1, 1, -1, -1]
@@ -50,14 +51,16 @@ def test_a_gap_lasts_until_a_close_beyond_it() -> None:
 
 
 def test_an_order_block_is_the_last_opposite_candle_before_a_break() -> None:
-    candles, block = ((16, 17, 13, 14), (14, 19, 12, 19), (19, 22, 17, 22), (22, 22, 16, 18), 12.5), ta.order_block(1)
+    candles = ((16, 17, 13, 14), (14, 19, 12, 19), (19, 22, 17, 22), (22, 22, 16, 18), 12.5)
+    block = ta.order_block(1)
     assert after(SWINGS, block.top, *candles) == [0, 0, 17, 17, 0]
     assert after(SWINGS, block.bottom, *candles) == [0, 0, 13, 13, 0]
     assert after(SWINGS, block.retest, *candles) == [0, 0, 0, 1, 0]
 
 
 def test_a_range_keeps_its_box_until_a_close_leaves_it() -> None:
-    candles, box = ((11, 13, 11, 12), 20, 30), ta.trading_range(3, 1.5)
+    candles = ((11, 13, 11, 12), 20, 30)
+    box = ta.trading_range(3, 1.5)
     assert after(QUIET, box.top, *candles) == [12, 12, 0]
     assert after(QUIET, box.breakout, *candles) == [0, 1, 0]
 

@@ -52,7 +52,8 @@ def test_a_flat_market_without_volume_gives_no_signal() -> None:
 
 
 def test_a_touch_is_no_cross() -> None:
-    bars, cross = chart(4, 5, 4, 5, 6, 6, 6, 4), ta.crosses(ta.close, 5)
+    bars = chart(4, 5, 4, 5, 6, 6, 6, 4)
+    cross = ta.crosses(ta.close, 5)
     assert values(cross, bars) == [0, 0, 0, 0, 1, 0, 0, -1]
     assert values(ta.recent(2, cross), bars) == [None, 0, 0, 0, 1, 1, 0, -1]
 
@@ -76,7 +77,8 @@ def test_a_session_moves_with_daylight_saving_and_keeps_its_range_afterwards() -
 
 
 def test_a_session_may_span_midnight() -> None:
-    bars, session = chart(1, 2, 3, 4, 5, bar_s=3_600, start=22 * 3_600), ta.session("UTC", 23, 2)
+    bars = chart(1, 2, 3, 4, 5, bar_s=3_600, start=22 * 3_600)
+    session = ta.session("UTC", 23, 2)
     assert values(session.active, bars) == [None, 1, 1, 1, 0]
     assert values(session.low, bars) == [None, 2, 2, 2, 2]
 

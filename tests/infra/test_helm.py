@@ -27,7 +27,8 @@ def test_lint(tool: Tool) -> None:
 
 
 def test_manifests_fit_the_schemas_and_pass_the_policy_scan(tool: Tool, tmp_path: Path) -> None:
-    sasl, certificates = tmp_path / "sasl.yaml", tmp_path / "certificates.yaml"
+    sasl = tmp_path / "sasl.yaml"
+    certificates = tmp_path / "certificates.yaml"
     sasl.write_text(tool(*TEMPLATE))
     certificates.write_text(tool(*TEMPLATE, "--set", "kafka.security=ssl,storageClass=fast"))
     validated = tool("kubernetes-validate", "--strict", "--kubernetes-version", "1.30", sasl, certificates)
@@ -72,7 +73,8 @@ def test_only_its_own_pod_gets_a_key(tool: Tool) -> None:
 
 
 def test_an_edit_restarts_only_the_pods_that_read_the_file(tool: Tool) -> None:
-    before, after = pods(tool(*TEMPLATE)), pods(tool(*TEMPLATE, "--set", r"files.real\.yaml=edited"))
+    before = pods(tool(*TEMPLATE))
+    after = pods(tool(*TEMPLATE, "--set", r"files.real\.yaml=edited"))
     assert [name for name in before if before[name] != after[name]] == ["real-real-binance"]
 
 

@@ -110,9 +110,11 @@ def test_policy_scan(tool: Tool) -> None:
 
 
 def test_every_task_starts_with_a_command_that_quorum_accepts(state: dict[str, Any]) -> None:
-    tasks, logins = containers(state, "quorum"), {}
+    tasks = containers(state, "quorum")
+    logins = {}
     for name, container in tasks.items():
-        settings, parameters = variables(container), parse(container["command"])
+        settings = variables(container)
+        parameters = parse(container["command"])
         logins[name] = re.findall(r"/kafka/(\w+)", settings.pop("QUORUM_KAFKA_PASSWORD_SECRET"))[0]
         assert kafka_of(settings).security == "sasl_ssl"
         if "worker" in container["command"]:
@@ -165,7 +167,8 @@ def test_only_the_archiver_writes_the_lake_and_nobody_can_erase_it(state: dict[s
 
 def test_the_archiver_locks_orders_for_seven_years_under_the_lakes_key(state: dict[str, Any]) -> None:
     store = open_store(parse(containers(state, "quorum")["archiver"]["command"])["lake"])
-    s3, bucket = boto3.Session().client("s3"), state["aws_s3_bucket.this.lake"]["bucket"]
+    s3 = boto3.Session().client("s3")
+    bucket = state["aws_s3_bucket.this.lake"]["bucket"]
     for topic in ("orders", "ticks"):
         store.put(f"raw/{topic}/x.parquet", b"x")
     orders, ticks = (s3.head_object(Bucket=bucket, Key=f"lake/raw/{x}/x.parquet") for x in ("orders", "ticks"))

@@ -123,7 +123,8 @@ FIELDS: tuple[dict[str, Any], ...] = (
 
 def body_of(path: str, fields: dict[str, Any]) -> bytes:
     """Return a route's valid body, with further fields."""
-    valid, now = WRITES[path][1] | fields, time.time_ns()
+    valid = WRITES[path][1] | fields
+    now = time.time_ns()
     return json.dumps([valid | {"occurred_at": now, "observed_at": now}] if path == EVENTS else valid).encode()
 
 
@@ -166,7 +167,8 @@ class Target:
     def send(self, route: Route, headers: dict[str, str], body: bytes | None = None, **values: str) -> int:
         """Send a request without normalizing it, check that the answer leaks nothing, and return its status."""
         self.attacks += 1
-        port, values = urlsplit(self.server.url).port, VALID | values
+        port = urlsplit(self.server.url).port
+        values = VALID | values
         path = re.sub(r"\{(\w+)\}", lambda name: values.get(name[1], "any"), route.path)
         query = "&".join(f"{name}={values[name]}" for name in route.query if name in values)
         sent = {name: value.format(port=port, **self.secrets) for name, value in headers.items()}
@@ -198,7 +200,8 @@ def served(broker: Kafka, run: Path) -> Iterator[Target]:  # noqa: F811
     create_topics(kafka)
     with serving_live(kafka) as server:
         server.sources.add_run(run)
-        ann, credentials = server.person(), server.access.credentials
+        ann = server.person()
+        credentials = server.access.credentials
         known = {
             "session": next(iter(ann.cookies.values())),
             "proof": ann.headers[PROOF],
@@ -217,7 +220,8 @@ def served(broker: Kafka, run: Path) -> Iterator[Target]:  # noqa: F811
 @pytest.fixture
 def target(served: Target) -> Iterator[Target]:
     """Fail the test if a command reaches Kafka."""
-    commands, attacks = served.commands(), served.attacks
+    commands = served.commands()
+    attacks = served.attacks
     yield served
     assert served.attacks > attacks
     assert served.commands() == commands

@@ -55,7 +55,8 @@ def test_retries_are_journaled_once_even_in_parallel_and_after_a_restart(kafka: 
         waiting = send(bot, "pause", "b", wait_s=0)
         assert (waiting["code"], waiting["status"], waiting["seq"]) == (202, "sent", 0)
         with sequencing(kafka), deciding(kafka):
-            again, later = send(bot, "pause", "a"), send(bot, "pause", "b")
+            again = send(bot, "pause", "a")
+            later = send(bot, "pause", "b")
     assert (again["seq"], again["is_repeat"], later["status"]) == (first["seq"], True, "done")
     assert [each.id for each in entries(kafka, BookPaused)] == [first["id"], waiting["id"]]
 

@@ -88,7 +88,8 @@ def test_restores_deleted_topics_identically_from_the_lake(kafka: Kafka, s3_lake
 @pytest.mark.nightly
 def test_a_replay_from_the_lake_equals_one_from_the_original_archive(kafka: Kafka, tmp_path: Path) -> None:
     book = write_live_book(tmp_path / "book.yaml", "alpha")
-    publisher, lake = TextPublisher(kafka, Random(6)), tmp_path / "lake"
+    publisher = TextPublisher(kafka, Random(6))
+    lake = tmp_path / "lake"
     end = int(datetime(2024, 1, 2, tzinfo=UTC).timestamp()) * NS_PER_S
     publisher.publish(takewhile(lambda event: event.observed_at < end, archived_events(ARCHIVE, book)))
     with archiving(kafka, FolderStore(lake)):
@@ -133,7 +134,8 @@ def test_network_faults_cause_no_loss_or_duplicates(
 
 @pytest.mark.nightly
 def test_an_archiver_takes_over_from_a_killed_one(kafka: Kafka, tmp_path: Path) -> None:
-    publisher, lake = TextPublisher(kafka, Random(3)), str(tmp_path / "lake")
+    publisher = TextPublisher(kafka, Random(3))
+    lake = str(tmp_path / "lake")
     workers = [start_archiver(kafka, lake, tmp_path / f"log-{n}", "--every", "0.2") for n in range(2)]
     try:
         publisher.ticks(1_000)
@@ -150,7 +152,8 @@ def test_an_archiver_takes_over_from_a_killed_one(kafka: Kafka, tmp_path: Path) 
 
 
 def test_reports_records_lost_to_retention_and_archives_other_partitions(kafka: Kafka, tmp_path: Path) -> None:
-    publisher, store = TextPublisher(kafka, Random(4)), FolderStore(tmp_path)
+    publisher = TextPublisher(kafka, Random(4))
+    store = FolderStore(tmp_path)
     publisher.ticks(100, partition=0)
     with archiving(kafka, store):
         wait_for("it is archived", lambda: not behind(kafka, str(tmp_path)))
@@ -171,7 +174,8 @@ def test_reports_records_lost_to_retention_and_archives_other_partitions(kafka: 
 
 
 def test_an_archiver_reports_a_recreated_topic(kafka: Kafka, tmp_path: Path) -> None:
-    publisher, store = TextPublisher(kafka, Random(5)), FolderStore(tmp_path)
+    publisher = TextPublisher(kafka, Random(5))
+    store = FolderStore(tmp_path)
     publisher.ticks(100, partition=0)
     with archiving(kafka, store):
         wait_for("it is archived", lambda: not behind(kafka, str(tmp_path)))
@@ -193,7 +197,8 @@ def test_rejects_invalid_arguments_with_a_short_message(kafka: Kafka, tmp_path: 
 def test_a_live_session_archives_its_journal(kafka: Kafka, tmp_path: Path) -> None:
     session = Session(kafka, tmp_path)
     book = write_live_book(tmp_path / "book.yaml", "alpha")
-    session.books, lake = [tmp_path / "book.yaml"], tmp_path / "lake"
+    session.books = [tmp_path / "book.yaml"]
+    lake = tmp_path / "lake"
     try:
         worker = session.start("live", "--lake", str(lake), "--every", "0.5")
         session.send_events(sample_events(book, 60), pause_s=0.01)

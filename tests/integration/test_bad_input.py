@@ -208,7 +208,8 @@ def test_a_restarted_sequencer_still_rejects_duplicates(kafka: Kafka, tmp_path: 
     session.books = [tmp_path / "alpha.yaml"]
     first = good(*GOOD[2], "first")
     try:
-        sequencer, _ = session.start("ops", "worker", "sequencer"), session.start("ops", "worker", "desk")
+        sequencer = session.start("ops", "worker", "sequencer")
+        _ = session.start("ops", "worker", "desk")
         session.send_unchanged(first)
         # More journal records than a new sequencer reads to find its position.
         for n in range(100):

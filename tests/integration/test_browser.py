@@ -160,7 +160,8 @@ def test_a_confirmation_is_for_the_trade_that_was_shown(page: Page, kafka: Kafka
     expect(tile(page, "Age of data")).to_have_text(re.compile(r"\d"))
     request_trade(kafka, "long", HOSTILE)
     page.get_by_role("link", name="1 trade to confirm").press("Enter")
-    trades, dialog = card(page, "Trades to confirm"), page.get_by_role("dialog")
+    trades = card(page, "Trades to confirm")
+    dialog = page.get_by_role("dialog")
     press(trades, "Confirm…")
     assert_accessible_now(page)
     (first,) = entries(kafka, control.TradeRequested)
@@ -207,7 +208,8 @@ def test_hostile_texts_are_shown_as_text_and_can_be_accepted_or_rejected(page: P
 def test_a_kill_without_a_worker_is_not_called_done_and_is_sent_once(tab: Page, kafka: Kafka) -> None:
     with serving(kafka=kafka) as server, closing(tab.context):
         server.log_in(tab)
-        book, dialog = card(tab, "live btc"), tab.get_by_role("dialog")
+        book = card(tab, "live btc")
+        dialog = tab.get_by_role("dialog")
         with sequencing(kafka, BOOK), deciding(kafka, BOOK):
             request_changes(KafkaLog(kafka), [BOOK], "test")
             expect(book).to_be_visible()

@@ -33,7 +33,8 @@ from tests.support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.nightly
 
-BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
+BTC = "BTC/USD@synthetic"
+ETH = "ETH/USD@synthetic"
 
 
 def holdings(kafka: Kafka, book: str) -> dict[str, Decimal]:
@@ -134,7 +135,8 @@ def test_a_new_release_keeps_positions_and_each_release_audits_its_part(kafka: K
             assert session.send_events(events, pause_s=0.01, limit=20)
             session.wait_until_settled(book)
         session.stop(first)
-        before, ordered = holdings(kafka, "alpha"), entries(kafka, "alpha")
+        before = holdings(kafka, "alpha")
+        ordered = entries(kafka, "alpha")
         session.root = other_release(tmp_path / "release")
         session.start("live", "--worker", "a")
         seq = session.processed_seq(book)

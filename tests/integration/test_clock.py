@@ -81,7 +81,8 @@ def trade(kafka: Kafka, number: int, at: int) -> None:
 
 @pytest.mark.parametrize("jump", [HOUR, -HOUR])
 def test_a_brief_clock_jump_neither_shifts_the_journal_nor_loses_prices(kafka: Kafka, jump: int) -> None:
-    wall_clock, began = WallClock(), time.time_ns()
+    wall_clock = WallClock()
+    began = time.time_ns()
     with sequencing(kafka, wall_clock) as sequencer:
         for number, offset in enumerate((0, jump, jump, 0)):
             wall_clock.offset = offset
@@ -89,7 +90,8 @@ def test_a_brief_clock_jump_neither_shifts_the_journal_nor_loses_prices(kafka: K
             wait_for(lambda: sum(isinstance(entry, TradeTicked) for entry in journal(kafka)) > number)  # noqa: B023
             entries = sequencer.entries
             wait_for(lambda: sequencer.entries >= entries + 2)  # noqa: B023 - called immediately
-    entries_now, now = journal(kafka), time.time_ns()
+    entries_now = journal(kafka)
+    now = time.time_ns()
     times = [entry.observed_at for entry in entries_now]
     assert times == sorted(times)
     assert began - NS_PER_S < times[0] < times[-1] <= now

@@ -87,7 +87,8 @@ def test_a_manual_trade_is_requested_and_withdrawn(kafka: Kafka, monkeypatch: py
     monkeypatch.setattr("quorum.agents.policy.authority.MAX_DELAY_S", 3600)
     book = make_book(name="btc", risk={"manual_trades": True, "max_price_age_s": 3600})
     with sequencing(kafka, book), deciding(kafka, book):
-        publisher, now = KafkaPublisher(kafka), time.time_ns()
+        publisher = KafkaPublisher(kafka)
+        now = time.time_ns()
         publisher.send(msgspec.structs.replace(bar(1, 100.0), occurred_at=now, observed_at=now))
         publisher.confirm()
         wait_for(lambda: "already flat" in patiently("control", "trade", "btc", BTC, "flat").err)
@@ -218,7 +219,8 @@ def test_flagged_texts_are_listed_and_reviewed_by_id_prefix(kafka: Kafka) -> Non
         # This desk has not flagged them.
         assert "does not wait" in patiently("control", "approve", "btc", "tweet-1", "--operator", "ann").err
         assert "does not wait" in patiently("control", "decline", "btc", "tweet-2", "--reason", "a hoax").err
-    [accepted], [rejected] = entries(kafka, TextAccepted), entries(kafka, TextRejected)
+    [accepted] = entries(kafka, TextAccepted)
+    [rejected] = entries(kafka, TextRejected)
     assert (accepted.operator, accepted.text) == ("ann", "tweet-1")
     assert (rejected.text, rejected.reason) == ("tweet-22", "a hoax")
     assert "tweet" not in quorum("control", "pending", "btc").out

@@ -49,7 +49,9 @@ venue: {{max_volume_pct: 10.0}}
 
 def trades() -> list[Item]:
     """Return a day of trades in Binance's format: a random walk with three long swings, so that the book trades."""
-    rng, price, rows = Random(3), 42_000.0, []
+    rng = Random(3)
+    price = 42_000.0
+    rows = []
     for n in range(TRADES):
         price += rng.gauss(0, 9) + (4 if (n // 480) % 2 else -4)
         at = DAY_NS // NS_PER_MS + n * EVERY_MS

@@ -80,7 +80,8 @@ def duplicates(found: dict[str, list[bytes]]) -> int:
 @pytest.mark.nightly
 @pytest.mark.parametrize("snapshot_every_ns", [0, 10**18])
 def test_a_killed_desk_repeats_only_outputs_after_its_last_progress(kafka: Kafka, snapshot_every_ns: int) -> None:
-    last, rng = publish(kafka, HISTORY, 1), Random(2)
+    last = publish(kafka, HISTORY, 1)
+    rng = Random(2)
     seqs = Counter(event.seq for event in expected() if TOPIC_OF[type(event)] in BY_BOOK)
     at = allowed = 0
     for dies in ("after", "before", "before", "after", "before"):
@@ -107,7 +108,8 @@ def test_a_killed_desk_repeats_only_outputs_after_its_last_progress(kafka: Kafka
 
 @pytest.mark.nightly
 def test_a_desk_that_is_behind_reports_its_progress_once_for_all_records_of_a_fetch(kafka: Kafka) -> None:
-    last, publisher = publish(kafka, HISTORY, 8), KafkaPublisher(kafka)
+    last = publish(kafka, HISTORY, 8)
+    publisher = KafkaPublisher(kafka)
     records = [JournalRecord.of(message) for message in read_back(kafka, JOURNAL, PARTITION, 0)]
     desk = DeskPartition(kafka, PARTITION, [HISTORY.book], publisher)
     desk.process(records[:10])

@@ -156,7 +156,8 @@ def test_a_recreated_topic_causes_no_lost_or_repeated_fills(
     kafka: Kafka, history: History, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorum.streams.workers.paper.executor.LOST_AFTER_S", 1.0)
-    partition, third = partition_of(history.book.name), len(history.journal) // 3
+    partition = partition_of(history.book.name)
+    third = len(history.journal) // 3
     publish(kafka, history, Random(8), end=third)
     first = PaperExecutor(kafka, partition, [history.book])
     with running(first) as ended:

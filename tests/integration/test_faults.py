@@ -46,7 +46,8 @@ def test_faults_cause_no_loss_duplicates_or_divergence(make_broker: Callable[...
 
 
 def test_a_worker_replaced_by_its_namesake_fails_instead_of_hanging(kafka: Kafka) -> None:
-    stopping, joined = threading.Event(), threading.Event()
+    stopping = threading.Event()
+    joined = threading.Event()
     raised: list[BaseException] = []
 
     def join() -> None:

@@ -46,7 +46,9 @@ def rising_bar() -> BarClosed:
 
 
 def test_the_example_agents_feed_a_book_from_framed_bars(kafka: Kafka, tmp_path: Path) -> None:
-    admin, headlines, n = AdminClient(kafka.client()), kafka.name("headlines"), partition_of("mine")
+    admin = AdminClient(kafka.client())
+    headlines = kafka.name("headlines")
+    n = partition_of("mine")
     admin.create_topics([NewTopic(headlines, 1)])[headlines].result()
     (book := tmp_path / "mine.yaml").write_text(BOOK)
     with closing(Session(kafka, tmp_path)) as session, ExitStack() as stack:

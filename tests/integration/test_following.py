@@ -29,11 +29,9 @@ YEAR_S = 365 * 86_400
 
 def publish(kafka: Kafka, run: Run) -> None:
     """Write a simulated session to the topics, as sequencer and desk did long ago."""
-    producer, book, read = (
-        Producer(kafka.client(enable_idempotence=True)),
-        run.journal[0].book,
-        {CONTROL: 0, PAPER_FILLS: 0},
-    )
+    producer = Producer(kafka.client(enable_idempotence=True))
+    book = run.journal[0].book
+    read = {CONTROL: 0, PAPER_FILLS: 0}
     for entry, answers in zip(run.journal, run.answers, strict=True):
         if (topic := TOPICS_OF[type(entry)][-1]) in read:
             producer.produce(kafka.name(topic), encode(replace(entry, seq=0)), partition=0)
@@ -66,7 +64,8 @@ def test_a_window_has_the_positions_orders_and_halts_from_before_it(
         assert (timeline.first_seq > start, timeline.last_seq) == (True, expected.last_seq)
         assert bool(timeline.caveats) == bool(start)
         for seq in range(timeline.first_seq, timeline.last_seq + 1):
-            shown, true = timeline.state_at(seq), expected.state_at(seq)
+            shown = timeline.state_at(seq)
+            true = expected.state_at(seq)
             for field in ("status", "cash", "orders", "breakers", "confirmations", "changed_limits"):
                 assert getattr(shown, field) == getattr(true, field), (seq, field)
             assert [each.quantity for each in shown.instruments] == [each.quantity for each in true.instruments]

@@ -47,7 +47,8 @@ def test_every_batch_that_the_broker_stores_can_be_read(kafka: Kafka) -> None:
 
 def test_a_book_with_a_gap_in_its_journal_does_not_stop_the_fills_of_its_neighbor(kafka: Kafka) -> None:
     history = replayed(1)
-    partition, broken = partition_of(history.book.name), neighbor_of(history.book.name)
+    partition = partition_of(history.book.name)
+    broken = neighbor_of(history.book.name)
     with closing(RawProducer(kafka.bootstrap)) as producer:
         for seq in (1, 3):
             headers = [(name.encode(), value) for name, value in frame_headers(SequencerCheckpoint({broken: seq}), 1)]

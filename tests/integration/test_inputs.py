@@ -22,7 +22,8 @@ def test_a_deleted_topic_is_noticed_and_read_again_from_its_start(
     kafka: Kafka, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(inputs, "CHECK_EVERY_S", 0.2)
-    topics, values = [topic for topic in TOPICS if topic.name == PAPER_FILLS], list[bytes | None]()
+    topics = [topic for topic in TOPICS if topic.name == PAPER_FILLS]
+    values = list[bytes | None]()
 
     def has_read(reader: InputPartitions, value: bytes) -> bool:
         values.extend(record.value for record, _ in reader.poll(0.1))
@@ -31,7 +32,8 @@ def test_a_deleted_topic_is_noticed_and_read_again_from_its_start(
     forge(kafka, PAPER_FILLS, 0, b"1", b"2", b"3")
     with closing(InputPartitions(kafka, topics, {}, "earliest")) as reader:
         wait_for(lambda: has_read(reader, b"3"))
-        admin, name = AdminClient(kafka.client()), kafka.name(PAPER_FILLS)
+        admin = AdminClient(kafka.client())
+        name = kafka.name(PAPER_FILLS)
         admin.delete_topics([name])[name].result(PATIENCE_S)
         with pytest.raises((KafkaError, KafkaException)):  # the sequencer then starts again
             wait_for(lambda: has_read(reader, b"new"))

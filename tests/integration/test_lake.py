@@ -136,7 +136,8 @@ def test_a_transaction_that_was_open_when_the_journal_was_deleted_takes_no_offse
     archived: tuple[Kafka, FolderStore, dict[tuple[str, int], list[KafkaRecord]]],
 ) -> None:
     kafka, store, _ = archived
-    before, name = bounds_of(kafka, PLACES), transactional_id(1, 0)
+    before = bounds_of(kafka, PLACES)
+    name = transactional_id(1, 0)
     sequencer = open_transactions(kafka, name)
     sequencer.begin_transaction()
     sequencer.produce(kafka.name("journal"), b"", partition=1)
@@ -198,7 +199,8 @@ def test_an_interrupted_restore_can_be_resumed(
 
 @pytest.mark.nightly
 def test_other_programs_see_no_filler_in_a_public_topic(target: Kafka, tmp_path: Path) -> None:
-    store, found = FolderStore(tmp_path), segments("ticks", 3)
+    store = FolderStore(tmp_path)
+    found = segments("ticks", 3)
     fill(store, "ticks", 0, found)
     restore(target, store)
     offsets = [record.offset for _, _, records in found for record in records]

@@ -26,7 +26,8 @@ def read(kafka: Kafka, topic: str, partition: int) -> list[Event]:
 
 
 def test_entry_orders_from_an_outage_expire_while_later_ones_trade(kafka: Kafka, tmp_path: Path) -> None:
-    book, partition = write_live_book(tmp_path / "alpha.yaml", "alpha", max_order_delay_s=1), partition_of("alpha")
+    book = write_live_book(tmp_path / "alpha.yaml", "alpha", max_order_delay_s=1)
+    partition = partition_of("alpha")
     session = Session(kafka, tmp_path)
     session.books = [tmp_path / "alpha.yaml"]
     try:

@@ -72,8 +72,11 @@ def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tm
 
 
 def test_an_agents_tools_read_the_journal_and_its_steps_are_logged(kafka: Kafka, tmp_path: Path) -> None:
-    file, session, log = tmp_path / "alpha.yaml", Session(kafka, tmp_path), KafkaLog(kafka)
-    book, session.books = write_live_book(file, "alpha"), [file]
+    file = tmp_path / "alpha.yaml"
+    session = Session(kafka, tmp_path)
+    log = KafkaLog(kafka)
+    book = write_live_book(file, "alpha")
+    session.books = [file]
     (tmp_path / "agent.py").write_text(f"def vote(q):\n q.tools.candles(), q.tools.news()\n return {BUY}")
     analysts = {"models": ["m"], "every_min": 1440, "deadline_s": 600}
     own = {"models": {"m": {"kind": "agent", "code": "agent.py"}}, "analysts": analysts, "consensus": {"agree": 1}}

@@ -47,13 +47,16 @@ account.SimulatedExchange = lambda book: SimulatedExchange(
     replace(book, venue=replace(book.venue, latency_ms=400, taker_bps=7.0, slippage_bps=4.0))
 )
 """
-TICKS, MISSING, PAUSED = 500, range(200, 260), range(330, 400)
+TICKS = 500
+MISSING = range(200, 260)
+PAUSED = range(330, 400)
 
 
 def feed(session: Session) -> Iterator[Row]:
     """Send ten ticks a second of a wave that lasts eight seconds, and yield them all, sent or not."""
     for n in range(TICKS):
-        now, price = time.time_ns(), round(10_000 + 30 * math.sin(n * math.tau / 80), 2)
+        now = time.time_ns()
+        price = round(10_000 + 30 * math.sin(n * math.tau / 80), 2)
         yield trade(BTC, n, now, price, size=100.0, side=0)
         if n in (PAUSED.start, PAUSED.stop):
             session.send_unchanged(command(BookPaused if n in PAUSED else BookResumed, now))
@@ -66,12 +69,15 @@ def feed(session: Session) -> Iterator[Row]:
 
 
 def test_each_planted_effect_shows_in_its_own_part(kafka: Kafka, tmp_path: Path) -> None:
-    path, run, session = tmp_path / "btc.yaml", tmp_path / "live", Session(kafka, tmp_path, WORSE_VENUE)
+    path = tmp_path / "btc.yaml"
+    run = tmp_path / "live"
+    session = Session(kafka, tmp_path, WORSE_VENUE)
     path.write_text(BOOK)
     session.books.append(path)
     try:
         session.start("live")
-        session.wait_for_clocks(book := load_book(path))
+        book = load_book(path)
+        session.wait_for_clocks(book)
         feeding = feed(session)
         ticks = list(islice(feeding, 2))
         session.wait_until_processed(book)

@@ -70,7 +70,8 @@ def prepare(kafka: Kafka, left: str, frames: Frames) -> None:
     as_desk(kafka, BOOK, BookChanged)
     if left:
         FencedLog(kafka, BOOK.name, "test", "secret").append(answers(left))
-    producer, seq = Producer(kafka.producer()), 0
+    producer = Producer(kafka.producer())
+    seq = 0
     for ids, read in frames:
         lines = [encode(replace(each, seq=(seq := seq + 1))) for each in answers(ids)]
         position = SequencerCheckpoint({BOOK.name: seq}, {FILLS: {str(N): read}}, {BOOK.name: ("a",)})
@@ -277,7 +278,9 @@ def test_a_position_that_only_the_desk_knows_is_no_agreement(kafka: Kafka) -> No
 @pytest.mark.parametrize("has_lake", [False, True])
 def test_a_kill_closes_the_position_whose_fills_were_lost(kafka: Kafka, tmp_path: Path, has_lake: bool) -> None:
     with trading(kafka, tmp_path) as session:
-        engine, executor, lake = session.engine, session.executor(PROMPT), tmp_path / "lake"
+        engine = session.engine
+        executor = session.executor(PROMPT)
+        lake = tmp_path / "lake"
         if has_lake:
             with archiving(kafka, FolderStore(lake)):
                 session.wait_for("it has begun", lambda: bool(in_lake(FolderStore(lake), FILLS, N)))

@@ -51,8 +51,10 @@ def session(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> It
 
 @pytest.mark.nightly
 def test_a_book_keeps_its_limits_after_books_was_lost(kafka: Kafka, session: Session) -> None:
-    path, event_log = session.books[0], KafkaLog(kafka)
-    apply, tight = ("books", "apply", str(path), "--yes", "--reason", "test"), load_book(path, [TIGHTER])
+    path = session.books[0]
+    event_log = KafkaLog(kafka)
+    apply = ("books", "apply", str(path), "--yes", "--reason", "test")
+    tight = load_book(path, [TIGHTER])
     live = session.start("live", "--processes", "1")
     session.wait_for_clocks(tight)
     assert patiently(*apply, "--set", TIGHTER).code == 0
@@ -77,7 +79,8 @@ def test_a_book_keeps_its_limits_after_books_was_lost(kafka: Kafka, session: Ses
 
     delete_topics(kafka, [BOOKS])  # no paper executor has read the last change
     create_topics(kafka)
-    executor, seq = PaperExecutor(kafka, partition_of("alpha")), session.processed_seq(tight)
+    executor = PaperExecutor(kafka, partition_of("alpha"))
+    seq = session.processed_seq(tight)
     with running(executor):
         wait_for(lambda: "alpha" in executor.books and executor.books["alpha"].seq == seq)
 
@@ -102,7 +105,8 @@ def test_a_worker_names_a_missing_topic_that_it_has_not_needed_yet(kafka: Kafka,
 
 
 def test_a_failure_is_explained_by_a_missing_topic(kafka: Kafka) -> None:
-    event_log, error = KafkaLog(kafka), UnconfirmedError("not confirmed")
+    event_log = KafkaLog(kafka)
+    error = UnconfirmedError("not confirmed")
     assert event_log.why_failed("desk", error) == "not confirmed"
     delete_topics(kafka, ["portfolio"])
     assert f"no topic {kafka.name('portfolio')};" in event_log.why_failed("desk", error)
@@ -162,7 +166,8 @@ def test_the_status_of_a_lake_shows_what_waits_and_what_is_stuck(kafka: Kafka, t
         assert ended.code == code
         return ended.out + ended.err
 
-    store, publisher = FolderStore(tmp_path / "lake"), TextPublisher(kafka, Random(1))
+    store = FolderStore(tmp_path / "lake")
+    publisher = TextPublisher(kafka, Random(1))
     publisher.ticks(10, partition=0)
     with archiving(kafka, store):
         wait_for(lambda: len(in_lake(store, "ticks", 0)) == 10)

@@ -30,7 +30,8 @@ sys.exit(broker.main())"
 def test_a_background_broker_ends_on_sigterm(tmp_path: Path) -> None:
     if reason := what_is_missing() or ("" if shutil.which("make") else "make not found"):
         pytest.skip(f"no Kafka: {reason}")
-    port, python = free_port(), tmp_path / "python"
+    port = free_port()
+    python = tmp_path / "python"
     python.write_text(PATCHED.format(python=sys.executable, folder=tmp_path, port=port))
     python.chmod(0o755)
     # Without job control, a shell makes its background jobs ignore SIGINT.

@@ -55,7 +55,8 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
 ) -> None:
     monkeypatch.setenv(ENVIRONMENT + "BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv(ENVIRONMENT + "NAMESPACE", kafka.namespace)
-    path, run = tmp_path / "btc.yaml", tmp_path / "run"
+    path = tmp_path / "btc.yaml"
+    run = tmp_path / "run"
     path.write_text(yaml.safe_dump(BOOK))
     book = load_book(path)
     minutes = count((time.time_ns() - at(0)) // NS_PER_MIN + 60)  # exits ignore a bar that ended before the entry

@@ -25,7 +25,8 @@ pytestmark = pytest.mark.nightly
 
 def test_a_new_release_takes_over_150_000_trades(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "SNAPSHOT_EVERY_NS", 0)
-    rag, records = RagSettings(max_trades=150_000, max_age_days=0.1), publish(kafka, HISTORY, 1)
+    rag = RagSettings(max_trades=150_000, max_age_days=0.1)
+    records = publish(kafka, HISTORY, 1)
     old = BookHost(HISTORY.book.name, replace(HISTORY.book, rag=rag))
     old.feed(HISTORY.journal[: records[0]])
     assert old.running.desk

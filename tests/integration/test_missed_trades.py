@@ -40,7 +40,9 @@ def test_a_trade_is_booked_once(
     *, kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, on_kafka: bool
 ) -> None:
     (tmp_path / "real.yaml").write_text(yaml.safe_dump(pinned(REAL_BOOK)))
-    book, embedded, now = load_book(tmp_path / "real.yaml"), EmbeddedLog(tmp_path / "real"), time.time_ns()
+    book = load_book(tmp_path / "real.yaml")
+    embedded = EmbeddedLog(tmp_path / "real")
+    now = time.time_ns()
     engine = MatchingEngine([SPOT], {"USDT": book.cash})
     engine.set_price(SPOT.instrument, PRICE)
     venue = DirectVenue(engine)

@@ -26,11 +26,13 @@ pytestmark = pytest.mark.nightly
 
 def test_a_restarted_worker_keeps_the_features_and_the_session_passes_an_audit(kafka: Kafka, tmp_path: Path) -> None:
     path = write_model(tmp_path, feature="rsi(2)", features={"bar_s": 3_600})
-    book, session = load_book(path), Session(kafka, tmp_path)
+    book = load_book(path)
+    session = Session(kafka, tmp_path)
     session.books.append(path)
 
     def send(hour: int, price: float) -> None:
-        now, length = time.time_ns(), NS_PER_DAY // 24
+        now = time.time_ns()
+        length = NS_PER_DAY // 24
         fields: dict[str, Any] = dict.fromkeys(("open", "high", "low", "close", "volume"), price)
         id = f"{BTC}/bar3600/{(470_000 + hour) * length}"
         session.send_unchanged(

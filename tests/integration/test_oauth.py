@@ -44,7 +44,8 @@ def listener(address: str, keys: Path) -> dict[str, str]:
 def test_all_roles_outlive_their_tokens(
     make_broker: Callable[..., Broker], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    address, keys = f"127.0.0.1:{free_port()}", tmp_path / "keys.json"
+    address = f"127.0.0.1:{free_port()}"
+    keys = tmp_path / "keys.json"
     monkeypatch.setenv("JAVA_TOOL_OPTIONS", f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={keys.as_uri()}")
     book = write_live_book(tmp_path / "alpha.yaml", "alpha")
     with token_server(LIFE_S) as server:

@@ -65,7 +65,9 @@ from tests.support.patience import PATIENCE_S
 from tests.support.schemas.samples import sparse
 
 PASSWORD = "hunter2-Zq9"
-ALL, READ, WRITE = AclOperation.ALL, AclOperation.READ, AclOperation.WRITE
+ALL = AclOperation.ALL
+READ = AclOperation.READ
+WRITE = AclOperation.WRITE
 ROUTES = {
     "channels": {"a": {"kind": "webhook", "url_env": "QUORUM_ALERT_URL"}},
     "routes": [{"to": ["a"], "kinds": ["other", "fill"]}],
@@ -80,7 +82,8 @@ def guarded(_jdk: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Br
     users = dict.fromkeys(("admin", *ROLES), PASSWORD)
     settings = {"allow.everyone.if.no.acl.found": "true", "super.users": "User:ANONYMOUS"}
     with Broker(tmp_path_factory.mktemp("guarded"), users=users, settings=settings) as broker:
-        kafka, all_names = login(broker, "admin"), ((kind, "*") for kind in (TOPIC, GROUP, TRANSACTION))
+        kafka = login(broker, "admin")
+        all_names = ((kind, "*") for kind in (TOPIC, GROUP, TRANSACTION))
         assert compare(kafka, users_of([])).is_open
         rights = [Right(kind, name, ALL) for kind, name in ((ResourceType.BROKER, "kafka-cluster"), *all_names)]
         change(kafka, Differences([rule_of(kafka, right, "admin") for right in rights], [], []))
@@ -232,7 +235,8 @@ def test_workers_wait_for_their_permissions_and_then_trade(
 def test_the_broker_rejects_writes_in_the_name_of_another_role(guarded: Broker, applied: None) -> None:
     """No role can write to the topics of another or open its transactions."""
     for role in ROLES:
-        kafka, refused = login(guarded, role), set[str]()
+        kafka = login(guarded, role)
+        refused = set[str]()
         forger = Producer(kafka.client())
 
         def note(error: Code | None, message: Message, refused: set[str] = refused) -> None:
@@ -260,7 +264,12 @@ class RealSession(VenueSession):
         self._broker = broker
 
     def environment(self, *arguments: str) -> dict[str, str]:
-        role = "venue" if "--venue" in arguments else arguments[2] if arguments else "admin"
+        if "--venue" in arguments:
+            role = "venue"
+        elif arguments:
+            role = arguments[2]
+        else:
+            role = "admin"
         return super().environment() | settings_of(replace(login(self._broker, role), namespace=self.kafka.namespace))
 
     def shown(self) -> BookView:
@@ -304,14 +313,16 @@ def test_the_paper_executors_user_cannot_affect_a_real_book(guarded: Broker, tmp
         session.trade("long")
         session.wait_for("the position has a stop", lambda: bool(session.engine.resting))
         session.wait_until_processed(session.book)
-        before, resting = session.shown(), set(session.engine.resting)
+        before = session.shown()
+        resting = set(session.engine.resting)
         (stop,) = before.projection.orders
 
         hidden = open_transactions(replace(login(guarded, "executor"), namespace=kafka.namespace), "executor-0")
         session.forge("executor", forgeries(stop))
         session.wait_until_processed(session.book)
         after = session.shown()
-        held, had = after.projection, before.projection
+        held = after.projection
+        had = before.projection
         assert (held.positions, list(held.orders), after.alert) == (had.positions, [stop], before.alert)
         assert (held.breakers, after.stopped, held.is_retired, set(session.engine.resting)) == ({}, "", False, resting)
         assert "forged-" not in topic_text(kafka, "journal")

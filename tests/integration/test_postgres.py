@@ -110,9 +110,12 @@ def publish(kafka: Kafka, share: float = 1, *, log: dict[str, list[bytes]] = LOG
     producer.init_transactions(PATIENCE_S)
     producer.begin_transaction()
     for topic, whole in log.items():
-        lines, size = whole[: int(len(whole) * share)], 7 if topic == "journal" else 1
+        lines = whole[: int(len(whole) * share)]
+        size = 7 if topic == "journal" else 1
         for at in range(0, len(lines), size):
-            frame, partition, headers = lines[at : at + size], 0, None
+            frame = lines[at : at + size]
+            partition = 0
+            headers = None
             if topic == "journal":
                 last = json.loads(frame[-1])
                 partition = partition_of(last["book"])
@@ -225,7 +228,8 @@ def test_columns_accuracy_and_documented_queries_agree_with_the_log(dsn: str) ->
                 assert row[name] == event[name] or float(row[name]) == float(event[name])
 
     outcomes = logged()["prediction_outcomes"]
-    symbol, last = outcomes[0]["instrument"].partition("@")[0], max(each["observed_at"] for each in outcomes)
+    symbol = outcomes[0]["instrument"].partition("@")[0]
+    last = max(each["observed_at"] for each in outcomes)
     outcomes = [each for each in outcomes if each["instrument"].startswith(symbol) and each["observed_at"] < last]
     rows = query(
         dsn, "SELECT * FROM ml.calculate_prediction_accuracy(%s, until => to_timestamp(%s))", symbol, last / 1e9

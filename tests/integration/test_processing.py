@@ -127,7 +127,8 @@ def test_killed_workers_neither_lose_nor_change_bars(kafka: Kafka, tmp_path: Pat
     trades = [trade(KEYS[n % 3], n, n * NS_PER_S // 2, price=100.0 + n % 13, size=0.1) for n in range(20_000)]
     end = list(quotes(AT + 20_000 * NS_PER_S // 2 + 60 * NS_PER_MIN + LATENESS_NS))
     expected = by_id(event for ns in INTERVALS.values() for event in bar_events(bars_of(table(trades), ns)))
-    session, before = Session(kafka, tmp_path), 0
+    session = Session(kafka, tmp_path)
+    before = 0
 
     def has_more() -> bool:
         return len(by_id(published(kafka, "bars"))) > before
@@ -164,7 +165,8 @@ def hours_ago(hours: int) -> int:
 def test_without_offsets_bars_continue_after_the_newest(
     kafka: Kafka, hours: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    began, end = hours_ago(hours), hours_ago(1)
+    began = hours_ago(hours)
+    end = hours_ago(1)
     times = enumerate(range(began - AT, end - AT, 13 * NS_PER_S))
     trades = [trade(KEYS[n % 2], n, at, price=100.0 + n % 13, size=0.1) for n, at in times]
     bars = [bar for ns in INTERVALS.values() for bar in bar_events(bars_of(table(trades), ns))]
@@ -176,7 +178,8 @@ def test_without_offsets_bars_continue_after_the_newest(
     wanted = by_id(bar for bar in bars if bar.occurred_at > end - 21 * NS_PER_HOUR)
     with working(kafka, "bars", start="latest"):
         wait_for(lambda: by_id(published(kafka, "bars")).keys() >= wanted.keys())
-    events, whole = published(kafka, "bars"), by_id([*bars, of_a_feed])
+    events = published(kafka, "bars")
+    whole = by_id([*bars, of_a_feed])
     assert all(event == whole[event.id] for event in events)
     assert len(events) - len(by_id(events)) <= 1
     assert "continuing from the newest published result" in caplog.text

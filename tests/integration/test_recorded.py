@@ -64,7 +64,8 @@ ROLES = ("sequencer", "desk", "strategy", "gateway", "executor")
 SNAPSHOTS_EVERY_5_S = "from quorum.streams.workers.desk import worker as desk; desk.SNAPSHOT_EVERY_NS = 5 * 10**9"
 """Lets a killed desk resume from a snapshot instead of the start of the journal."""
 Command = BookPaused | BookResumed | TradeConfirmed | TradeDeclined | KillSwitchPulled | RulesChanged
-STEPS, STEP_S = 400, 0.1
+STEPS = 400
+STEP_S = 0.1
 """Number of steps in the session and seconds per step. Each book's recording is divided evenly over the steps."""
 MIN_RESUME_OFFSET = 60
 """Offset in a journal partition by which snapshots have long been saved."""
@@ -95,14 +96,13 @@ def span(start: str, end: str) -> dict[str, Any]:
     return {"start_ns": start_ns, "end_ns": end_ns}
 
 
-APRIL_2018, JANUARY_2022 = span("2018-04-11", "2018-04-18"), span("2022-01-01", "2022-02-01")
-PERP, SPOT, BTC, ETH, UNNAMED = (
-    "BTC/USDT@binance-perp",
-    "BTC/USDT@binance-spot",
-    "BTC/USD@bitfinex",
-    "ETH/USD@bitfinex",
-    "BTC/PERP@unnamed",
-)
+APRIL_2018 = span("2018-04-11", "2018-04-18")
+JANUARY_2022 = span("2022-01-01", "2022-02-01")
+PERP = "BTC/USDT@binance-perp"
+SPOT = "BTC/USDT@binance-spot"
+BTC = "BTC/USD@bitfinex"
+ETH = "ETH/USD@bitfinex"
+UNNAMED = "BTC/PERP@unnamed"
 RECORDINGS = {
     "binance-2024": [
         Recording(
@@ -219,7 +219,9 @@ class Supervisor:
     """One worker of each role, and the faults injected into them."""
 
     def __init__(self, session: Session, books: Sequence[Book], broker: Broker) -> None:
-        self._session, self._books, self._broker = session, books, broker
+        self._session = session
+        self._books = books
+        self._broker = broker
         self._workers: dict[str, subprocess.Popen[bytes]] = {}
         self._since: dict[str, float] = {}
         for role in ROLES:
@@ -280,7 +282,8 @@ def write_book(folder: Path, name: str) -> Book:
 
 def spread(events: Sequence[Event]) -> list[tuple[int, Event]]:
     """Return each event with the step in which it is sent, proportional to its own time."""
-    first, last = events[0].observed_at, events[-1].observed_at
+    first = events[0].observed_at
+    last = events[-1].observed_at
     return [((event.observed_at - first) * (STEPS - 1) // (last - first), event) for event in events]
 
 
@@ -303,7 +306,8 @@ def play(session: Session, feeds: dict[str, list[Event]], supervisor: Supervisor
     steps: list[list[Event]] = [[] for _ in range(STEPS)]
     for step, event in merge(*map(spread, feeds.values()), key=itemgetter(0)):
         steps[step].append(event)
-    start, sent = time.monotonic(), 0
+    start = time.monotonic()
+    sent = 0
     for n, events in enumerate(steps):
         if n in script:
             script[n]()
@@ -327,7 +331,8 @@ def wait_until_settled(session: Session, books: Sequence[Book], inputs: dict[str
             tail.read()
         now = [(tail.seq, len(tail.answered)) for tail in tails.values()]
         if now != seen:
-            seen, since = now, time.monotonic()
+            seen = now
+            since = time.monotonic()
         is_complete = all(
             sent_ids[name] <= tail.inputs and tail.ordered <= tail.answered and tail.seq <= tail.processed
             for name, tail in tails.items()
@@ -353,7 +358,8 @@ def by_feed(events: Iterable[Event]) -> dict[tuple[str, str], list[Event]]:
 
 def digest_in_one_batch(book: Book, entries: Sequence[Event]) -> str:
     """Process a journal in one batch, not entry by entry like the audit; return the log's digest."""
-    host, log = BookHost(book.name), MemoryLog()
+    host = BookHost(book.name)
+    log = MemoryLog()
     log.derived(host.software_event(entries[0].observed_at))
     for entry in entries:
         log.journal(entry)
@@ -411,14 +417,16 @@ def test_recorded_weeks_with_restarts_and_commands_replay_identically(
     assert not refused, "every input is taken"
     types = Counter[str]()
     for book in books:
-        run, done = tmp_path / "runs" / book.name, exported[book.name]
+        run = tmp_path / "runs" / book.name
+        done = exported[book.name]
         audited = audit(run)
         crashes = sum("without shutting down" in each.text for each in RunDir(run).events("alerts", AlertRaised))
         assert crashes <= supervisor.restarts, "at most one warning for each restart"
         assert audited.journal_entries == done.journal_entries
         assert audited.derived_events == done.derived_events - 1 - crashes, "all but the software's version and crashes"
         assert audited.trusted[-1].endswith("are not rebuilt: 1")
-        entries, derived = events_of(run, [JOURNAL]), events_of(run, DERIVED_TOPICS)
+        entries = events_of(run, [JOURNAL])
+        derived = events_of(run, DERIVED_TOPICS)
         assert digest_in_one_batch(book, entries) == done.log_sha256, "the same log, however its journal is cut"
         assert by_feed(entries) == by_feed(inputs[book.name]), "none lost, doubled, changed or moved"
         answered = {entry.order for entry in entries if isinstance(entry, OrderAnswer)}

@@ -48,7 +48,10 @@ from tests.support.integration.lakes import TextPublisher, archiving, in_lake, o
 from tests.support.integration.session import write_live_book
 from tests.support.patience import wait_for
 
-BOOK, INSTRUMENT, PORTFOLIO, MINUTES = "alpha", "BTC/USD@synthetic", "portfolio", 120
+BOOK = "alpha"
+INSTRUMENT = "BTC/USD@synthetic"
+PORTFOLIO = "portfolio"
+MINUTES = 120
 N = partition_of(BOOK)
 
 
@@ -56,8 +59,10 @@ class Life:
     """The topics of a book that got a trade every minute, and saved its states every ten."""
 
     def __init__(self, folder: Path, software: Software | None = None) -> None:
-        self.store, self.topics = FolderStore(folder / "lake"), defaultdict[str, list[KafkaRecord]](list)
-        self._book, host = write_live_book(folder / "alpha.yaml", BOOK), BookHost(BOOK)
+        self.store = FolderStore(folder / "lake")
+        self.topics = defaultdict[str, list[KafkaRecord]](list)
+        self._book = write_live_book(folder / "alpha.yaml", BOOK)
+        host = BookHost(BOOK)
         host.software = software or host.software
         account = PaperBook(BOOK, self._book)
         self.topics[PAPER_FILLS].append(kafka_record(0, pause(0)))
@@ -65,10 +70,13 @@ class Life:
             for event in (*host.feed(entries), host.processed()):
                 self._add(event)
             position = SequencerCheckpoint({BOOK: host.seq}, {TARGETS: {str(N): 7}, FILLS: {str(N): 7}})
-            headers, value = packed(frame_headers(position, len(entries))), pack([*map(encode, entries)])
+            headers = packed(frame_headers(position, len(entries)))
+            value = pack([*map(encode, entries)])
             self.topics[JOURNAL].append(KafkaRecord(2 * minute, host.now // NS_PER_MS, 1, None, headers, value))
             if minute and minute % 10 == 0:
-                saved, account.seq, account.now = host.saved(), host.seq, host.now
+                saved = host.saved()
+                account.seq = host.seq
+                account.now = host.now
                 self._add(replace(saved, state=saved.state[:100]), 2 * minute + 1)
                 self._add(replace(saved, state=saved.state[100:], key=f"{BOOK}{PIECE}1"), 2 * minute + 1)
                 self._add(account.saved(Offsets(journal=2 * minute + 1, progress=minute + 1, fills=1)))
@@ -143,7 +151,8 @@ def test_sequencer_and_gateway_do_not_start_over_and_a_second_restore_adds_nothi
     questions = life.topics[REQUESTS]
     questions.append(kafka_record(len(questions), pause(0)))
     store = life.archive({PORTFOLIO: 113})
-    first, second = restore(kafka, store), restore(kafka, store)
+    first = restore(kafka, store)
+    second = restore(kafka, store)
     assert [(each.records, each.there) for each in second] == [(0, each.records) for each in first]
     assert bounds_of(kafka, [(TARGETS, N), (FILLS, N)]) == {(TARGETS, N): (0, 7), (FILLS, N): (0, 0)}
     with Reader(kafka, group="gateway") as reader:
@@ -167,7 +176,8 @@ def test_an_added_partition_is_archived_and_restored(kafka: Kafka, tmp_path: Pat
 
 @pytest.mark.nightly
 def test_fillers_reach_no_new_lake_and_mislead_no_search_by_time(kafka: Kafka, tmp_path: Path) -> None:
-    old, new = FolderStore(tmp_path / "old"), FolderStore(tmp_path / "new")
+    old = FolderStore(tmp_path / "old")
+    new = FolderStore(tmp_path / "new")
     fill(old, JOURNAL, 0, segments(JOURNAL, 3))
     restore(kafka, old)
     records = in_lake(old, JOURNAL, 0)
@@ -180,7 +190,8 @@ def test_fillers_reach_no_new_lake_and_mislead_no_search_by_time(kafka: Kafka, t
 
 @pytest.mark.nightly
 def test_restores_a_compacted_topic_whose_start_was_never_archived(kafka: Kafka, tmp_path: Path) -> None:
-    store, found = FolderStore(tmp_path), segments("notices", 2)[1:]
+    store = FolderStore(tmp_path)
+    found = segments("notices", 2)[1:]
     fill(store, "notices", 0, found)
     restore(kafka, store)
     assert on_kafka(kafka, "notices", 0) == found[0][2]

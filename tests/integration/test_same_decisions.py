@@ -85,7 +85,8 @@ def script(start: int) -> Iterator[Step]:
     }
     yield settings(start)
     for second in (each for each in range(1, SECONDS) if not 26 < each < 33):
-        at, price = start + second * NS_PER_S, 1_000.0 + min(second, 16) - 3 * max(second - 16, 0)
+        at = start + second * NS_PER_S
+        price = 1_000.0 + min(second, 16) - 3 * max(second - 16, 0)
         yield at, None
         yield (trade := step(at + NS_PER_MS, TradeTicked, BTC, price=price, size=1e6))
         if second == 3:
@@ -104,12 +105,14 @@ def script(start: int) -> Iterator[Step]:
 
 def play_embedded(event_log: EmbeddedLog, start: int) -> list[Step]:
     """Play the script with the book's real voters, and return it with their verdicts."""
-    rig, recorded = Rig(event_log, start), list[Step]()
+    rig = Rig(event_log, start)
+    recorded = list[Step]()
     gateway = EmbeddedGateway(event_log, lambda: rig.now, [BOOK])
     verdicts: list[Event] = []
 
     def play(at: int, event: Event | None) -> None:
-        rig.now, seq = at, -1
+        rig.now = at
+        seq = -1
         recorded.append((at, event))
         if event:
             rig.send(event)
@@ -144,18 +147,23 @@ class Roles:
     """Sequencer, desk and paper executor on a broker."""
 
     def __init__(self, kafka: Kafka, now: int, stack: ExitStack) -> None:
-        self.now, self._released_at, partition = now, 0, partition_of(BOOK.name)
-        self._publisher, self._sent = KafkaPublisher(kafka, lambda: self.now), 0
+        self.now = now
+        self._released_at = 0
+        partition = partition_of(BOOK.name)
+        self._publisher = KafkaPublisher(kafka, lambda: self.now)
+        self._sent = 0
         self._registry = stack.enter_context(closing(Registry(KafkaLog(kafka))))
         self._sequencer = Sequencer(
             kafka, partition, self._registry, start="earliest", clock=lambda: self.now, latest=lambda: self.now
         )
         self._journal = stack.enter_context(Reader(kafka, {(JOURNAL, partition): 0}))
-        self._desk, self._decided = DeskPartition(kafka, partition, (), self._publisher), 0
+        self._desk = DeskPartition(kafka, partition, (), self._publisher)
+        self._decided = 0
         self._executor = PaperExecutor(kafka, partition, clock=lambda: self._released_at)
         self._sequence = stack.enter_context(closing(self._sequencer.turns())).__next__
         self._execute = stack.enter_context(closing(self._executor.turns())).__next__
-        self._taken, process = 0, self._sequencer._process
+        self._taken = 0
+        process = self._sequencer._process
 
         def counting(*given: Any) -> None:
             self._taken += 1
@@ -165,7 +173,8 @@ class Roles:
 
     def play(self, at: int, event: Event | None) -> None:
         """Move the clock, send the input, and take turns until nothing more follows."""
-        self.now, sequencer = at, self._sequencer
+        self.now = at
+        sequencer = self._sequencer
         if event:
             self._publisher.publish([event])
             self._sent += 1
@@ -178,7 +187,8 @@ class Roles:
             self._round()
 
     def _round(self, *, releases: bool = True) -> None:
-        sequencer, executor = self._sequencer, self._executor
+        sequencer = self._sequencer
+        executor = self._executor
         until(lambda: self._taken == self._sent + executor.fills, self._sequence)
         until(lambda: self._decided == sequencer.entries, self._decide)
         until(lambda: BOOK.name in executor.books and executor.books[BOOK.name].seq == self._decided, self._execute)
@@ -198,7 +208,8 @@ def _same_moments(monkeypatch: pytest.MonkeyPatch) -> None:
 
     Otherwise Kafka has more clock events, since its sequencer cannot ask the desk.
     """
-    append, end_moment = JournalNumbering.append, JournalNumbering.end_moment
+    append = JournalNumbering.append
+    end_moment = JournalNumbering.end_moment
 
     def append_and_end(self: JournalNumbering, event: Event, book: str, now: int, entries: list[Event]) -> None:
         append(self, event, book, now, entries)
@@ -215,7 +226,8 @@ def test_an_embedded_log_and_kafka_decide_the_same(kafka: Kafka) -> None:
     with ExitStack() as stack:
         stack.enter_context(closing(embedded.store))
         stack.enter_context(embedded.store.owned())
-        recorded, roles = play_embedded(embedded, start), Roles(kafka, start, stack)
+        recorded = play_embedded(embedded, start)
+        roles = Roles(kafka, start, stack)
         for step in recorded:
             roles.play(*step)
         kinds = Counter[str]()

@@ -47,9 +47,12 @@ class Secured:
     """A broker with secure listeners, and the files that a client needs."""
 
     def __init__(self, folder: Path) -> None:
-        self.ca, self.certificate, self.key = folder / "ca.pem", folder / "client.pem", folder / "client.key"
+        self.ca = folder / "ca.pem"
+        self.certificate = folder / "client.pem"
+        self.key = folder / "client.key"
         store = self._certify(folder)
-        by_password, by_certificate = free_port(), free_port()
+        by_password = free_port()
+        by_certificate = free_port()
         named = f"SAFE://127.0.0.1:{by_password},MUTUAL://127.0.0.1:{by_certificate}"
         self.broker = Broker(
             folder / "kafka",
@@ -70,7 +73,8 @@ class Secured:
                 "super.users": "User:ANONYMOUS;User:admin;User:CN=client",
             },
         )
-        self.by_password, self.by_certificate = f"127.0.0.1:{by_password}", f"127.0.0.1:{by_certificate}"
+        self.by_password = f"127.0.0.1:{by_password}"
+        self.by_certificate = f"127.0.0.1:{by_certificate}"
 
     def _certify(self, folder: Path) -> Path:
         """Create self-signed certificates for the broker and a client; return the broker's keystore."""
@@ -123,7 +127,8 @@ async def first_record(kafka: Kafka, folder: Path, monkeypatch: pytest.MonkeyPat
 
     monkeypatch.setattr(application.DeskAgent, "process", process)
     app = DeskPart(kafka, "").create_app(data_dir=folder)
-    app.in_worker, app.loop = True, loop
+    app.in_worker = True
+    app.loop = loop
     app.finalize()
     await app.start()
     try:

@@ -70,7 +70,8 @@ def test_a_backlog_keeps_its_timestamps_while_the_clock_waits(
     kafka: Kafka, monkeypatch: pytest.MonkeyPatch, held_bytes: int
 ) -> None:
     monkeypatch.setattr("quorum.streams.workers.sequencer.inputs.MAX_HELD_BYTES", held_bytes)
-    registry, outage_ns = Registry(KafkaLog(kafka), [ALPHA]), 180 * NS_PER_S
+    registry = Registry(KafkaLog(kafka), [ALPHA])
+    outage_ns = 180 * NS_PER_S
     with sequencing(kafka, registry, "alpha", clock=lambda: time.time_ns() - outage_ns):
         wait_for(lambda: bool(entries(kafka, "alpha")))
     down = entries(kafka, "alpha")[-1]
@@ -80,7 +81,8 @@ def test_a_backlog_keeps_its_timestamps_while_the_clock_waits(
     with sequencing(kafka, registry, "alpha"):
         wait_for(is_ticking(kafka, "alpha", started_at))
     after = without_moment_ends(entries(kafka, "alpha")[down.seq :])
-    found, backlog = after[0], after[1 : len(missed) + 1]
+    found = after[0]
+    backlog = after[1 : len(missed) + 1]
     assert isinstance(found, BacklogFound)
     assert found.until >= started_at
     assert found.observed_at == down.observed_at, "it does not move the book's time"
@@ -90,7 +92,9 @@ def test_a_backlog_keeps_its_timestamps_while_the_clock_waits(
 
 
 def test_a_frozen_process_catches_up_before_its_clock_continues(kafka: Kafka) -> None:
-    thaw, frozen, shift_ns = threading.Event(), threading.Event(), 0
+    thaw = threading.Event()
+    frozen = threading.Event()
+    shift_ns = 0
     thaw.set()
 
     def clock() -> int:
@@ -184,7 +188,8 @@ def send_until(kafka: Kafka, make: Callable[[], Event], is_done: Callable[[], bo
 
 def answer(kafka: Kafka, kind: type[BookChanged | BookRetired], book: Book, **fields: str) -> None:
     """Answer like the book's desk."""
-    now, publisher = time.time_ns(), KafkaPublisher(kafka)
+    now = time.time_ns()
+    publisher = KafkaPublisher(kafka)
     envelope = {"id": f"answer-{now}", "key": book.name, "occurred_at": now, "observed_at": now, "book": book.name}
     publisher.send(msgspec.convert(envelope | fields | {"type": kind.__name__}, kind))
     publisher.confirm()
@@ -192,7 +197,8 @@ def answer(kafka: Kafka, kind: type[BookChanged | BookRetired], book: Book, **fi
 
 def test_a_book_starts_changes_and_retires_while_the_sequencer_runs(kafka: Kafka) -> None:
     first = make_book(KEYS[:1], name="new")
-    registry, following = Registry(KafkaLog(kafka)), threading.Event()
+    registry = Registry(KafkaLog(kafka))
+    following = threading.Event()
     registry.load()
     follower = threading.Thread(target=registry.run, args=(following,))
     follower.start()

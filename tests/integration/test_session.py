@@ -60,8 +60,10 @@ def caveats(run: Path) -> list[str]:
 def test_an_archived_session_is_the_one_on_kafka(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(ENVIRONMENT + "BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv(ENVIRONMENT + "NAMESPACE", kafka.namespace)
-    path, lake = tmp_path / "btc.yaml", tmp_path / "lake"
-    book, session = write_live_book(path, "btc"), Session(kafka, tmp_path)
+    path = tmp_path / "btc.yaml"
+    lake = tmp_path / "lake"
+    book = write_live_book(path, "btc")
+    session = Session(kafka, tmp_path)
     session.books.append(path)
     try:
         with archiving(kafka, open_store(str(lake)), every_s=1.0):
@@ -124,7 +126,8 @@ def test_a_bucket_gives_back_the_one_real_fill_without_a_broker(
     monkeypatch.setenv(ENVIRONMENT + "BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv(ENVIRONMENT + "NAMESPACE", kafka.namespace)
     (path := tmp_path / "own.yaml").write_text(OWN)
-    book, store = load_book(path), open_store(s3_lake)
+    book = load_book(path)
+    store = open_store(s3_lake)
     with closing(Session(kafka, tmp_path, NO_BACKLOG)) as session, ExitStack() as stack:
 
         def tick() -> None:
@@ -164,6 +167,7 @@ def test_a_bucket_gives_back_the_one_real_fill_without_a_broker(
     assert [(x["quantity"], x["price"], x["fee"]) for x in Run(s3_lake).fills.to_pylist()] == [(50, 100, 0)]
     for command, *options in (["explain"], ["compare"], ["replay", "--set", "risk.order_pct=1"]):
         assert (result := quorum(command, s3_lake, *options)).code == 0, result
-    store.delete(name := next(store.list("raw/orders/")).key)
+    name = next(store.list("raw/orders/")).key
+    store.delete(name)
     damaged = quorum("audit", s3_lake)
     assert (damaged.code, f"{name} is missing" in damaged.err) == (1, True)

@@ -27,7 +27,8 @@ from tests.support.integration.venues import trading
 from tests.support.patience import PATIENCE_S
 from tests.support.streams.accounts import REAL_BOOK
 
-BTC, SOL = SPOT.instrument, "SOL/USDT@test"
+BTC = SPOT.instrument
+SOL = "SOL/USDT@test"
 WAIT = "--wait", str(PATIENCE_S)
 
 
@@ -38,7 +39,8 @@ def first_kills(kafka: Kafka, book: Book, now: int) -> list[Halt]:
 
 
 def test_the_executor_obeys_only_kills_that_the_desk_would(kafka: Kafka) -> None:
-    book, now = parse_book(REAL_BOOK), time.time_ns()
+    book = parse_book(REAL_BOOK)
+    now = time.time_ns()
     publisher = KafkaPublisher(kafka)
     for key, minutes in (("other", 0), ("real", 60), ("real", -61), ("real", -1)):
         at = now + minutes * NS_PER_MIN
@@ -53,7 +55,8 @@ def test_kill_closes_what_it_can_and_the_rest_is_written_off(kafka: Kafka, tmp_p
         return any(isinstance(event, kind) for event in history(kafka, "real")[0])
 
     with trading(kafka, tmp_path, [SPOT, replace(SPOT, instrument=SOL, base="SOL")]) as session:
-        engine, first = session.engine, session.executor()
+        engine = session.engine
+        first = session.executor()
         session.wait_for("book and venue agree", lambda: has_written(AccountReconciled))
         for key in (BTC, SOL):
             session.trade("long", key)
@@ -87,7 +90,8 @@ def test_kill_closes_what_it_can_and_the_rest_is_written_off(kafka: Kafka, tmp_p
 
 
 def test_a_restarted_executor_leaves_a_kill_to_a_desk_that_has_passed_it(kafka: Kafka) -> None:
-    book, now = parse_book(REAL_BOOK), time.time_ns()
+    book = parse_book(REAL_BOOK)
+    now = time.time_ns()
     publisher = KafkaPublisher(kafka)
     for at in (now - 3 * NS_PER_MIN, now - NS_PER_MIN):
         publisher.send(KillSwitchPulled(id=str(at), key="real", occurred_at=at, observed_at=at, operator="ann"))

@@ -293,8 +293,11 @@ def test_a_redelivered_request_is_not_paid_again(kafka: Kafka) -> None:
 
 
 def test_a_repeated_question_reuses_its_answer_without_a_call(kafka: Kafka) -> None:
-    first, again, after_restart = ask(0, name="first"), ask(0, name="again"), ask(0, name="restarted")
-    other_model, other_words = ask(0, "c"), ask(1)
+    first = ask(0, name="first")
+    again = ask(0, name="again")
+    after_restart = ask(0, name="restarted")
+    other_model = ask(0, "c")
+    other_words = ask(1)
     with running(gateway(kafka, lambda _: BUY)):
         publish(kafka, first)
         wait_for_verdicts(kafka, [first])

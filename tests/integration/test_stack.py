@@ -90,7 +90,8 @@ class Stack(Session):
 
     def up(self) -> dict[str, subprocess.Popen[bytes]]:
         """Start all services and the book, and return those that keep running, once they are healthy."""
-        services, started = self.services, {}
+        services = self.services
+        started = {}
         for name in sorted(services, key=lambda name: len(services.keys() & services[name]["depends_on"])):
             for needed in services.keys() & services[name]["depends_on"]:
                 self.await_health(needed)
@@ -126,7 +127,8 @@ def test_hosted_models_trade_on_news_with_the_keys_in_dotenv(kafka: Kafka, tmp_p
     book["models"] = yaml.safe_load((EXAMPLES / "live-vote.yaml").read_bytes())["models"]
     book["analysts"] |= {"models": ["claude", "gpt"], "deadline_s": 50}
     book |= {"budget": {"per_day_usd": 10}, "text": {"keys": ["BTC"], "sources": ["wire"]}}
-    title, vote = "Bitcoin miners open a plant in Norway", json.dumps(VOTE | {"stop_price": None, "target_price": None})
+    title = "Bitcoin miners open a plant in Norway"
+    vote = json.dumps(VOTE | {"stop_price": None, "target_price": None})
     article = {"source": {"name": "Wire"}, "title": title, "url": "https://example.org/1"}
     article["publishedAt"] = datetime.now(UTC).isoformat()
     with serving() as claude, serving() as gpt, serving() as news:
@@ -160,7 +162,9 @@ def test_hosted_models_trade_on_news_with_the_keys_in_dotenv(kafka: Kafka, tmp_p
 def test_make_live_kafka_trades_and_ctrl_c_stops_everything(tmp_path: Path) -> None:
     if reason := what_is_missing():
         pytest.skip(f"no Kafka: {reason}")
-    port, python, log = free_port(), tmp_path / "python", tmp_path / "make.log"
+    port = free_port()
+    python = tmp_path / "python"
+    log = tmp_path / "make.log"
     python.write_text(IN_FOLDER.format(python=sys.executable, folder=tmp_path, port=port))
     python.chmod(0o755)
     command = ["make", "--no-print-directory", "-o", ".venv/.ready", "live-kafka", f"PY={python}"]

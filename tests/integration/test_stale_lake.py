@@ -47,10 +47,12 @@ class Scene:
     """A book whose first settings are in the lake."""
 
     def __init__(self, kafka: Kafka, folder: Path) -> None:
-        self.kafka, self.store = kafka, FolderStore(folder / "lake")
+        self.kafka = kafka
+        self.store = FolderStore(folder / "lake")
         self.loose = write_live_book(folder / "alpha.yaml", "alpha")
         self.tight = replace(self.loose, risk=replace(self.loose.risk, order_pct=2))
-        self._journal, self._host = Journal(kafka, N), BookHost("alpha")
+        self._journal = Journal(kafka, N)
+        self._host = BookHost("alpha")
         self._journal.open()
         self.decide(change_request(self.loose, "test"))
         self.archive(BOOKS)
@@ -70,7 +72,8 @@ class Scene:
         return starts_of(event_log, loaded_registry(event_log), [self.loose])[0]
 
     def archive(self, topic: str) -> None:
-        chain, records = ManifestChain(self.store, topic, N), on_kafka(self.kafka, topic, N)
+        chain = ManifestChain(self.store, topic, N)
+        records = on_kafka(self.kafka, topic, N)
         first = chain.next() or 0
         chain.commit(first, records[-1].offset + 1, [each for each in records if each.offset >= first])
 
@@ -140,7 +143,8 @@ def test_current_settings_are_restored_although_a_request_waits_for_the_desk(kaf
 def test_a_recreated_topic_is_refused_after_it_has_outgrown_the_lake(
     kafka: Kafka, tmp_path: Path, is_running: bool
 ) -> None:
-    publisher, store = TextPublisher(kafka, Random(1)), FolderStore(tmp_path)
+    publisher = TextPublisher(kafka, Random(1))
+    store = FolderStore(tmp_path)
 
     def recreate() -> None:
         delete_topics(kafka, ["ticks"])
@@ -165,7 +169,8 @@ def test_a_recreated_topic_is_refused_after_it_has_outgrown_the_lake(
 def test_a_chain_continues_after_a_merge_a_restore_and_retention(kafka: Kafka, tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
     TextPublisher(kafka, Random(1)).ticks(10, partition=0)
-    chain, records = ManifestChain(store, "ticks", 0), on_kafka(kafka, "ticks", 0)
+    chain = ManifestChain(store, "ticks", 0)
+    records = on_kafka(kafka, "ticks", 0)
     chain.commit(0, 5, records[:5])
     chain.commit(5, 10, records[5:])
     assert compact(store, "ticks", 0, time.time_ns()).merges
@@ -192,7 +197,8 @@ def test_only_a_compacted_topic_may_lack_archived_records(kafka: Kafka, tmp_path
 
 
 def test_a_restore_asks_to_delete_all_recreated_topics_but_none_that_survived(kafka: Kafka, tmp_path: Path) -> None:
-    scene, lost = Scene(kafka, tmp_path), [BOOKS, PROGRESS]
+    scene = Scene(kafka, tmp_path)
+    lost = [BOOKS, PROGRESS]
     scene.archive(JOURNAL)
     scene.archive(PROGRESS)
     scene.sequence(change_request(scene.tight, "test"))

@@ -107,7 +107,8 @@ def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
 @pytest.mark.nightly
 def test_lists_books_without_a_worker_and_retired_ones_on_request(kafka: Kafka) -> None:
     publisher = KafkaPublisher(kafka)
-    changed, retired = full(BookChanged), full(BookRetired)
+    changed = full(BookChanged)
+    retired = full(BookRetired)
     for name, seq, event in (("new", 1, changed), ("old", 1, changed), ("old", 2, retired)):
         publisher.send(msgspec.structs.replace(event, id=f"{name}{seq}", book=name, key=name, seq=seq))
     publisher.confirm()
@@ -119,7 +120,8 @@ def test_lists_books_without_a_worker_and_retired_ones_on_request(kafka: Kafka) 
 
 
 def test_reads_far_enough_back_for_the_profit_since_midnight(kafka: Kafka) -> None:
-    publisher, now = KafkaPublisher(kafka), time.time_ns()
+    publisher = KafkaPublisher(kafka)
+    now = time.time_ns()
     midnight = now - now % NS_PER_DAY
     for seq, (at, profit) in enumerate([(midnight - NS_PER_DAY // 2, 10), (midnight, 30), *[(now, 25)] * 20], 1):
         marked = msgspec.structs.replace(full(EquityMarked), id=f"m{seq}", book="btc", key="btc", seq=seq)
@@ -197,7 +199,8 @@ def test_the_journal_lag_decides_when_a_worker_is_ready(kafka: Kafka) -> None:
 def test_removes_the_gauges_of_a_retired_book(kafka: Kafka) -> None:
     with sequencing(kafka):
         pass
-    processed, running = {PARTITION: decide(kafka).offset}, [BOOK]
+    processed = {PARTITION: decide(kafka).offset}
+    running = [BOOK]
     lag = JournalLag(kafka, lambda: running, lambda: processed)
     lag.measure()
     assert REGISTRY.get_sample_value("quorum_desk_seq", {"book": BOOK.name}) is not None

@@ -72,8 +72,10 @@ def test_a_restart_with_a_changed_file_needs_no_trust_in_the_old_one_and_loses_n
 ) -> None:
     for name, value in settings_of(kafka).items():
         monkeypatch.setenv(name, value)
-    old, session = write_book(tmp_path, "LONG"), Session(kafka, tmp_path)
-    session.books, events = [tmp_path / "alpha.yaml"], sample_events(old, 2_000)
+    old = write_book(tmp_path, "LONG")
+    session = Session(kafka, tmp_path)
+    session.books = [tmp_path / "alpha.yaml"]
+    events = sample_events(old, 2_000)
 
     def holds_after_a_bar() -> bool:
         session.send_events(events, limit=1)

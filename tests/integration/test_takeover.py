@@ -63,7 +63,8 @@ def test_a_worker_takes_over_the_books_of_a_killed_one(kafka: Kafka, tmp_path: P
 
 
 def test_a_worker_replaces_its_killed_processes(kafka: Kafka, tmp_path: Path) -> None:
-    book, port = write_live_book(tmp_path / "alpha.yaml", "alpha"), free_port()
+    book = write_live_book(tmp_path / "alpha.yaml", "alpha")
+    port = free_port()
     events = sample_events(book, 300)
 
     def page(name: str) -> str:

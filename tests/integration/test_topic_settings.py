@@ -47,7 +47,8 @@ def small(broker: Kafka, monkeypatch: pytest.MonkeyPatch) -> Iterator[Kafka]:
     kafka = replace(broker, namespace=f"test-{secrets.token_hex(4)}.", replicas=1, max_message_bytes=MIN_MESSAGE_BYTES)
     for name, value in settings_of(kafka).items():
         monkeypatch.setenv(name, value)
-    script, admin = quorum("ops", "acl", "--print-topics").out, AdminClient(kafka.client())
+    script = quorum("ops", "acl", "--print-topics").out
+    admin = AdminClient(kafka.client())
     commands = re.findall(r"--topic (\S+) --partitions (\d+) --replication-factor (\d+) (.*)", script)
     new = [NewTopic(t, int(n), int(r), config=dict(re.findall(r"(\S+)=(\S+)", rest))) for t, n, r, rest in commands]
     for answer in admin.create_topics(new, operation_timeout=PATIENCE_S).values():
@@ -65,7 +66,8 @@ def setting_of(kafka: Kafka, topic: str, setting: str) -> str:
 
 def alter(kafka: Kafka, topic: str, setting: str, value: str | None) -> None:
     """Change a topic's setting; with None, to the broker's default."""
-    admin, before = AdminClient(kafka.client()), setting_of(kafka, topic, setting)
+    admin = AdminClient(kafka.client())
+    before = setting_of(kafka, topic, setting)
     entry = ConfigEntry(setting, value, incremental_operation=AlterConfigOpType["SET" if value else "DELETE"])
     admin.incremental_alter_configs(
         [ConfigResource(ResourceType.TOPIC, kafka.name(topic), incremental_configs=[entry])]
@@ -84,7 +86,8 @@ def test_unsafe_settings_stop_a_first_start_but_no_restart(small: Kafka, caplog:
     alter(small, JOURNAL, "retention.ms", None)
     alter(small, "orders", "retention.ms", WEEK)
     alter(small, "orders", "cleanup.policy", "compact")
-    journal, orders = small.name(JOURNAL), small.name("orders")
+    journal = small.name(JOURNAL)
+    orders = small.name("orders")
     command = "kafka-configs.sh $CLUSTER --alter --entity-type topics --add-config"
     expiring = (
         f"topic {journal} and 1 more have retention.ms={WEEK}, which deletes records that a book needs for its whole"
@@ -112,7 +115,8 @@ def test_unsafe_settings_stop_a_first_start_but_no_restart(small: Kafka, caplog:
 
 
 class Holder:
-    name, state = "old", b""
+    name = "old"
+    state = b""
 
     def restore(self, saved: StateSaved) -> bool:
         self.state = saved.state
@@ -120,15 +124,20 @@ class Holder:
 
 
 def test_the_largest_records_fit_into_one_mebibyte(small: Kafka) -> None:
-    partition, random = partition_of("old"), Random(1)
-    books, entry = [f"{n:063}" for n in range(100)], random.randbytes(MAX_RECORD_BYTES + 100)
+    partition = partition_of("old")
+    random = Random(1)
+    books = [f"{n:063}" for n in range(100)]
+    entry = random.randbytes(MAX_RECORD_BYTES + 100)
     offsets = {each.name: {str(n): 10**12 for n in range(32)} for each in TOPICS if each.is_input}
     write_journal(
         small, entry, SequencerCheckpoint(dict.fromkeys(books, 10**12), offsets, dict.fromkeys(books, ("x" * 64,) * 3))
     )
     assert [each.value() for each in read_back(small, JOURNAL, partition, 0)] == [entry]
 
-    snapshots, large, smaller, holder = Snapshots(small), random.randbytes(3_000_000), random.randbytes(10**6), Holder()
+    snapshots = Snapshots(small)
+    large = random.randbytes(3_000_000)
+    smaller = random.randbytes(10**6)
+    holder = Holder()
     for offset, (state, written) in enumerate([(large, large), (smaller, smaller), (large, large[: 2 * 10**6])], 1):
         saved = replace(sparse(StateSaved), key="old", book="old", seq=0, state_sha256=sha256(state).hexdigest())
         snapshots.save(replace(saved, state=written), offset)  # the last one lacks its end, as after a crash
@@ -142,7 +151,8 @@ def test_a_change_under_a_running_book_is_alerted_and_its_kill_switch_survives_a
     small: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     book, _ = (write_live_book(tmp_path / f"{name}.yaml", name) for name in ("old", "new"))
-    channels, routes = {"a": {"kind": "webhook", "url_env": "QUORUM_ALERT_A"}}, tmp_path / "routes.yaml"
+    channels = {"a": {"kind": "webhook", "url_env": "QUORUM_ALERT_A"}}
+    routes = tmp_path / "routes.yaml"
     routes.write_text(yaml.safe_dump({"channels": channels, "routes": [{"to": ["a"]}], "grace_s": 1}))
     hasty = "from quorum.streams.transports.kafka import topic_check; topic_check.EVERY_S = 2"
     with running(HttpReceiver()) as http, closing(Session(small, tmp_path, hasty)) as session:

@@ -87,7 +87,8 @@ class Live(Session):
     """A book that trades by hand, in one process."""
 
     def begin(self, *options: str) -> None:
-        self.books, self._port = [self.folder / "s.yaml"], free_port()
+        self.books = [self.folder / "s.yaml"]
+        self._port = free_port()
         self.books[0].write_text(yaml.safe_dump(BOOK))
         arguments = str(self.books[0]), "--yes", "--worker=a", "--processes=1", f"--metrics-port={self._port}"
         self.worker = self.spawn("live", *arguments, *options, prelude=JOURNAL_TIME)
@@ -173,7 +174,10 @@ def test_all_topics_may_grow_while_a_book_is_down_but_a_stray_command_halts_it(k
 
 
 def test_readers_find_the_records_of_any_number_of_partitions(kafka: Kafka) -> None:
-    cluster, log, ticks, read = Cluster(kafka), KafkaLog(kafka), [trade(1), trade(2)], list[Event]()
+    cluster = Cluster(kafka)
+    log = KafkaLog(kafka)
+    ticks = [trade(1), trade(2)]
+    read = list[Event]()
     delete_topics(kafka, ["ticks"])
     cluster.admin.create_topics([NewTopic(kafka.name("ticks"), 1, 1)])[kafka.name("ticks")].result()
     create_topics(kafka)
@@ -190,7 +194,8 @@ def test_readers_find_the_records_of_any_number_of_partitions(kafka: Kafka) -> N
         wait_for(lambda: has_read(2))
     assert read == [*log.events("ticks", "")] == ticks
     for partition in range(3):
-        send(kafka, newest := trade(3), partition)
+        newest = trade(3)
+        send(kafka, newest, partition)
         assert next(log.newest_of([(TradeTicked, KEY)])) == newest
 
 
@@ -247,7 +252,8 @@ def test_one_look_finds_an_old_transaction_but_no_new_one(kafka: Kafka) -> None:
 
 @pytest.mark.nightly
 def test_a_blocked_partition_is_named_everywhere(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    routes, named = tmp_path / "routes.yaml", "ticks/4 at offset"
+    routes = tmp_path / "routes.yaml"
+    named = "ticks/4 at offset"
     channels = {"a": {"kind": "webhook", "url_env": "QUORUM_ALERT_A"}}
     routes.write_text(yaml.safe_dump({"channels": channels, "routes": [{"to": ["a"]}], "grace_s": 1}))
     with running(HttpReceiver()) as http, closing(Live(kafka, tmp_path)) as live:

@@ -143,10 +143,8 @@ def test_a_placement_of_no_open_order_is_reported_once_and_left_out(kafka: Kafka
     as_desk(kafka, BOOK, OrderRequested)
     (request,) = history(kafka, "real").events
     ended = [replace(sparse(OrderRejected), book="real", key=SPOT.instrument, order=request.id)] * (order == "ended")
-    key, named = (
-        "ETH/USDT@test" if "instrument" in order else SPOT.instrument,
-        order if order == "unknown" else request.id,
-    )
+    key = "ETH/USDT@test" if "instrument" in order else SPOT.instrument
+    named = order if order == "unknown" else request.id
     placed = replace(sparse(PlacementStarted), book="real", key=key, order=named)
     FencedLog(kafka, "real", "test", "secret").append([*ended, placed])
     usable = [request, *ended]
@@ -165,7 +163,8 @@ def test_requests_are_copied_once_and_outlast_their_topic(
 ) -> None:
     monkeypatch.setattr(topics, "MAX_RECORDS", 1)
     old = replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument, reduce_only=True)
-    new, log = replace(old, id="new"), FencedLog(kafka, "real", "test", "secret")
+    new = replace(old, id="new")
+    log = FencedLog(kafka, "real", "test", "secret")
     KafkaPublisher(kafka).publish([old, old, replace(old, id="other", instrument="BTC/USDT@other")])
     log.read()
     KafkaPublisher(kafka).publish([new])
@@ -212,7 +211,8 @@ def test_a_request_that_arrives_behind_a_later_one_is_taken_from_the_history(kaf
     order = replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument)
     first, late, last, new = (replace(order, id=str(n), observed_at=order.observed_at + n) for n in range(4))
     future = replace(order, id="future", observed_at=time.time_ns() + NS_PER_DAY)
-    log, publisher = FencedLog(kafka, "real", "test", "secret"), KafkaPublisher(kafka)
+    log = FencedLog(kafka, "real", "test", "secret")
+    publisher = KafkaPublisher(kafka)
     publisher.publish([first, future, last] if is_in_history else [first, future])
     log.read()
     with closing(log.new_orders()) as orders:
@@ -229,7 +229,8 @@ def test_a_request_that_arrives_behind_a_later_one_is_taken_from_the_history(kaf
 
 
 def test_a_history_that_ends_before_the_journal_is_refused(kafka: Kafka) -> None:
-    producer, partition = Producer({"bootstrap.servers": kafka.bootstrap}), partition_of("real")
+    producer = Producer({"bootstrap.servers": kafka.bootstrap})
+    partition = partition_of("real")
     headers = frame_headers(SequencerCheckpoint(offsets={"fills": {str(partition): 1}}), 0)
     producer.produce(kafka.name("journal"), b"", partition=partition, headers=headers)
     producer.flush()
@@ -281,7 +282,8 @@ def test_resumes_if_fenced_without_a_successor_and_keeps_its_own_limits(
 
 @pytest.mark.nightly
 def test_a_fill_gets_its_stop_while_kafka_is_down(make_broker: Callable[..., Broker]) -> None:
-    broker, health = make_broker(), Health("test")
+    broker = make_broker()
+    health = Health("test")
     kafka = Kafka(bootstrap=broker.bootstrap)
     create_topics(kafka)
     engine = MatchingEngine([replace(SPOT, lookup_s=1)], {"USDT": BOOK.cash})

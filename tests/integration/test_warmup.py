@@ -31,7 +31,8 @@ def test_archived_bars_shorten_the_warm_up_of_a_live_book(
     rows = [bar(INSTRUMENT, minute, 100 + minute % 7) for minute in range(now - 12, now)]
     write(tmp_path / "archive", "bars", table("bars", rows), "test")
     path = tmp_path / "btc.yaml"
-    book, session = write_live_book(path, "btc"), Session(kafka, tmp_path)
+    book = write_live_book(path, "btc")
+    session = Session(kafka, tmp_path)
     session.books.append(path)
 
     def needed() -> list[int]:

@@ -66,7 +66,8 @@ def test_the_float_0_1_becomes_exactly_one_tenth() -> None:
 
 @given(amounts, steps)
 def test_rounds_to_the_nearest_step_or_towards_zero(value: Decimal, step: Decimal) -> None:
-    nearest, floor = Fraction(to_step(value, step)), Fraction(floor_to_step(value, step))
+    nearest = Fraction(to_step(value, step))
+    floor = Fraction(floor_to_step(value, step))
     size = Fraction(step)
     assert nearest % size == floor % size == 0
     assert abs(nearest - Fraction(value)) * 2 <= size

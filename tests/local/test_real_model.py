@@ -45,7 +45,8 @@ def write_book(folder: Path, weights: Path) -> Path:
 def test_the_model_decides_as_the_fallback_and_an_audit_does_not_need_it(
     tmp_path: Path, weights: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    link, run = tmp_path / "model.gguf", tmp_path / "run"
+    link = tmp_path / "model.gguf"
+    run = tmp_path / "run"
     link.symlink_to(weights)
     options = ("--to", "2024-01-01T02:30", "--cassette", tmp_path / "c", "--out", run, "--no-report")
     cpu_s = os.times().children_user

@@ -21,7 +21,8 @@ pytest.importorskip("gguf", reason="`make local-model` builds an environment for
 
 def test_two_days_are_asked_once_and_audited(weights: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     require("llama-server")
-    days, run = ("--from", "2024-03-05", "--to", "2024-03-08"), RunDir(tmp_path / "run")
+    days = ("--from", "2024-03-05", "--to", "2024-03-08")
+    run = RunDir(tmp_path / "run")
     replay = "replay", "nvda.yaml", "--set", "models.small.temperature=0", "--out", run.root
     with sources(tmp_path, monkeypatch) as services, serving("llama-server", weights, tmp_path) as endpoint:
         services.articles.append(Article("2024-03-07T12:00:00Z", "Nvidia restates its revenue"))

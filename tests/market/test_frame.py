@@ -63,5 +63,6 @@ def test_derived_ids_are_rebuilt_instead_of_stored(event: Event) -> None:
 
 
 def test_a_bar_with_a_foreign_id_is_numbered_by_its_opening_time() -> None:
-    derived, foreign = bar(1, 100.0), bar(1, 100.0, id="theirs")
+    derived = bar(1, 100.0)
+    foreign = bar(1, 100.0, id="theirs")
     assert Frame.of_events([foreign], INSTRUMENTS).number == Frame.of_events([derived], INSTRUMENTS).number

@@ -179,9 +179,14 @@ def test_a_book_trades_raw_prices_with_splits_as_it_trades_adjusted_ones(tmp_pat
     found = []
     for ratios in ({}, {day: 4 if day % 2 else 1 / 4 for day in range(11, 120, 7)}):
         (folder := tmp_path / str(len(ratios))).mkdir()
-        random, price, shares, text = Random(1), 400, 1.0, "date,open,high,low,close,volume,split\n"
+        random = Random(1)
+        price = 400
+        shares = 1.0
+        text = "date,open,high,low,close,volume,split\n"
         for n, day in enumerate(DAYS):
-            first, price, shares = price, price + random.randint(-9, 9), shares * ratios.get(n, 1)
+            first = price
+            price = price + random.randint(-9, 9)
+            shares = shares * ratios.get(n, 1)
             prices = (each / shares for each in (first, max(first, price) + 2, min(first, price) - 2, price))
             text += f"{day},{','.join(map(str, prices))},{1e9 * shares},{ratios.get(n, 1)}\n"
         import_text(folder, STOCK, text)
@@ -195,7 +200,8 @@ def test_a_book_trades_raw_prices_with_splits_as_it_trades_adjusted_ones(tmp_pat
             exits={"trail_atr": 1.1, "break_even_atr": 0.6, "take_profit_pct": 3},
         )
         (folder / "rule.py").write_text(rule)
-        equity, run = summary_of(book)["end_equity"], folder / "run"
+        equity = summary_of(book)["end_equity"]
+        run = folder / "run"
         found.append((round(equity), [(e.observed_at, e.side) for e in RunDir(run).events("journal", OrderFilled)]))
         assert quorum("audit", run, *(("--code", folder / "rule.py") if rule else ())).code == 0
         assert quorum("replay", book, "--out", run, "--force").code == 0
@@ -358,11 +364,14 @@ def test_trades_are_listed_and_valued_by_time_when_sessions_overlap(tmp_path: Pa
 @pytest.mark.parametrize("ticker", ["AAPL", "SPY", "IBM"])
 def test_23_years_agree_with_leans_factors(tmp_path: Path, shared_data: Callable[[str], Path], ticker: str) -> None:
     """Both for buy and hold, and for a book's own shares and payments, were these reinvested at the ex-date's close."""
-    lean, name = shared_data("lean/equity/usa"), f"{ticker}/USD@us"
+    lean = shared_data("lean/equity/usa")
+    name = f"{ticker}/USD@us"
     import_lean(tmp_path, lean, ticker)
-    summary, run = replayed(tmp_path, names=[name]), RunDir(tmp_path / "run")
+    summary = replayed(tmp_path, names=[name])
+    run = RunDir(tmp_path / "run")
     _, paid, split, _ = next(csv.reader((lean / f"factor_files/{ticker.lower()}.csv").read_text().split()))
-    (at, closes), held = run.prices()[name], positions(tmp_path)
+    at, closes = run.prices()[name]
+    held = positions(tmp_path)
     payments = [each for each in run.events("orders", CorporateActionApplied) if each.action == "dividend"]
     bought = prod(1 + float(e.cash / e.held) / closes[at.searchsorted(e.observed_at, "right")] for e in payments)
     rise = closes[-1] / closes[0]
@@ -402,7 +411,8 @@ def test_buy_and_hold_is_yahoos_adjusted_close(
 @pytest.mark.slow
 def test_stockbenchs_equal_weights(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
     """Bought at the first open and marked at the closes, without costs; first without dividends, as published."""
-    folder, options = shared_data("stockbench"), ("--instrument", "{symbol}/USD@us", "--into", tmp_path / "archive")
+    folder = shared_data("stockbench")
+    options = ("--instrument", "{symbol}/USD@us", "--into", tmp_path / "archive")
     as_published = "--define", "lot_size=0.0001", "--define", "calendar=none"
     names = json.loads(quorum("import", folder / "prices.parquet", *options, *as_published, "--json").out)["keys"]
     bar = {(row["symbol"], str(row["date"])[:10]): row for row in pq.read_table(folder / "prices.parquet").to_pylist()}
@@ -462,7 +472,8 @@ def test_adjusted_closes_do_not_fall_by_actions_wherever_the_warm_up_ends(tmp_pa
 
 
 def test_a_live_book_learns_adjusted_closes_from_an_archive(tmp_path: Path) -> None:
-    book, now = load_book(only_actions_move(tmp_path)), parse_time(f"{DAYS[8]}T12:00")
+    book = load_book(only_actions_move(tmp_path))
+    now = parse_time(f"{DAYS[8]}T12:00")
     assert now is not None
     scene = Scene(book)
     scene.send(*histories(tmp_path / "archive", book, now, "ann"))

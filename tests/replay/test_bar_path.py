@@ -45,7 +45,8 @@ def backtest(side: int, terms: dict[str, float], *markets: Sequence[str], **sect
     def mirrored(price: float) -> float:
         return 100 + side * (price - 100)
 
-    names, rows = tuple(f"X{k}/USD@x" for k in range(len(markets))), []
+    names = tuple(f"X{k}/USD@x" for k in range(len(markets)))
+    rows = []
     for k, bars in enumerate(markets):
         for count, bar in enumerate(bars):
             first, high, low, last, volume = [*map(float, bar.split()), 1e6][:5]
@@ -64,7 +65,9 @@ def backtest(side: int, terms: dict[str, float], *markets: Sequence[str], **sect
         risk={"order_quantity": 100} | sections.get("risk", {}),
         breakers=sections.get("breakers", {}),
     )
-    log, frame, exchange = Observer(0), frame_of(rows, names), SimulatedExchange(book)
+    log = Observer(0)
+    frame = frame_of(rows, names)
+    exchange = SimulatedExchange(book)
     list(Backtest(book, Data([frame]), RandomModels(0), exchange, log))
     assert violations(book, merged(log.events, frame)) == []
     return Result(
@@ -111,7 +114,8 @@ def test_a_limit_that_a_bar_opens_beyond_fills_at_the_open(side: int, terms: dic
 @pytest.mark.parametrize("latency_ms", [0, 100, 30_000])
 @pytest.mark.parametrize("limit", ["max_drawdown_pct", "max_daily_loss_pct", "max_rolling_loss_pct"])
 def test_marks_and_breakers_see_the_stop_before_the_close(side: int, latency_ms: int, limit: str) -> None:
-    bars, venue = [FLAT, FLAT, FLAT, "100 100 50 50", "50 50 50 50"], {"stop_overrun_pct": 50, "latency_ms": latency_ms}
+    bars = [FLAT, FLAT, FLAT, "100 100 50 50", "50 50 50 50"]
+    venue = {"stop_overrun_pct": 50, "latency_ms": latency_ms}
     found = backtest(side, {"stop": 98}, bars, venue=venue, breakers={limit: 4})
     assert (found.fills[-1], min(found.profits), found.tripped) == ((100, 74), -2600, [])
 
@@ -158,7 +162,8 @@ def test_two_stops_in_one_crash_both_come_before_the_closes(side: int) -> None:
 @both_sides
 @pytest.mark.parametrize("turn", [1, -1], ids=["held first", "held last"])
 def test_a_breaker_at_the_close_does_not_undo_a_limit_entry_within_the_bar(side: int, turn: int) -> None:
-    held, waiting = [FLAT, "100 100 97 98", "98 98 48 48"], [FLAT, FLAT, "100 100 48 48"]
+    held = [FLAT, "100 100 97 98", "98 98 48 48"]
+    waiting = [FLAT, FLAT, "100 100 48 48"]
     found = backtest(side, {"limit": 98}, *(held, waiting)[::turn], breakers={"max_drawdown_pct": 4})
     assert (found.profits[-1], found.tripped) == (-10_000, ["drawdown"])
 

@@ -58,12 +58,16 @@ class Seller:
     """A provider that bills what it answers. A batch ends at the second look, and lists its results backwards."""
 
     def __init__(self, kind: str, root: Path) -> None:
-        self.kind, self.root, self.bill, self.answers = kind, root, Decimal(0), Counter[str]()
+        self.kind = kind
+        self.root = root
+        self.bill = Decimal(0)
+        self.answers = Counter[str]()
         self.batches: list[tuple[dict[str, Any], list[dict[str, Any]]]] = []
         self.bodies: list[dict[str, Any]] = []
         self.uploaded: list[dict[str, Any]] = []
         self.fates: list[str] = []
-        self.looks, self.refusal = Counter[int](), 0
+        self.looks = Counter[int]()
+        self.refusal = 0
         self.step: Callable[[], None] = lambda: None
         self._billing = threading.Lock()
 
@@ -102,7 +106,8 @@ class Seller:
         return self._batch(len(self.batches) - 1)
 
     def _line(self, asked: dict[str, Any]) -> dict[str, Any]:
-        fate, line = self.fates.pop() if self.fates else "", {"custom_id": asked["custom_id"]}
+        fate = self.fates.pop() if self.fates else ""
+        line = {"custom_id": asked["custom_id"]}
         answer = None if fate == "expired" else self._answer(asked.get("body") or asked["params"], "batch", fate)
         if self.kind == "openai":
             error = None if answer else {"code": "batch_expired", "message": "expired"}
@@ -112,7 +117,9 @@ class Seller:
         return line
 
     def _batch(self, n: int) -> object:
-        (asked, lines), has_ended, now = self.batches[n], self.looks[n] > 1, datetime.now(UTC)
+        asked, lines = self.batches[n]
+        has_ended = self.looks[n] > 1
+        now = datetime.now(UTC)
         if self.kind == "openai":
             ended = {"status": "completed", "output_file_id": f"{n}", "error_file_id": f"e{n}"} if has_ended else {}
             fields = {"id": f"{n}", "object": "batch", "created_at": int(time.time()), "status": "in_progress"}
@@ -147,7 +154,8 @@ class Seller:
 
     def booked(self) -> list[Decimal]:
         """Return what the cassette has charged after each of its entries."""
-        costs, totals = dict[str, Decimal](), []
+        costs = dict[str, Decimal]()
+        totals = []
         for _, event in read_cassette(self.root):
             if isinstance(event, ModelCallStarted):
                 costs[event.id] = event.worst_cost_usd
@@ -188,7 +196,8 @@ def test_a_batch_asks_what_a_call_asks_and_is_booked_as_it_is_billed(seller: Sel
 
 def test_no_kill_makes_a_question_cost_twice(seller: Seller, monkeypatch: pytest.MonkeyPatch) -> None:
     """Kill before and after every request about a batch, and before every entry of the cassette."""
-    append, left = CassetteWriter.append, 0
+    append = CassetteWriter.append
+    left = 0
 
     def step() -> None:
         nonlocal left
@@ -201,7 +210,8 @@ def test_no_kill_makes_a_question_cost_twice(seller: Seller, monkeypatch: pytest
 
     monkeypatch.setattr(CassetteWriter, "append", stepped)
     for steps in range(1, 24 if seller.kind == "anthropic" else 28):
-        each, left = serve(Seller(seller.kind, seller.root / str(steps)), monkeypatch), steps
+        each = serve(Seller(seller.kind, seller.root / str(steps)), monkeypatch)
+        left = steps
         each.step = step
         with pytest.raises(Killed):
             each.record()

@@ -27,7 +27,9 @@ from tests.support.agents.builders import at, bar, clock, news
 from tests.support.agents.scene import Scene, all_of, only
 from tests.support.simulation.harness import Observer
 
-ACME, SONY, COIN = "ACME@us", "SONY@jp", "COIN@x"
+ACME = "ACME@us"
+SONY = "SONY@jp"
+COIN = "COIN@x"
 HOURS: dict[str, dict[str, Any]] = {
     "us": {"zone": "America/New_York", "sessions": ["09:30-16:00"], "holidays": ["2024-03-29"]},
     "jp": {"zone": "Asia/Tokyo", "sessions": ["09:00-11:30", "12:30-15:00"]},
@@ -111,7 +113,8 @@ def headline(time: str, title: str = "Roadrunner lifts its forecast") -> Event:
     ],
 )
 def test_schedule(name: str, settings: dict[str, Any], times: str) -> None:
-    book, expected = book_of(name, **settings), [*map(ns, times.split(", "))]
+    book = book_of(name, **settings)
+    expected = [*map(ns, times.split(", "))]
     assert [next_question(book, calendars(book)[0], each + 1) for each in expected[:-1]] == expected[1:]
 
 
@@ -146,7 +149,8 @@ def test_each_market_is_asked_before_its_own_open() -> None:
 
 
 def test_a_late_clock_and_a_restart_leave_the_question_as_in_the_replay() -> None:
-    book, text = book_of(), headline("03-27 11:00")
+    book = book_of()
+    text = headline("03-27 11:00")
     scene = Scene(book)
     scene.send(bars_of(book)[0], text)
     scene.restart()
@@ -155,7 +159,8 @@ def test_a_late_clock_and_a_restart_leave_the_question_as_in_the_replay() -> Non
 
 
 def revenue(year: int, known: str, value: float) -> Event:
-    about, name = ns("12-31", year), "revenue_quarterly"
+    about = ns("12-31", year)
+    name = "revenue_quarterly"
     return SeriesPublished(id=known, key=ACME, occurred_at=about, observed_at=ns(known), name=name, reading=value)
 
 

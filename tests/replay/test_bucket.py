@@ -130,7 +130,8 @@ def test_local_and_remote_lakes_yield_each_archived_event_once(s3_lake: str, tmp
     store = small_lake(tmp_path / "lake")
     upload(tmp_path / "lake", s3_lake)
     traded = book("BTC/USDT@binance")
-    local, remote = open_archive(Path(store.where), traded), open_archive(s3_lake, traded)
+    local = open_archive(Path(store.where), traded)
+    remote = open_archive(s3_lake, traded)
     rows = sequence(local)
     assert len(rows) == 40  # 5 segments of 8 events; the other partition contains duplicates
     assert sequence(remote) == rows

@@ -26,7 +26,8 @@ from tests.support.cli.markets import dates, import_text, summary_of, write_book
 from tests.support.replay import venue
 
 E = TypeVar("E", bound=Event)
-STOCK, OTHER = "ACME/USD@x", "ELSE/USD@x"
+STOCK = "ACME/USD@x"
+OTHER = "ELSE/USD@x"
 JANUARY = ["2024-01-10", "2024-01-11", "2024-01-12", "2024-01-16", "2024-01-17", "2024-01-18"]  # the 15th is a holiday
 JULY_HOURS = [
     f"2024-07-0{day} {hour:02}:30-04:00" for day, end in ((2, 16), (3, 13), (5, 16)) for hour in range(9, end)

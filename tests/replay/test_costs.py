@@ -135,7 +135,8 @@ def test_nights_inside_a_bar_count_from_the_fill(
 
 
 def test_interest_inside_a_long_bar_compounds(tmp_path: Path) -> None:
-    venue, weeks = {"interest": {"USD": {"credit_pct": 36.5}}}, dates("2024-01-08", 4, 7)
+    venue = {"interest": {"USD": {"credit_pct": 36.5}}}
+    weeks = dates("2024-01-08", 4, 7)
     summary = at_five(tmp_path, "LONG", days=weeks, venue=venue, risk={"order_pct": 50}, features={"bar_s": 604_800})
     assert summary["end_equity"] == pytest.approx(50_000 + 50_000 * 1.001**20, abs=0.006)
 

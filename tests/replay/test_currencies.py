@@ -124,7 +124,8 @@ def test_spy_in_a_euro_account_agrees_with_lean(tmp_path: Path, shared_data: Cal
     for day, fill in zip(spy, logged(tmp_path, "journal", OrderFilled), strict=False):
         equity = (100_000 - 250) * euro[day][3] + dollars + held * spy[day][3]
         change = float(fill.quantity) * (1 if fill.side == "buy" else -1)
-        dollars, held = dollars - change * float(fill.price) - float(fill.fee), held + change
+        dollars = dollars - change * float(fill.price) - float(fill.fee)
+        held = held + change
         assert held == pytest.approx(steps.get(int(day[-2:]), 0) * equity / spy[day][3], abs=1)
     assert float(last.total_fees) == pytest.approx(13.70, abs=0.03)
 
@@ -155,12 +156,10 @@ def test_twelve_years_of_real_rates_agree_with_a_plain_cash_book(
     fills = logged(tmp_path, "journal", OrderFilled)
     times, curve = RunDir(tmp_path / "run").curve("equity")
     marks = list(zip(times[1:].tolist(), curve[1:], strict=True))
-    cash, held, last, worst = (
-        defaultdict(float, {home: 100_000.0}),
-        defaultdict[str, float](float),
-        dict[str, float](),
-        0.0,
-    )
+    cash = defaultdict(float, {home: 100_000.0})
+    held = defaultdict[str, float](float)
+    last = dict[str, float]()
+    worst = 0.0
     for at, event in sorted([(fill.observed_at, fill) for fill in fills] + marks, key=lambda each: each[0]):
         if isinstance(event, OrderFilled):
             bought = float(event.quantity) * (1 if event.side == "buy" else -1)
@@ -188,7 +187,8 @@ def test_a_return_counts_each_entry_at_its_own_rate(tmp_path: Path) -> None:
 
 
 def test_the_equity_of_a_fill_has_the_same_interest_whichever_instrument_is_first(tmp_path: Path) -> None:
-    venue, found = {"interest": {name: {"credit_pct": 3, "debit_pct": 9} for name in ("USD", "JPY")}}, []
+    venue = {"interest": {name: {"credit_pct": 3, "debit_pct": 9} for name in ("USD", "JPY")}}
+    found = []
     for listed in ([YEN, SONY], [SONY, YEN]):
         wants = "last or Want(LONG, limit=950)"
         summary_of(in_yen(tmp_path, [100] * 4, [1000, 1000, 900, 900], wants, instruments=listed, venue=venue))

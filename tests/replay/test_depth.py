@@ -70,7 +70,8 @@ def reasons(rows: list[Row], step: int) -> list[str]:
     """Return what a rule that turns on every bar has read of the quotes."""
     names = 'a=series("quote.spread_bps"), b=series("quote.imbalance")'
     code = rule_file("return 1 - last", names, "from quorum.indicators import series")
-    frame, log = frame_of(rows), MemoryLog()
+    frame = frame_of(rows)
+    log = MemoryLog()
     run = Backtest(
         rule_book(code, [COIN]), Data(frame.cut(lo, lo + step) for lo in range(0, len(rows), step)), sink=log
     )

@@ -52,7 +52,8 @@ def first_of(compared: RunComparison) -> str:
 def assert_repeats(run: Path, out: Path) -> None:
     compared = what_if(run, out)
     assert (compared.first, compared.settings, compared.differing_events) == (None, [], 0)
-    before, after = Finished.read(run).summary, Finished.read(out).summary
+    before = Finished.read(run).summary
+    after = Finished.read(out).summary
     assert before.metrics["fills"]
     assert before.log_sha256 == after.log_sha256
 
@@ -70,7 +71,8 @@ def test_no_change_shows_no_difference(example: str, log: str, tmp_path: Path) -
 
 @pytest.mark.nightly
 def test_no_change_shows_no_difference_on_real_data(shared_data: Callable[[str], Path], tmp_path: Path) -> None:
-    bars, archive = shared_data("bars/btc-perp_1m_20211231_20220201.csv"), tmp_path / "archive"
+    bars = shared_data("bars/btc-perp_1m_20211231_20220201.csv")
+    archive = tmp_path / "archive"
     news = shared_data("text/cryptonews_2021_10_to_2022_04.jsonl.gz")
     for given in (("bars", bars, "--instrument", "BTC/USD@perp"), ("news", news, "--key", "BTC")):
         imported = quorum("import", *given, "--into", archive)
@@ -139,10 +141,13 @@ CHANGES: dict[str, list[Any]] = {
 @pytest.mark.sample(8)
 @pytest.mark.parametrize("seed", range(40))
 def test_a_what_if_equals_a_replay_from_scratch(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    draw, end_ns = Random(seed), JANUARY_3 - 36 * 3_600 * 10**9
+    draw = Random(seed)
+    end_ns = JANUARY_3 - 36 * 3_600 * 10**9
     book = book_with(read_settings(EXAMPLES / "btc.yaml"), {path: draw.choice(BOOKS[path]) for path in BOOKS})
     change = WhatIfChange(settings={path: draw.choice(CHANGES[path]) for path in draw.sample(list(CHANGES), 2)})
-    compared = replay_changed(a := replayed(book, tmp_path / "a", end_ns=end_ns), change, b := tmp_path / "b")
+    a = replayed(book, tmp_path / "a", end_ns=end_ns)
+    b = tmp_path / "b"
+    compared = replay_changed(a, change, b)
     alone = replayed(changed_book(book, change), tmp_path / "alone", end_ns=end_ns)
     assert Finished.read(b).summary.log_sha256 == Finished.read(alone).summary.log_sha256
     audit(b)

@@ -75,7 +75,8 @@ def test_batch_size_does_not_change_the_log(mode: str, batch_rows: int) -> None:
 @settings(max_examples=8)
 @given(cut=st.integers(1, 900), batch_rows=st.integers(5, 400))
 def test_a_run_resumed_from_a_checkpoint_completes_the_same_log(cut: int, batch_rows: int) -> None:
-    book, market = book_of(), Market(3)
+    book = book_of()
+    market = Market(3)
     log = MemoryLog()
     first = engine_of(book, log)
     for _ in first.run(_stopping(first, market, batch_rows, cut), market.inputs):
@@ -103,7 +104,8 @@ def _stopping(engine: Engine, market: Market, batch_rows: int, cut: int) -> Iter
 @given(cut=st.integers(100, 900), seed=st.integers(0, 2**32 - 1), noise=st.booleans())
 def test_later_market_data_does_not_change_earlier_decisions(cut: int, seed: int, noise: bool) -> None:
     """Look-ahead check: cutting off or changing later data leaves earlier events unchanged."""
-    book, original = book_of(), Market(4)
+    book = book_of()
+    original = Market(4)
     moment = int(original.number[cut - 1]) + 60_000_000_000
     other = Market(4)
     if noise:
@@ -112,7 +114,8 @@ def test_later_market_data_does_not_change_earlier_decisions(cut: int, seed: int
         other.values[after, :4] *= rng.uniform(0.5, 1.5)
     else:
         other.cut(cut)
-    past, again = _before(usual_log(4), moment), _before(replayed(book, other), moment)
+    past = _before(usual_log(4), moment)
+    again = _before(replayed(book, other), moment)
     assert past == again
     assert past["orders"] or cut < 300
 
@@ -138,7 +141,8 @@ def test_the_hash_seed_does_not_change_the_log(seed: str) -> None:
 
 @pytest.mark.slow
 def test_recorded_verdicts_reproduce_the_log_without_asking_models() -> None:
-    book, market = book_of(), Market(6)
+    book = book_of()
+    market = Market(6)
     log = replayed(book, market)
     verdicts = [e for e in map(decode, log.lines[JOURNAL]) if isinstance(e, VerdictGiven | VerdictFailed)]
     recorded = RecordedVerdicts((f"entry {i}", verdict) for i, verdict in enumerate(verdicts))
@@ -188,7 +192,8 @@ def test_every_order_is_approved_and_no_approval_is_traded_twice() -> None:
 
 
 def test_replays_a_market_without_texts_or_without_prices() -> None:
-    book, market = book_of(), Market(10)
+    book = book_of()
+    market = Market(10)
     market.inputs = []
     assert "verdict-requests" in replayed(book, market).lines
     market.cut(1)
@@ -200,7 +205,9 @@ def test_replays_a_market_without_texts_or_without_prices() -> None:
 
 
 def test_a_stopped_engine_ends_within_a_frame_at_its_last_journal_entry() -> None:
-    book, market, log = book_of(), Market(11), MemoryLog()
+    book = book_of()
+    market = Market(11)
+    log = MemoryLog()
     engine = engine_of(book, log)
     for frame in engine.run(market.frames(100), market.inputs):
         engine.stop = engine.rows >= 500

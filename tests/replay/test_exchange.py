@@ -133,7 +133,8 @@ def test_remembers_only_the_latest_order_ids(monkeypatch: pytest.MonkeyPatch) ->
 
 def test_snapshot_size_does_not_grow_with_past_orders() -> None:
     """A live executor saves a snapshot every 30 seconds and handles no orders meanwhile."""
-    exchange, sizes = SimulatedExchange(book_of()), []
+    exchange = SimulatedExchange(book_of())
+    sizes = []
     for first in (0, REMEMBERED_ORDERS):
         for number in range(first, first + REMEMBERED_ORDERS):
             send(exchange, order(f"{number:032x}", "buy", "0.15"), ns(0))

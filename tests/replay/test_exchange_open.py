@@ -278,14 +278,16 @@ def story(run: Run, names: tuple[str, str]) -> list[tuple[object, ...]]:
 def test_instrument_names_do_not_change_fills_in_a_joint_crash() -> None:
     """The first one's bar breaks the limit, and closes together with the bar that filled the second one."""
     names = ("A/USD@x", "B/USD@x")
-    first, second = market(names), market((names[1], names[0]))
+    first = market(names)
+    second = market((names[1], names[0]))
     assert any(isinstance(event, BreakerTripped) for event in first.events)
     assert not any(isinstance(event, CancelRequested) for event in first.events), "the breaker waits for that fill"
     assert story(first, names) == story(second, (names[1], names[0]))
 
 
 def test_a_pause_at_noon_does_not_undo_an_entry_filled_at_midnight() -> None:
-    names, noon = ("A/USD@x", "B/USD@x"), START + 3 * NS_PER_DAY + NS_PER_DAY // 2
+    names = ("A/USD@x", "B/USD@x")
+    noon = START + 3 * NS_PER_DAY + NS_PER_DAY // 2
     command: dict[str, Any] = {"key": "days", "occurred_at": noon, "observed_at": noon, "operator": "ann"}
     later = command | {"observed_at": noon + 1}  # within one moment, the two would cancel out
     paused = market(names, (BookPaused(id="p", **command), BookResumed(id="r", **later)))
@@ -294,7 +296,8 @@ def test_a_pause_at_noon_does_not_undo_an_entry_filled_at_midnight() -> None:
 
 
 def test_a_cancel_stays_unanswered_if_the_data_ends_before_the_next_bar() -> None:
-    names, noon = ("A/USD@x", "B/USD@x"), START + 3 * NS_PER_DAY + NS_PER_DAY // 2
+    names = ("A/USD@x", "B/USD@x")
+    noon = START + 3 * NS_PER_DAY + NS_PER_DAY // 2
     pause = BookPaused(id="p", key="days", occurred_at=noon, observed_at=noon, operator="ann")
     events = market(names, (pause,), last_day=3).events
     [sent] = [event for event in events if isinstance(event, CancelRequested)]

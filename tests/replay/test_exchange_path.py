@@ -149,7 +149,9 @@ def test_a_bar_gives_the_profit_of_the_worse_of_its_two_paths_trade_by_trade(mon
     differing = 0
     for seed in range(300):
         random = Random(seed)
-        high, low, sent = random.randint(100, 108), random.randint(92, 100), list(brackets(random))
+        high = random.randint(100, 108)
+        low = random.randint(92, 100)
+        sent = list(brackets(random))
         close = random.randint(low, high)
         ways = {profit(list(trades_along(100, *way, close)), sent, close) for way in ((high, low), (low, high))}
         assert profit([bar(0, f"100 {high} {low} {close}")], sent, close) == min(ways), seed

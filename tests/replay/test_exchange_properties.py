@@ -64,7 +64,8 @@ def test_absorbing_a_skipped_row_equals_processing_it(case: Case) -> None:
         for command in case.commands.get(row, ()):
             send(exchange, command, int(frame.observed_at[max(row - 1, 0)]))
         is_skipped = exchange.next_touch(frame, row, row + 1) > row
-        absorbing, answering = SimulatedExchange(case.book), SimulatedExchange(case.book)
+        absorbing = SimulatedExchange(case.book)
+        answering = SimulatedExchange(case.book)
         saved = exchange.snapshot()
         for copy in (absorbing, answering):
             copy.restore(saved)
@@ -192,7 +193,8 @@ def test_fills_pay_their_fee_and_respect_tick_limit_and_trigger_prices(case: Cas
     events, _ = run(case)
     requests = requests_of(case)
     for fill in fills_of(events):
-        request, sign = requests[fill.order], 1 if fill.side == "buy" else -1
+        request = requests[fill.order]
+        sign = 1 if fill.side == "buy" else -1
         rate = Fraction(str(case.venue[f"{fill.liquidity}_bps"])) / 10_000
         assert abs(Fraction(fill.fee) - Fraction(fill.price) * Fraction(fill.quantity) * rate) <= Fraction(1, 2 * 10**8)
         assert fill.price % STEP == 0
@@ -243,7 +245,8 @@ def _best(row: Row, side: str) -> float:
 def test_results_do_not_depend_on_the_thread_decimal_context(case: Case) -> None:
     expected, _ = run(case)
     with localcontext() as context:
-        context.prec, context.rounding = 2, ROUND_UP
+        context.prec = 2
+        context.rounding = ROUND_UP
         found, _ = run(case)
     assert found == expected
 

@@ -15,7 +15,10 @@ from quorum.replay.exchange.tape import Tape, is_covered, is_quoted
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 
 START = 20_000 * NS_PER_DAY
-MINUTES, DAYS, TRADES, QUOTES = [(BAR, NS_PER_MIN)], [(BAR, NS_PER_DAY)], [(TRADE, 0)], [(QUOTE, 0)]
+MINUTES = [(BAR, NS_PER_MIN)]
+DAYS = [(BAR, NS_PER_DAY)]
+TRADES = [(TRADE, 0)]
+QUOTES = [(QUOTE, 0)]
 FEEDS = MINUTES, DAYS, TRADES, QUOTES, TRADES + QUOTES, 9 * TRADES + QUOTES, MINUTES + DAYS, MINUTES + TRADES + QUOTES
 
 
@@ -26,7 +29,8 @@ def see(all_seen: list[Seen], frame: Frame, row: int, day_offsets: list[int]) ->
     if kind == BAR and is_covered(seen, starts_at, length_ns):
         return
     if kind != TRADE or not is_quoted(seen, at):
-        seen.source, seen.unquoted_since = kind, 0
+        seen.source = kind
+        seen.unquoted_since = 0
     elif seen.unquoted_since == 0:
         seen.unquoted_since = at
     bits = VOLUME * (values[4] > 0) | RANGE * (values[1] > values[2])
@@ -37,17 +41,23 @@ def see(all_seen: list[Seen], frame: Frame, row: int, day_offsets: list[int]) ->
     if at > seen.last_at:
         seen.earlier_price = seen.last_price
     seen.last_price = {BAR: values[3], TRADE: values[0], QUOTE: (values[0] + values[1]) / 2}[kind]
-    seen.last_at, seen.next_at, seen.last_bar = at, at + length_ns, values[:3]
+    seen.last_at = at
+    seen.next_at = at + length_ns
+    seen.last_bar = values[:3]
 
 
 def random_frame(random: Random, names: tuple[str, ...], now: int) -> Frame:
     """Return rows with equal times, late ones, gaps, and now and then a volume or a range."""
-    feeds, late = random.choices(FEEDS, k=len(names)), random.choice((0.0, 0.3))
-    ints, values = [], []
+    feeds = random.choices(FEEDS, k=len(names))
+    late = random.choice((0.0, 0.3))
+    ints = []
+    values = []
     for _ in range(random.choice((1, 20, 150, 300))):
         now += random.choices((0, 10, 60, 30_000), (20, 20, 4, 1))[0] * NS_PER_S
-        i, at = random.randrange(len(names)), now - (random.random() < late) * random.choice((10, 90)) * NS_PER_S
-        (kind, length_ns), price = random.choice(feeds[i]), random.uniform(1, 100)
+        i = random.randrange(len(names))
+        at = now - (random.random() < late) * random.choice((10, 90)) * NS_PER_S
+        kind, length_ns = random.choice(feeds[i])
+        price = random.uniform(1, 100)
         has_range, has_volume = (random.random() < 0.04 for _ in range(2))
         ints.append((kind, i, at - length_ns, at, now))
         values.append((price, price + has_range, price, price + has_range / 4, has_volume, length_ns))
@@ -58,15 +68,18 @@ def random_frame(random: Random, names: tuple[str, ...], now: int) -> Frame:
 @pytest.mark.parametrize("seed", range(150))
 def test_a_read_shows_the_same_as_a_loop_over_every_row(seed: int) -> None:
     random = Random(seed)
-    names, now = tuple("abcd"[: random.randint(1, 4)]), START
+    names = tuple("abcd"[: random.randint(1, 4)])
+    now = START
     offsets = random.choices((NEVER, -300 * NS_PER_MIN), k=len(names))
     seen, expected = ([Seen(next_day_at=START + 5 * NS_PER_MIN) for _ in names] for _ in range(2))
     tape = Tape(seen, offsets)
     for _ in range(5):
         frame = random_frame(random, names, now)
-        hi, now = random.choice((0, len(frame) // 9)), frame.observed_at.item(-1)
+        hi = random.choice((0, len(frame) // 9))
+        now = frame.observed_at.item(-1)
         while hi < len(frame):
-            lo, hi = hi, min(len(frame), hi + random.choice((0, 1, 2, 5, 12, 30, 90)))
+            lo = hi
+            hi = min(len(frame), hi + random.choice((0, 1, 2, 5, 12, 30, 90)))
             tape.add(frame, lo, hi)
             for row in range(lo, hi):
                 see(expected, frame, row, offsets)
@@ -83,8 +96,10 @@ def test_a_read_shows_the_same_as_a_loop_over_every_row(seed: int) -> None:
 @pytest.mark.parametrize("count", [1, 10, 500])
 @pytest.mark.parametrize("feed", [MINUTES, TRADES, QUOTES + 3 * TRADES])
 def test_an_order_reads_a_few_rows_however_many_have_passed(feed: list[tuple[int, int]], count: int) -> None:
-    names, (step, instrument) = tuple(map(str, range(count))), np.divmod(np.arange(20_000), count)
-    (kind, length_ns), at = np.array(feed)[step % len(feed)].T, START + step * NS_PER_MIN
+    names = tuple(map(str, range(count)))
+    step, instrument = np.divmod(np.arange(20_000), count)
+    kind, length_ns = np.array(feed)[step % len(feed)].T
+    at = START + step * NS_PER_MIN
     values = np.column_stack((np.ones((len(at), 5)), length_ns))
     tape = Tape([Seen() for _ in names], [NEVER] * count)
     tape.add(Frame(names, kind, instrument, at - length_ns, at, at, values), 0, len(at))

@@ -46,7 +46,8 @@ def test_a_price_rises_and_its_currency_falls_by_a_fifth(
 ) -> None:
     wants = f"FLAT if {is_sold} and bar.close > 1000 else {side}"
     book = in_yen(tmp_path, [100] * 3 + [125] * 3, [1000] * 3 + [1200] * 3, wants, risk={"order_pct": 50}, **changes)
-    summary, mark = summary_of(book), logged(tmp_path, "portfolio", EquityMarked)[-1]
+    summary = summary_of(book)
+    mark = logged(tmp_path, "portfolio", EquityMarked)[-1]
     assert (summary["end_equity"], summary["buy_and_hold"]["total_return_pct"]) == (100_000 + profit, held_pct)
     assert (mark.realised_pnl, mark.unrealised_pnl) == ((profit, 0) if is_sold else (0, profit))
     assert sources(tmp_path).get("exchange rates", 0) == on_rates
@@ -79,7 +80,8 @@ def test_exchanged_cash_earns_no_interest(tmp_path: Path, listed: list[Any], wan
     venue = {"interest": {"USD": {"credit_pct": 36.5}, "JPY": {"debit_pct": 50}}}
     terms: dict[str, Any] = {"instruments": listed, "venue": venue, "risk": {"order_quantity": 5000}}
     summary_of(in_yen(tmp_path, [100] + [200] * 3, [1000] + [990] * 3, wants, **terms))
-    (fill,), last = logged(tmp_path, "journal", OrderFilled), logged(tmp_path, "portfolio", PositionChanged)[-1]
+    (fill,) = logged(tmp_path, "journal", OrderFilled)
+    last = logged(tmp_path, "portfolio", PositionChanged)[-1]
     assert (float(fill.rate), last.balances["JPY"]) == (0.01, 0)
     assert float(last.cash) == pytest.approx((100_000 - 50 * float(fill.price)) * 1.001**2)
 
@@ -100,11 +102,13 @@ def test_twelve_years_of_spy_abroad_agree_with_a_plain_loop(
 ) -> None:
     """The loop takes the days and quantities from the fills, and all prices and rates from Lean's files."""
     spy = import_lean(tmp_path, shared_data("lean/equity/usa/daily/spy.zip"), "SPY@x", "200702", "2019", 1e-4)
-    pair, file = f"{home}USD@fx", shared_data(f"lean/forex/oanda/daily/{home.lower()}usd.zip")
+    pair = f"{home}USD@fx"
+    file = shared_data(f"lean/forex/oanda/daily/{home.lower()}usd.zip")
     rates = import_lean(tmp_path, file, pair, "2007", "2019")
     stock = {"id": "SPY@x", "currency": "USD", "lot_size": 1, "tick_size": None}
     terms: dict[str, Any] = {"currency": home, "risk": {"order_pct": 80}, "venue": {"taker_bps": 5}}
-    wants, listed = "LONG if up > slow else 0.5 if up > 0 else SHORT", [{"id": pair, "traded": False}, stock]
+    wants = "LONG if up > slow else 0.5 if up > 0 else SHORT"
+    listed = [{"id": pair, "traded": False}, stock]
     summary_of(write_book(tmp_path, [], wants, "up=roc(40), slow=roc(80)", instruments=listed, **terms))
 
     def day_of(at: int) -> str:
@@ -113,7 +117,12 @@ def test_twelve_years_of_spy_abroad_agree_with_a_plain_loop(
     fills = [(day_of(each.occurred_at), each) for each in logged(tmp_path, "journal", OrderFilled)]
     times, curve = RunDir(tmp_path / "run").curve("equity")
     marks = {day_of(at - 1): equity for at, equity in zip(times[1:].tolist(), curve[1:], strict=True)}
-    cash, collateral, held, rate, close, errors = 100_000.0, 0.0, 0.0, 1.0, 0.0, []
+    cash = 100_000.0
+    collateral = 0.0
+    held = 0.0
+    rate = 1.0
+    close = 0.0
+    errors = []
     for day in sorted({*spy, *rates}):
         for fill in (each for at, each in fills if at == day):
             bought = float(fill.quantity) * (1 if fill.side == "buy" else -1)
@@ -121,7 +130,8 @@ def test_twelve_years_of_spy_abroad_agree_with_a_plain_loop(
             held += bought
             collateral = max(-held, 0) * spy[day][0]
             cash += (dollars - collateral) / rate
-        rate, close = rates[day][3] if day in rates else rate, spy[day][3] if day in spy else close
+        rate = rates[day][3] if day in rates else rate
+        close = spy[day][3] if day in spy else close
         if day in marks:
             errors.append(abs(cash + (collateral + held * close) / rate - marks[day]))
     assert (len(fills) > 300, len(errors) > 3000, max(errors) < 1e-4) == (True, True, True)

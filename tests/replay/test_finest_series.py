@@ -15,7 +15,8 @@ from tests.support.cli.commands import quorum
 from tests.support.cli.markets import summary_of, write_book
 from tests.support.replay.venue import FLAT, IN_LONG, LONG, Row, Scene, bar, check_scene, order, quote, scenes, trade
 
-COIN, HOURS = "ABC/USD@file", 240
+COIN = "ABC/USD@file"
+HOURS = 240
 RULE = "Want(LONG, stop=bar.close * 0.995, take_profit=bar.close * 1.01) if bar.close > bar.open else FLAT"
 
 
@@ -26,7 +27,8 @@ def replayed(folder: Path, book_hours: int, files: dict[int, range]) -> tuple[li
     for length, covered in files.items():
         lines = ["time,open,high,low,close,volume"]
         for hour in covered[::length]:
-            own, at = prices[6 * hour : 6 * (hour + length)], np.datetime64("2024-01-01T00:00") + 60 * hour
+            own = prices[6 * hour : 6 * (hour + length)]
+            at = np.datetime64("2024-01-01T00:00") + 60 * hour
             lines.append(f"{at}Z,{own[0]},{own.max()},{own.min()},{own[-1]},{length}e9")
         (source := folder / f"{length}h.csv").write_text("\n".join(lines))
         assert quorum("import", source, "--instrument", COIN, "--into", folder / "archive").code == 0

@@ -93,7 +93,9 @@ def hold(bar: Any, last: Any) -> float:
 def by_loop(steps: int) -> float:
     """Return the profit with the first so many frictions."""
     lots, fees, slippage, delay, limits, breakers, votes = (steps > n for n in range(7))
-    equity, rate, slip = float(CASH), 0.002 * fees + 0.0005 * slippage, 0.003 * slippage
+    equity = float(CASH)
+    rate = 0.002 * fees + 0.0005 * slippage
+    slip = 0.003 * slippage
     for first, last in TRADES:
         if votes and first == 7:
             continue
@@ -134,7 +136,8 @@ def test_every_row_equals_a_plain_loop_and_they_add_up_as_printed() -> None:
 
 def test_the_idea_is_the_shifted_signal_times_the_returns() -> None:
     random = np.random.default_rng(1)
-    close, signal = 900 * np.cumprod(random.uniform(0.97, 1.03, 60)), random.integers(0, 2, 60).astype(float)
+    close = 900 * np.cumprod(random.uniform(0.97, 1.03, 60))
+    signal = random.integers(0, 2, 60).astype(float)
     prices = {"open": close * 1.004, "high": close * 1.01, "low": close * 0.99, "close": close, "volume": close * 1e4}
     bars = pa.table({"date": np.busday_offset(np.datetime64("2023-01-02"), np.arange(60)).astype("M8[s]")} | prices)
     run = quorum.backtest(bars=bars, signal=signal, report=False)
@@ -143,8 +146,10 @@ def test_the_idea_is_the_shifted_signal_times_the_returns() -> None:
 
 
 def test_a_friction_that_the_book_lacks_costs_no_replay(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replays, "Backtest", backtest := Mock(wraps=Backtest))
-    run, progress = replayed(hold), Mock()
+    backtest = Mock(wraps=Backtest)
+    monkeypatch.setattr(replays, "Backtest", backtest)
+    run = replayed(hold)
+    progress = Mock()
     frictions_of(Finished.read(run.folder), named=run.book.code, on_progress=progress)
     assert backtest.call_count == 4  # the run, and without delay, the overrun of stops, and lots
     progress.assert_called_with(4, 4)
@@ -212,7 +217,8 @@ def test_the_checks_in_a_strategys_own_file_are_limits() -> None:
 
 
 def test_another_programs_targets_stay() -> None:
-    at, targets = DAY + NS_PER_DAY, (Target(instrument=BTC, legs=(Leg(size=1.0),)),)
+    at = DAY + NS_PER_DAY
+    targets = (Target(instrument=BTC, legs=(Leg(size=1.0),)),)
     stated = TargetsStated(id="1", key="idea", occurred_at=at, observed_at=at, targets=targets, bar_end=at)
     data = {"bars": days([100, 110], [100, 102]), "targets": [archived(stated)]}
     run = replayed(None, data, strategy={"rule": "external"})

@@ -78,7 +78,8 @@ def test_verdicts_on_arbitrary_texts_are_valid_events(content: str, source: str)
 
 
 def test_a_repeated_answer_keeps_nothing_of_the_last_request() -> None:
-    asked, used = [request(n, prompt=(), prompt_sha256=str(n) * 64) for n in range(3)], gateway("ask")
+    asked = [request(n, prompt=(), prompt_sha256=str(n) * 64) for n in range(3)]
+    used = gateway("ask")
     assert [encode(used.answer(one)) for one in asked] == [encode(gateway("ask").answer(one)) for one in asked]
 
 
@@ -176,19 +177,23 @@ def test_a_recorded_answer_past_the_deadline_keeps_its_latency() -> None:
 
 
 def test_requests_with_the_same_prompt_each_get_their_own_answer() -> None:
-    early, late = request(0), request(0, id="late", observed_at=T0 + 60 * NS_PER_MIN)
+    early = request(0)
+    late = request(0, id="late", observed_at=T0 + 60 * NS_PER_MIN)
     verdicts = (verdict(late, action="BUY", id="v2"), verdict(early, id="v1"))
     for order in ((early, late), (late, early)):
         one = gateway("fail", *verdicts)
         actions = {asked.id: one.answer(asked) for asked in order}
-        assert isinstance(first := actions[early.id], VerdictGiven)
-        assert isinstance(second := actions["late"], VerdictGiven)
+        first = actions[early.id]
+        assert isinstance(first, VerdictGiven)
+        second = actions["late"]
+        assert isinstance(second, VerdictGiven)
         assert (first.action, second.action) == ("SELL", "BUY")
 
 
 @pytest.mark.parametrize(("after_min", "action"), [(-5, "SELL"), (0, "SELL"), (30, "SELL"), (60, "BUY"), (90, "BUY")])
 def test_a_new_request_gets_the_latest_earlier_answer_to_its_prompt(after_min: int, action: str) -> None:
-    early, late = request(0), request(0, id="late", observed_at=T0 + 60 * NS_PER_MIN)
+    early = request(0)
+    late = request(0, id="late", observed_at=T0 + 60 * NS_PER_MIN)
     verdicts = (verdict(late, action="BUY", id="v2"), verdict(early, id="v1"))
     asked = request(0, id="stranger", observed_at=T0 + after_min * NS_PER_MIN)
     answer = gateway("fail", *verdicts).answer(asked)

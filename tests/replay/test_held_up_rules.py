@@ -12,7 +12,8 @@ from tests.support.cli.markets import import_bars, import_text, summary_of, writ
 from tests.support.replay.chains import HOURS, RULE
 from tests.support.replay.currencies import logged
 
-FIRST, SECOND = "A/USD@a", "A/USD@b"
+FIRST = "A/USD@a"
+SECOND = "A/USD@b"
 CLOSES = [100.0, 101.0, 104.0, 99.0, 95.0, 98.0] * 5
 HALVES = "Want(0.5, limit=110), Want(0, limit=120)"
 BREAKOUT = "last or [Want(1, trigger=103, stop_pct=2), Want(-1, trigger=97, stop_pct=2)]"

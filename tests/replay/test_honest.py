@@ -122,7 +122,8 @@ def test_a_summary_cannot_excuse_false_facts_by_claiming_other_files(
 
 @pytest.mark.slow
 def test_audit_passes_after_the_run_that_supplied_verdicts_is_replaced(tmp_path: Path) -> None:
-    first, second = run_of(tmp_path / "first"), tmp_path / "second"
+    first = run_of(tmp_path / "first")
+    second = tmp_path / "second"
     run_of(second, verdicts=first)
     assert len(audit(second).trusted) == 2
     run_of(first, end_ns=_end_of(first) - 60 * NS_PER_MIN)
@@ -275,7 +276,8 @@ def test_audit_counts_lost_events_although_an_entry_has_their_number_and_time(tm
     run = live_run(tmp_path)
     path = run / "log" / "orders.jsonl"
     orders = [*map(decode, path.read_bytes().splitlines())]
-    lost, coinciding = replace(orders[0], observed_at=1), replace(orders[-1], id="other")
+    lost = replace(orders[0], observed_at=1)
+    coinciding = replace(orders[-1], id="other")
     for events, error in (
         ([lost, coinciding, *orders], rf"^the journal lacks .* 2 in orders.jsonl.* {DERIVED} other events"),
         (orders[1:], rf"^the log lacks .* 1 in orders.jsonl.* {DERIVED - 1} other events"),

@@ -46,15 +46,20 @@ VOTER = {"models": 1, "analysts": {"every_min": 60}}
 
 def replayed(book: Book, most_delay_ms: int = 0, inputs: Iterable[Event] = ()) -> list[Event]:
     """Return the log. All instruments have the same prices, and delays of their own; a slow clock's are negative."""
-    moves, delays, price, bars = Random(1), Random(2), 100.0, list[BarClosed]()
+    moves = Random(1)
+    delays = Random(2)
+    price = 100.0
+    bars = list[BarClosed]()
     names = tuple(each.id for each in book.instruments)
     for hour in range(1, 240):
-        first, price = price, round(price * (1 + moves.gauss(0, 0.02)), 2)
+        first = price
+        price = round(price * (1 + moves.gauss(0, 0.02)), 2)
         for name in names:
             each = bar(60 * hour, price, max(first, price), min(first, price), name, open=first, interval_s=3600)
             delay = round(delays.uniform(0.01, 1) * most_delay_ms) * NS_PER_MS
             bars.append(replace(each, observed_at=each.observed_at + delay))
-    data, log = Data([Frame.of_events(sorted(bars, key=attrgetter("observed_at")), names)], inputs), MemoryLog()
+    data = Data([Frame.of_events(sorted(bars, key=attrgetter("observed_at")), names)], inputs)
+    log = MemoryLog()
     list(Backtest(book, data, ReplayGateway(book, RecordedVerdicts(), offline_voters(book)), sink=log))
     return [decode(line) for lines in log.lines.values() for line in lines]
 
@@ -107,7 +112,8 @@ def test_a_days_loss_counts_although_another_position_has_no_bar() -> None:
     book = rule_book(rule_file("return LONG"), (BTC, ETH), breakers={"max_daily_loss_pct": 0.5}, **HOURLY)
     bars = [bar(60 * hour, 100.0, key=name, interval_s=3600) for hour in (1, 2) for name in (BTC, ETH)]
     bars += [bar(60 * hour, 90.0, interval_s=3600) for hour in (24, 25)]
-    list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
+    run = Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))]))
+    list(run)
     assert run.desk.restriction_on(run.desk.instruments[BTC], "stop") == "daily_loss"
 
 
@@ -129,14 +135,16 @@ def bad_day(account):
     return Halt("a bad day", 30) if account.equity < 0.997 * account.day_start else None
 """
     book = rule_book(rule_file("return LONG"), **HOURLY | {"risk": {"code": Code.of("risk.py", source)}})
-    assert len(on_time := decisions(book)) > 20
+    on_time = decisions(book)
+    assert len(on_time) > 20
     assert any(minute % 1440 == 0 for minute, *_ in on_time)  # a day's last bar counts for that day
     assert decisions(book, 3000) == on_time
 
 
 @pytest.mark.parametrize("kind", ["spot", "perpetual"])
 def test_a_fill_inside_a_late_bar_comes_before_the_payment_at_its_end(kind: str) -> None:
-    code, venue = rule_file("return Want(SHORT, stop=bar.close * 1.002)"), HOURLY["venue"] | {"borrow_pct": 36.5}
+    code = rule_file("return Want(SHORT, stop=bar.close * 1.002)")
+    venue = HOURLY["venue"] | {"borrow_pct": 36.5}
     book = rule_book(code, [{"id": BTC, "kind": kind}], **HOURLY | {"venue": venue})
     times = map(at, range(480, 14_000, 480))
     rates = [FundingSettled(id=str(t), key=BTC, occurred_at=t, observed_at=t, rate=0.001) for t in times]
@@ -178,22 +186,23 @@ def test_late_bars_change_no_figure(tmp_path: Path, wants: str) -> None:
         (folder := tmp_path / str(delay_ms)).mkdir()
         closes = [100.0 + day % 7 + day / 2 for day in range(60)]
         import_bars(folder, BTC, dates("2024-01-01", 60), closes, f"--delay-ms={delay_ms}")
-        summary, names = summary_of(write_book(folder, [BTC], wants)), ("total_return_pct", "sharpe")
+        summary = summary_of(write_book(folder, [BTC], wants))
+        names = ("total_return_pct", "sharpe")
         return [summary[part][name] for part in ("metrics", "buy_and_hold") for name in names]
 
-    assert all(on_time := figures(0))
+    on_time = figures(0)
+    assert all(on_time)
     assert figures(500) == on_time
 
 
 def test_an_add_that_no_longer_fits_after_the_other_bars_is_sized_again_at_once() -> None:
-    code, risk = (
-        rule_file("return 1 if bar.instrument or bar.hour >= 9 else 0.25"),
-        {"max_exposure_pct": 30, "order_pct": 20},
-    )
+    code = rule_file("return 1 if bar.instrument or bar.hour >= 9 else 0.25")
+    risk = {"max_exposure_pct": 30, "order_pct": 20}
     book = rule_book(code, (BTC, ETH), **HOURLY | {"risk": HOURLY["risk"] | risk})
     rises = ((hour, name, rise * hour) for hour in range(1, 12) for name, rise in ((BTC, 0), (ETH, 1)))
     bars = [bar(60 * hour, 100.0 + rise, key=name, interval_s=3600) for hour, name, rise in rises]
-    list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
+    run = Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))]))
+    list(run)
     assert run.desk.instruments[BTC].position.quantity > 70
 
 
@@ -226,7 +235,8 @@ def test_a_fill_after_a_gap_is_not_valued_at_the_price_before(wants: str, gap: f
     book = rule_book(rule_file(f"return {wants}"), (BTC, ETH), breakers=limits, **HOURLY)
     after = {BTC: gap, ETH: 100.0 if " or " in wants else gap}
     bars = [bar(60 * n, after[x] if n > 5 else 100.0, key=x, interval_s=3600) for n in range(1, 9) for x in after]
-    list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
+    run = Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))]))
+    list(run)
     assert float(run.desk.instruments[BTC].entry_price()) == pytest.approx(gap, abs=0.1)
     assert not run.desk.breakers.restrictions
 
@@ -236,5 +246,6 @@ def test_a_loss_beside_a_silent_position_counts_although_a_fill_comes_before_the
     book = rule_book(code, (BTC, ETH), breakers={"max_drawdown_pct": 0.5}, **HOURLY)
     bars = [bar(60 * hour, 100.0, key=name, interval_s=3600) for hour in (1, 2) for name in (BTC, ETH)]
     bars += [bar(60 * hour, 80.0 if hour == 5 else 100.0, interval_s=3600) for hour in range(3, 8)]
-    list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
+    run = Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))]))
+    list(run)
     assert run.desk.restriction_on(run.desk.instruments[BTC], "stop", "close") == "drawdown"

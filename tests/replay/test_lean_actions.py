@@ -32,7 +32,8 @@ def lean(tmp_path: Path, shared_data: Callable[[str], Path]) -> Lean:
     def replayed(symbol: str, first: str, end: str, wants: str = "LONG", **changes: Any) -> tuple[float, RunDir]:
         import_lean(tmp_path, shared_data("lean/equity/usa"), symbol.partition(".")[0])
         instrument = {"id": f"{symbol}/USD@us", "lot_size": 1, "tick_size": "0.0001"}
-        book, rule = write_book(tmp_path, [], wants, instruments=[instrument], **changes), tmp_path / "rule.py"
+        book = write_book(tmp_path, [], wants, instruments=[instrument], **changes)
+        rule = tmp_path / "rule.py"
         rule.write_text(f"from quorum import Want\n{rule.read_text()}")
         return summary_of(book, "--from", f"{first}T12:00", "--to", f"{end}T01:00")["end_equity"], RunDir(
             tmp_path / "run"
@@ -71,7 +72,8 @@ def test_split_partial_share(lean: Lean, tmp_path: Path) -> None:
 def test_split_equity(lean: Lean) -> None:
     """The same limit. LEAN's rounded factors leave 69 shares, and a rule has none of its other four kinds of entry."""
     terms = {"risk": {"order_quantity": 10}, "strategy": {"limit_expiry_s": 604_800}}
-    (_, run), projection = lean("AAPL", "2014-06-05", "2014-06-12", "Want(LONG, limit=5.0)", **terms), Projection()
+    _, run = lean("AAPL", "2014-06-05", "2014-06-12", "Want(LONG, limit=5.0)", **terms)
+    projection = Projection()
     for event in run.events("orders", OrderRequested, CorporateActionApplied):
         projection.apply(event)
     assert [(each.order.quantity, each.level) for each in projection.working_orders({})] == [

@@ -40,7 +40,8 @@ def test_batch_size_does_not_change_the_log_or_its_digest(
     batch_events: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log_module, "BATCH_EVENTS", batch_events)
-    log, memory = FileLog(tmp_path), MemoryLog()
+    log = FileLog(tmp_path)
+    memory = MemoryLog()
     feed(log)
     feed(memory)
     assert log.close() == memory.sha256() == sha256((GOLDEN / "SHA256SUMS").read_bytes()).hexdigest()
@@ -49,7 +50,8 @@ def test_batch_size_does_not_change_the_log_or_its_digest(
 
 def test_batches_end_with_an_entry_and_are_written_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_module, "BATCH_EVENTS", 2)
-    log, seqs = FileLog(tmp_path), [0]
+    log = FileLog(tmp_path)
+    seqs = [0]
 
     def follow(batch: Mapping[str, list[Event]]) -> None:
         new = sorted(event.seq for events in batch.values() for event in events)

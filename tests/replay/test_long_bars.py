@@ -22,7 +22,8 @@ RETURNS = CLOSES[1:] / CLOSES[:-1] - 1
 def test_ratios_follow_the_bars(tmp_path: Path, first: str, step: int, periods: int, in_a_year: int) -> None:
     import_bars(tmp_path, "W/USD@us", dates(first, len(CLOSES), step), CLOSES.tolist())
     book = write_book(tmp_path, ["W/USD@us"], periods_per_year=periods, features={"bar_s": step * 86_400})
-    summary, deviation = summary_of(book), RETURNS.std(ddof=1)
+    summary = summary_of(book)
+    deviation = RETURNS.std(ddof=1)
     assert summary["buy_and_hold"]["sharpe"] == pytest.approx(RETURNS.mean() / deviation * in_a_year**0.5)
     assert summary["metrics"]["volatility_pct"] == pytest.approx(100 * deviation * in_a_year**0.5, rel=0.02)
     assert read_choice(tmp_path / "run").market == pytest.approx(RETURNS)

@@ -61,7 +61,8 @@ def fills(rows: Sequence[Row], commands: dict[int, list[Command]], pct: float | 
     """Return each fill as `quantity@price`. They must not depend on skipped rows or restarts."""
     book = book_of((replace(STOCK, **settings),), max_volume_pct=pct)
     events = drive(SimulatedExchange(book), [frame_of(rows)], commands, spans=True)
-    restarted, state = [], SimulatedExchange(book).snapshot()
+    restarted = []
+    state = SimulatedExchange(book).snapshot()
     for count, row in enumerate(rows, 1):
         exchange = SimulatedExchange(book)
         exchange.restore(state)
@@ -167,7 +168,8 @@ def replayed(rule: str, rows: Sequence[Row]) -> list[tuple[int, str, float]]:
         risk={"order_quantity": "100", "max_price_age_s": 10**6},
     )
     stock = replace(STOCK, id=BTC, shortable=False, price_limits_pct=(10,), same_day_sale=False)
-    book, log = replace(book, instruments=(stock,), venue=book_of().venue), MemoryLog()
+    book = replace(book, instruments=(stock,), venue=book_of().venue)
+    log = MemoryLog()
     list(engine_of(book, log).run([frame_of(rows, (BTC,))], ()))
     events = [decode(line) for lines in log.lines.values() for line in lines]
     assert not [*all_of(BreakerTripped, events), *all_of(OrderRejected, events)]
@@ -184,11 +186,15 @@ def test_a_trailing_stop_that_was_hit_sells_at_the_next_open() -> None:
 
 def random_market(seed: int, per_day: int) -> tuple[list[Row], list[str]]:
     """Return bars, and the state of the market in each. An odd volume tells the rule to be long."""
-    random, rows, states, price = Random(seed), list[Row](), list[str](), 20.0
+    random = Random(seed)
+    rows = list[Row]()
+    states = list[str]()
+    price = 20.0
     for state in ["open", *random.choices(["open", "up", "down", "suspended"], [5, 1, 1, 1], k=60)]:
         price = round(price * {"up": 1.1, "down": 0.9}.get(state, 1), 2)
         for _ in range(per_day):
-            prices, volume = [price], 0 if state == "suspended" else 1000 + (random.random() < 0.6)
+            prices = [price]
+            volume = 0 if state == "suspended" else 1000 + (random.random() < 0.6)
             if state == "open":
                 first, price = (round(price * random.uniform(0.98, 1.02), 2) for _ in range(2))
                 prices = [first, max(first, price) + 0.01, min(first, price) - 0.01, price]
@@ -201,9 +207,12 @@ def random_market(seed: int, per_day: int) -> tuple[list[Row], list[str]]:
 @pytest.mark.parametrize("seed", range(4))
 def test_a_book_trades_like_a_plain_loop(seed: int, per_day: int) -> None:
     rows, states = random_market(seed, per_day)
-    expected, bought_on = [], None
+    expected = []
+    bought_on = None
     for n in range(1, len(rows)):
-        wants, price, today = rows[n - 1].values[4] % 2, rows[n].values[0], n // per_day
+        wants = rows[n - 1].values[4] % 2
+        price = rows[n].values[0]
+        today = n // per_day
         if bought_on is not None:
             if not wants and today > bought_on and states[n] in ("open", "up"):  # a sale that waits is called off
                 expected.append((n, "sell", price))

@@ -66,7 +66,8 @@ def test_cutting_off_the_future_changes_nothing_that_was_recalled(tmp_path: Path
 
 @pytest.mark.slow
 def test_each_question_is_paid_for_once_even_after_an_interrupt(stub: StubModel, tmp_path: Path) -> None:
-    rules, stopping = book(stub, strategy=RULE, rag=SHOWN), threading.Event()
+    rules = book(stub, strategy=RULE, rag=SHOWN)
+    stopping = threading.Event()
     with pytest.raises(InterruptedRecordingError):
         record(rules, tmp_path, stopping, lambda _: stopping.set() if stub.calls == 9 else None)
     assert stub.calls == 9

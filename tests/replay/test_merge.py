@@ -98,7 +98,8 @@ def test_a_universe_is_read_again_only_once_a_row_may_be_a_duplicate(repeated: T
     batches = [rows([(day, k, day) for k in range(MANY_INSTRUMENTS)]) for day in range(4)]
 
     def counts() -> tuple[int, int, int]:
-        deduplicator, source = Deduplicator((BTC,) * MANY_INSTRUMENTS), Mock(side_effect=batches.__iter__)
+        deduplicator = Deduplicator((BTC,) * MANY_INSTRUMENTS)
+        source = Mock(side_effect=batches.__iter__)
         return sum(map(len, deduplicator.read(source))), deduplicator.dropped, source.call_count
 
     assert counts() == (4 * MANY_INSTRUMENTS, 0, 1)

@@ -102,7 +102,8 @@ def test_rejects_a_second_command_writing_to_the_same_folder(out: Path) -> None:
 
 @pytest.mark.parametrize("link", [WRITING, f"{WRITING}/cleared", f"{WRITING}/lock"])
 def test_does_not_follow_links_in_the_working_folder(link: str, tmp_path: Path) -> None:
-    away, out = tmp_path / "away", tmp_path / "out"
+    away = tmp_path / "away"
+    out = tmp_path / "out"
     write(away, {"new/a": "mine", "lock": "mine"})
     (out / link).parent.mkdir(parents=True)
     (out / link).symlink_to(away / "lock" if link.endswith("lock") else away)
@@ -116,7 +117,8 @@ def test_a_killed_command_leaves_either_the_old_or_the_new_output(
     renames: int, out: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if not (child := os.fork()):
-        left, rename = iter(range(renames)), Path.rename
+        left = iter(range(renames))
+        rename = Path.rename
 
         def killed(path: Path, target: Path) -> Path:
             if next(left, None) is None:

@@ -39,14 +39,16 @@ def test_excursions_equal_a_naive_recomputation(run: Path) -> None:
 
 @pytest.mark.slow
 def test_the_published_scorecards_equal_the_table_and_sql(run: Path) -> None:
-    midnight, by = START + 7 * NS_PER_DAY, ("instrument", "timeframe", "regime")
+    midnight = START + 7 * NS_PER_DAY
+    by = ("instrument", "timeframe", "regime")
     outcomes = [each for each in RunDir(run).events("portfolio", OutcomeMeasured) if each.observed_at <= midnight]
     rows = {(row.model, *row.group.values()): row for row in Outcomes(outcomes).scorecard(by)}
     cards = list(RunDir(run).events("portfolio", PredictionsScored))
     assert len(cards) == len(rows) > 8
     for card in cards:
         row = rows[card.model, card.instrument, card.timeframe, card.regime]
-        hit, stated = row.accuracy, row.calibration
+        hit = row.accuracy
+        stated = row.calibration
         assert (card.until, card.predictions) == (midnight, hit.predictions)
         expected = hit.rate, hit.profit_factor, stated.mean_confidence, stated.brier
         assert (card.accuracy, card.profit_factor, card.mean_confidence, card.brier) == pytest.approx(

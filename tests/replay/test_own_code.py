@@ -56,7 +56,8 @@ def small(entry, account):
 def weekend(account):
     return Halt("Saturday", 600) if account.weekday == 5 else None
 """
-RANDOM, STEADY = "random.SystemRandom().choice((-1, -0.5, 0, 0.5, 1))", "bar.close > 102"
+RANDOM = "random.SystemRandom().choice((-1, -0.5, 0, 0.5, 1))"
+STEADY = "bar.close > 102"
 
 
 def book_with(folder: Path, wants: str, cap: str = "", **settings: Any) -> Path:
@@ -71,7 +72,8 @@ def book_with(folder: Path, wants: str, cap: str = "", **settings: Any) -> Path:
 def write_session(run: Path, book: Book, journal: Iterable[Event]) -> None:
     run.mkdir()
     (run / BOOK).write_bytes(encode(book))
-    log, running = FileLog(run), RunningBook(book.name)
+    log = FileLog(run)
+    running = RunningBook(book.name)
     for entry in journal:
         log.journal(entry)
         if entry.seq == 1:
@@ -179,7 +181,8 @@ def test_an_invalid_answer_gets_one_sentence(tmp_path: Path) -> None:
 
 def test_a_what_if_runs_the_strategy_afresh(tmp_path: Path) -> None:
     run = traded(book_with(tmp_path, RANDOM))
-    result = quorum("replay", run, "--rule", tmp_path / "rule.py", "--out", again := tmp_path / "again")
+    again = tmp_path / "again"
+    result = quorum("replay", run, "--rule", tmp_path / "rule.py", "--out", again)
     assert not result.code, result
     assert [*RunDir(run).events(JOURNAL, TargetsStated)] != [*RunDir(again).events(JOURNAL, TargetsStated)]
 
@@ -188,9 +191,12 @@ def test_a_what_if_runs_the_strategy_afresh(tmp_path: Path) -> None:
     ("topic", "late_s", "prices"), [("targets", 0, [102, 100]), ("external-targets", 1, [103, 101])]
 )
 def test_only_an_outsiders_targets_are_reused(tmp_path: Path, topic: str, late_s: int, prices: list[int]) -> None:
-    book, run, rows = book_with(tmp_path, "0", strategy={"rule": "external"}), tmp_path / "run", []
+    book = book_with(tmp_path, "0", strategy={"rule": "external"})
+    run = tmp_path / "run"
+    rows = []
     for day, size in (3, 1.0), (6, 0.0):
-        now, targets = at(1440 * day) + late_s * NS_PER_S, (Target(instrument=COIN, legs=(Leg(size=size),)),)
+        now = at(1440 * day) + late_s * NS_PER_S
+        targets = (Target(instrument=COIN, legs=(Leg(size=size),)),)
         name = load_book(book).name
         event = TargetsStated(id=str(day), key=name, occurred_at=now, observed_at=now, targets=targets, saw=900 + day)
         rows.append((event.id, name, now, now, encode(event)))
@@ -199,7 +205,8 @@ def test_only_an_outsiders_targets_are_reused(tmp_path: Path, topic: str, late_s
     assert [each.price for each in RunDir(run).events(JOURNAL, OrderFilled)] == prices
     assert "2 answers of an external strategy" in str(audit(run).proven)
 
-    result = quorum("replay", run, "--set", "risk.order_quantity=4", "--out", smaller := tmp_path / "smaller")
+    smaller = tmp_path / "smaller"
+    result = quorum("replay", run, "--set", "risk.order_quantity=4", "--out", smaller)
     assert "could not react" in " ".join(result.out.split())
     assert [each.quantity for each in RunDir(smaller).events(JOURNAL, OrderFilled)] == [Decimal(4)] * 2
     assert not quorum("replay", run, "--rule", tmp_path / "rule.py", "--out", tmp_path / "own").code

@@ -115,7 +115,8 @@ def test_invalid_weights_end_a_replay_with_the_file_and_the_date(tmp_path: Path)
 
 
 def test_only_members_are_shown_and_held(tmp_path: Path) -> None:
-    code, members = portfolio_file("return equal(day.symbols, 0.5)"), [{"id": "*/USD@x", "members": "members.csv"}]
+    code = portfolio_file("return equal(day.symbols, 0.5)")
+    members = [{"id": "*/USD@x", "members": "members.csv"}]
     (tmp_path / "members.csv").write_text("symbol,joined,left\nA,2024-03-01,2024-03-04\nB,2024-03-04,\n")
     book = book_with(tmp_path, code, {"A": [10] * 8, "B": [10] * 8}, instruments=members)
     assert [each[6:] for each in fills_of(book)] == ["buy 500 A", "sell 500 A", "buy 500 B"]
@@ -130,7 +131,8 @@ def test_a_later_start_has_warm_indicators(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_run_is_reported_explained_and_audited(tmp_path: Path) -> None:
-    book, run = book_with(tmp_path, ROTATION, ROTATED), tmp_path / "run"
+    book = book_with(tmp_path, ROTATION, ROTATED)
+    run = tmp_path / "run"
     assert "purchases waited for the sales" in printed("replay", book, "--out", run)
     assert [line.partition(",")[2] for line in (run / "weights.csv").read_text().splitlines()] == [
         "instrument,before,wanted,allowed,held",
@@ -160,7 +162,9 @@ def test_a_new_book_can_be_checked_and_swept(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_the_funding_carry_trades_as_a_plain_loop_does(tmp_path: Path) -> None:
-    random, days, names = Random(1), dates("2024-01-01", 200), ("A/USD:USD@x", "A/USD@x")
+    random = Random(1)
+    days = dates("2024-01-01", 200)
+    names = ("A/USD:USD@x", "A/USD@x")
     spot = [round(x, 2) for x in accumulate(days[1:], lambda x, _: x * random.uniform(0.95, 1.05), initial=100.0)]
     closes = [[round(x * random.uniform(0.998, 1.002), 2) for x in spot], spot]
     rates = [round(0.0005 * sin(n / 12), 6) for n in range(len(days))]
@@ -169,14 +173,18 @@ def test_the_funding_carry_trades_as_a_plain_loop_does(tmp_path: Path) -> None:
     rows = "".join(f"{day} 00:00:00+00:00,{rate:f}\n" for day, rate in zip(days, rates, strict=True))
     (tmp_path / "rates.csv").write_text(f"time,funding_rate\n{rows}")
     printed("import", "funding", tmp_path / "rates.csv", "--instrument", names[0], "--into", tmp_path / "archive")
-    cash, held, expected = 100_000.0, [0, 0], []
+    cash = 100_000.0
+    held = [0, 0]
+    expected = []
     for n in range(23, len(days) - 1):
         cash -= held[0] * closes[0][n] * rates[n + 1]  # settled just after the close, too late for its signal
-        equity, is_on = cash + held[0] * closes[0][n] + held[1] * closes[1][n], sum(rates[n - 23 : n + 1]) / 24 > 5e-5
+        equity = cash + held[0] * closes[0][n] + held[1] * closes[1][n]
+        is_on = sum(rates[n - 23 : n + 1]) / 24 > 5e-5
         for k, side in enumerate((-1, 1)):
             change = side * is_on * int(0.45 * equity / closes[k][n]) - held[k]
             if abs(change) * closes[k][n] > equity / 100:
-                held[k], cash = held[k] + change, cash - change * closes[k][n]
+                held[k] = held[k] + change
+                cash = cash - change * closes[k][n]
                 expected.append(f"{days[n + 1][5:]} {'buy' if change > 0 else 'sell'} {abs(change)} A")
     instruments = [{"id": name, "lot_size": 1} for name in names]
     book = write_book(tmp_path, [], instruments=instruments, strategy={"rule": "funding_carry"})

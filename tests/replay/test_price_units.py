@@ -29,7 +29,9 @@ WEIGHTS = "from quorum import portfolio\n@portfolio(every='bar')\ndef weights(da
 def results(folder: Path, name: str, price: Decimal, money: Decimal) -> tuple[dict[str, Any], list[float]]:
     """Replay a stock with prices and money multiplied by these factors. Return the summary and the trades' returns."""
     folder.mkdir()
-    random, close, lines = Random(name), 8000, ["date,open,high,low,close,volume"]
+    random = Random(name)
+    close = 8000
+    lines = ["date,open,high,low,close,volume"]
     for n, day in enumerate(DAYS[:80]):
         first = (close * 2 // 3 if n == 50 else close) + random.randint(-30, 30)
         close = first + random.randint(-150, 160)

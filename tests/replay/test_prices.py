@@ -27,7 +27,8 @@ BARS = "20,20,20,20 20,20,20,20 20,20,18,18 17,18,-40,-37 -14,14,-17,10 12,16,10
 
 
 def replayed(folder: Path, wants: str, instrument: object, **changes: Any) -> tuple[Any, list[OrderFilled]]:
-    book, rule = write_book(folder, [], wants, instruments=[instrument], **changes), folder / "rule.py"
+    book = write_book(folder, [], wants, instruments=[instrument], **changes)
+    rule = folder / "rule.py"
     rule.write_text(f"from quorum import Want\n{rule.read_text()}")
     summary = summary_of(book)
     assert quorum("audit", folder / "run", "--code", rule).code == quorum("explain", folder / "run").code == 0

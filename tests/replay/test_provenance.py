@@ -47,8 +47,10 @@ def test_other_code_is_named_first_whether_or_not_the_log_is_equal(run: Path, co
     replace(this_provenance(), version="0.1.9", code_sha256="ab" * 32, commit=COMMIT).write(run)
     if code:
         (run / "log/orders.jsonl").write_bytes(b"")
-    text, as_json = quorum("audit", run), quorum("audit", run, "--json")
-    first, document = text.out.splitlines()[0], json.loads(as_json.out)
+    text = quorum("audit", run)
+    as_json = quorum("audit", run, "--json")
+    first = text.out.splitlines()[0]
+    document = json.loads(as_json.out)
     assert first.startswith("OTHER CODE: this log was written by Quorum 0.1.9 (abababab, commit 1f1f1f1f1f1f), whose")
     assert f"`git checkout {COMMIT} && make setup`" in first
     assert (next(iter(document)), document["software"]["notice"]) == ("software", first)
@@ -71,7 +73,8 @@ def test_the_notice_says_what_differs(tmp_path: Path, fields: dict[str, Any], sa
 
 
 def test_a_live_log_names_the_code_of_each_upgrade(tmp_path: Path) -> None:
-    own, books = BookHost("btc").software_event(T0), tmp_path / "log/books.jsonl"
+    own = BookHost("btc").software_event(T0)
+    books = tmp_path / "log/books.jsonl"
     books.parent.mkdir()
     assert compare_software(tmp_path).notice.startswith("UNKNOWN CODE")
     books.write_bytes(encode(own) + b"\n")

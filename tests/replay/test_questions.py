@@ -43,7 +43,8 @@ from tests.support.research.sweeps import sweep
 from tests.support.tiers import sized
 
 MODES: tuple[Mode, ...] = ("consensus", "override", "advisory")
-JOURNAL, SIGNALS = "log/journal.jsonl", "log/signals.jsonl"
+JOURNAL = "log/journal.jsonl"
+SIGNALS = "log/signals.jsonl"
 
 
 @pytest.fixture
@@ -208,7 +209,8 @@ def _archived(market: Market, root: Path) -> Path:
 
 @pytest.mark.slow
 def test_a_sweep_gives_the_same_outcomes_from_a_recorded_run(run: Path, tmp_path: Path) -> None:
-    archive, data = _archived(quiet(1), tmp_path / "archive"), msgspec.json.decode(encode(asking()))
+    archive = _archived(quiet(1), tmp_path / "archive")
+    data = msgspec.json.decode(encode(asking()))
     varied = settings_of({"risk.order_pct": [5, 10, 20]})
     asked = sweep(data, varied, Sources(archive=archive), 1)
     assert sweep(data, varied, Sources(archive=archive, verdicts=run), 1) == asked
@@ -220,7 +222,8 @@ def test_a_sweep_gives_the_same_outcomes_from_a_recorded_run(run: Path, tmp_path
 
 @pytest.mark.slow
 def test_a_sweep_reuses_the_verdicts_of_its_first_run(asked: list[str], tmp_path: Path) -> None:
-    sources, data = Sources(archive=_archived(quiet(1), tmp_path)), msgspec.json.decode(encode(asking()))
+    sources = Sources(archive=_archived(quiet(1), tmp_path))
+    data = msgspec.json.decode(encode(asking()))
     varied = settings_of({"risk.order_pct": [5, 10, 20], "consensus.agree": [1, 2], "features.ema_fast": [4, 5]})
     together = sweep(data, varied, sources, 1)
     shared = len(asked)
@@ -235,12 +238,14 @@ def test_a_sweep_forgets_the_oldest_answers_beyond_its_limit(
     most: int, is_kept: bool, asked: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorum.replay.cassette.sweep_verdicts.MAX_KEPT_VERDICTS", most)
-    shared, has_asked = SharedAnswers(None, None), []
+    shared = SharedAnswers(None, None)
+    has_asked = []
     books = [
         book_with(msgspec.json.decode(encode(asking())), each) for each in settings_of({"features.ema_fast": [4, 5, 6]})
     ]
     for book in (*books, books[-1], books[0]):
-        gateway, before = shared.for_run(book), len(asked)
+        gateway = shared.for_run(book)
+        before = len(asked)
         list(Backtest(book, Data(quiet(1).frames()), gateway))
         has_asked.append(len(asked) > before)
     assert has_asked == [True, True, True, False, not is_kept]

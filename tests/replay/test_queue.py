@@ -17,13 +17,17 @@ from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
 from tests.support.connectors.models.asking import AT, question
 
-DEADLINE_S, QUESTIONS = 30, 59
+DEADLINE_S = 30
+QUESTIONS = 59
 HOLD = computed(Opinion(action="HOLD", confidence=0.5, reasoning="Wait."))
 
 
 def recorded(slots: int, answer_s: int) -> tuple[list[Verdict], int]:
     """Return the final verdicts of a server that answers `slots` questions at once, and the seconds that they took."""
-    queue, final, now, free_at = ModelQueue(ModelSettings(kind="openai")), list[Verdict](), 0, [0] * slots
+    queue = ModelQueue(ModelSettings(kind="openai"))
+    final = list[Verdict]()
+    now = 0
+    free_at = [0] * slots
     queue.left.extend(question(id=f"q{n}", deadline_at=AT + DEADLINE_S * NS_PER_S) for n in range(QUESTIONS))
     calls: list[tuple[int, str, VerdictRequested, Verdict]] = []
     while queue.left or calls:
@@ -53,7 +57,8 @@ def test_a_server_without_a_queue_soon_gets_all_calls_at_once(answer_s: int) -> 
 
 
 def test_a_question_is_over_budget_only_if_it_is_refused_while_no_other_is_under_way() -> None:
-    queue, running = ModelQueue(ModelSettings(kind="openai")), threading.Event()
+    queue = ModelQueue(ModelSettings(kind="openai"))
+    running = threading.Event()
     first, second, third = questions = [question(id=f"q{n}") for n in range(3)]
     queue.left.extend(questions)
     queue.allowed = 2

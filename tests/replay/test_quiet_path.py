@@ -37,14 +37,16 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
 def test_skipping_bars_changes_nothing(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
     answer, settings = CASES[case]
     book = rule_book(rule_file(ON_CROSS.format(answer), "fast=ema(9), slow=sma(30)"), IDS[:1], **settings)
-    market, seen = Market(7, minutes=900, instruments=1), list[object]()
+    market = Market(7, minutes=900, instruments=1)
+    seen = list[object]()
 
     def counted(desk: Any, row: Any) -> object:
         seen.append(row)
         return on_market_data(desk, row)
 
     def replayed() -> tuple[object, list[bytes]]:
-        engine = engine_of(book, log := MemoryLog())
+        log = MemoryLog()
+        engine = engine_of(book, log)
         states = [engine.checkpoint() for _ in engine.run(market.frames(97), market.inputs)]
         assert engine.desk.accounts.fills.booked
         return log.lines, states
@@ -70,7 +72,9 @@ def test_a_hostile_market_gives_the_same_log_without_the_quiet_path(seed: int, m
 @pytest.mark.parametrize("name", ["", "XNYS", "XTKS"])
 def test_bars_from_columns_equal_those_made_one_by_one(name: str) -> None:
     calendar = calendar_of(msgspec.convert(stored(name), TradingHours)) if name else None
-    starts, maker = 1_708_900_200 + 900 * np.arange(1_600), BarMaker(calendar, 900)  # a month's end, and summer time
+    # A month's end, and summer time.
+    starts = 1_708_900_200 + 900 * np.arange(1_600)
+    maker = BarMaker(calendar, 900)
     bars = bars_of([calendar], 900, starts, np.zeros_like(starts), np.tile([2.0, 4.0, 1.0, 3.0, 9.0], (len(starts), 1)))
     for bar, start in zip(bars, starts.tolist(), strict=True):
         assert repr(bar) == repr(maker.make(Candle(start, start + 900, 2.0, 4.0, 1.0, 3.0, 9.0), 0))

@@ -18,7 +18,9 @@ from tests.support.replay.memorylog import MemoryLog
 from tests.support.strategies.portfolios import portfolio_file
 from tests.support.strategies.rules import rule_book
 
-NAMES, DAYS, CASH = tuple(f"{name}/USD@x" for name in "ABCD"), 20, 100_000
+NAMES = tuple(f"{name}/USD@x" for name in "ABCD")
+DAYS = 20
+CASH = 100_000
 ROOMY: dict[str, Any] = {
     "features": {"bar_s": 86_400},
     "risk": {"max_position_pct": 100, "max_exposure_pct": 400, "max_price_age_s": 172_800},
@@ -29,13 +31,16 @@ Table = list[list[int]]
 
 def plain_loop(sixteenths: Table, opens: Table, closes: Table, every: int) -> Counter[tuple[int, str, int]]:
     """Return the signed quantities that trade, by day, instrument and price."""
-    cash, held, trades = CASH, [0] * len(NAMES), Counter[tuple[int, str, int]]()
+    cash = CASH
+    held = [0] * len(NAMES)
+    trades = Counter[tuple[int, str, int]]()
     for day in range(0, DAYS - 1, every):
         equity = cash + sum(quantity * price for quantity, price in zip(held, closes[day], strict=True))
         for k, name in enumerate(NAMES):
             change = int(Fraction(sixteenths[day][k], 16) * equity / closes[day][k]) - held[k]
             trades[day + 1, name, opens[day + 1][k]] = change
-            cash, held[k] = cash - change * opens[day + 1][k], held[k] + change
+            cash = cash - change * opens[day + 1][k]
+            held[k] = held[k] + change
     return trades
 
 
@@ -55,7 +60,8 @@ def test_with_room_every_change_of_weight_trades_at_the_next_open(every: int, la
         for day in range(DAYS)
         for k, name in enumerate(NAMES)
     ]
-    log, trades = MemoryLog(), Counter[tuple[int, str, int]]()
+    log = MemoryLog()
+    trades = Counter[tuple[int, str, int]]()
     Backtest(book, Data([Frame.of_events(bars, NAMES)], ()), sink=log).complete()
     for fill in (json.loads(line) for line in log.lines["journal"] if b'"OrderFilled"' in line):
         change = int(fill["quantity"]) * (1 if fill["side"] == "buy" else -1)

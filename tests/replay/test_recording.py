@@ -240,7 +240,8 @@ class TestFailures:
         bars(tmp_path / "archive", 300)
         with stub_model(fault_pct=100) as stub:  # the first call of every question fails
             first = replay(book(stub), tmp_path, "first")
-            calls, missed = stub.calls, sum(coverage(first)[name].unanswered for name in MODELS)
+            calls = stub.calls
+            missed = sum(coverage(first)[name].unanswered for name in MODELS)
             second = replay(book(stub), tmp_path, "second")
             assert stub.calls == calls + missed
             third = replay(book(stub), tmp_path, "third")

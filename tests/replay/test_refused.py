@@ -40,7 +40,8 @@ def tick(number: int, price: float = 100.0, late_s: int = 0, key: str = KEY) -> 
 def lake_of(root: Path, events: Sequence[Event], *, written_s: int = 60, live: bool = True) -> Path:
     """Write events of one topic partition as an archiver does, with dead letters if a sequencer was `live`."""
     written = START_NS + written_s * NS_PER_S
-    intake, letters = Intake([BOOK]), list[RecordRefused]()
+    intake = Intake([BOOK])
+    letters = list[RecordRefused]()
     for offset, event in enumerate(events):
         topic = "tweets" if isinstance(event, TweetPosted) else "ticks"
         result = intake.accept(RawRecord(topic, 0, offset, written // NS_PER_MS, encode(event)), written)

@@ -85,7 +85,8 @@ def test_reading_two_hours_costs_the_same_in_a_longer_archive(tmp_path: Path, to
 def test_skips_row_groups_outside_the_requested_time(tmp_path: Path, touched: Touched) -> None:
     rows = [bar(BTC, minute) for minute in range(100)]
     path = in_groups(tmp_path / "own.parquet", rows)
-    start, end = DAY + 36 * NS_PER_MIN, DAY + 52 * NS_PER_MIN
+    start = DAY + 36 * NS_PER_MIN
+    end = DAY + 52 * NS_PER_MIN
     found = sequence(open_archive(path, book(BTC), start, end))
     assert [row[4] for row in found] == [row[3] for row in rows if start <= row[3] < end]
     assert touched.groups == 3

@@ -167,7 +167,8 @@ MONEY = ("start", "end", "days", "start_equity", "end_equity", "open_trades", "m
 
 
 def test_a_decision_log_gives_the_same_figures_without_model_statistics(tmp_path: Path) -> None:
-    full, decisions = _run(tmp_path / "full"), _run(tmp_path / "decisions", log="decisions")
+    full = _run(tmp_path / "full")
+    decisions = _run(tmp_path / "decisions", log="decisions")
     assert isinstance(full, Summary)
     assert isinstance(decisions, Summary)
     for name in MONEY:
@@ -192,7 +193,8 @@ def _trades(run: Path) -> list[dict[str, str]]:
 
 
 def test_a_run_without_a_log_reports_only_what_the_engine_knows(tmp_path: Path) -> None:
-    full, none = _run(tmp_path / "full"), _run(tmp_path / "none", log="none")
+    full = _run(tmp_path / "full")
+    none = _run(tmp_path / "none", log="none")
     assert isinstance(full, Summary)
     assert isinstance(none, Unlogged)
     assert {path.name for path in (tmp_path / "none").iterdir()} == {
@@ -246,11 +248,13 @@ def test_marking_frequency_does_not_change_returns(tmp_path: Path) -> None:
     for every_min in (1, 60, 1440):
         summary = _run(tmp_path / str(every_min), mark_every_min=every_min)
         assert isinstance(summary, Summary)
-        held, traded = summary.buy_and_hold["total_return_pct"], summary.metrics["total_return_pct"]
+        held = summary.buy_and_hold["total_return_pct"]
+        traded = summary.metrics["total_return_pct"]
         found.append((summary.start, summary.end, summary.days, held, traded))
     assert found[0] == found[1] == found[2]
     frames = [frame for frame in open_archive(SESSION / "archive", BOOK).frames() if len(frame)]
-    first, last = frames[0].values[0, 3], frames[-1].values[-1, 3]
+    first = frames[0].values[0, 3]
+    last = frames[-1].values[-1, 3]
     assert found[0][3] == pytest.approx((last / first / (1 + BOOK.venue.taker_bps / 1e4) - 1) * 100, abs=1e-6)
 
 
@@ -281,12 +285,14 @@ def test_an_hourly_book_runs_if_minute_bars_begin_before_hourly_bars(
 @pytest.mark.slow
 def test_a_fill_after_the_last_mark_is_in_the_final_equity(tmp_path: Path) -> None:
     """The last bar closes on a mark, and the report of its fill takes 150 ms."""
-    marking, archive = msgspec.structs.replace(BOOK, mark_every_min=1), SESSION / "archive"
+    marking = msgspec.structs.replace(BOOK, mark_every_min=1)
+    archive = SESSION / "archive"
     modes: tuple[LogMode, ...] = ("full", "none")
     _run(tmp_path / "whole")
     fills = RunDir(tmp_path / "whole").events("journal", OrderFilled)
     for number, fill in enumerate([each for each in fills if each.observed_at % NS_PER_MIN][:5:2]):  # after a close
-        out, end_ns = tmp_path / str(number), fill.observed_at + 1
+        out = tmp_path / str(number)
+        end_ns = fill.observed_at + 1
         logged, unlogged = (
             RunningReplay(
                 marking, BacktestOptions(archive=archive, out=out / log, end_ns=end_ns, report=False, log=log)

@@ -51,7 +51,8 @@ def markets(draw: st.DrawFn) -> list[tuple[str, int, Row]]:
         elif kind == "quotes":
             drawn[kind, key, number] = kind, source, quote(key, number, at)
         else:
-            opened, span = draw(st.integers(0, 3)), draw(st.sampled_from((1, 60))) * NS_PER_S
+            opened = draw(st.integers(0, 3))
+            span = draw(st.sampled_from((1, 60))) * NS_PER_S
             row = bar(key, number=opened, occurred_at=at, observed_at=at, interval_ns=span)
             drawn[kind, key, opened, span] = kind, source, row
     return list(drawn.values())
@@ -146,7 +147,8 @@ def test_reads_only_rows_and_files_within_the_time_bounds(tmp_path: Path) -> Non
     for hour in (0, 3):
         (path,) = tmp_path.glob(f"ticks/*/*/*/hour={hour:02}/*.parquet")
         path.write_bytes(b"not parquet")
-    start, end = DAY + 100 * NS_PER_MIN, DAY + 160 * NS_PER_MIN
+    start = DAY + 100 * NS_PER_MIN
+    end = DAY + 160 * NS_PER_MIN
     source = open_archive(tmp_path, book(BTC), start, end)
     assert [row[4] for row in sequence(source)] == [start, end - 40 * NS_PER_MIN]
     assert source.span == (start, end)

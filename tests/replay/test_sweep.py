@@ -58,12 +58,11 @@ def test_each_outcome_equals_a_single_replay_of_its_book(
 
 def test_ranks_runs_that_stopped_early_below_runs_that_kept_trading() -> None:
     stop = Stop(at="2024-01-02T00:00:00.000Z", why="a breaker tripped", idle_days=4.0)
-    traded, lost = (
-        SweepOutcome(setting={"a": 1}, fills=2, end_equity=90.0),
-        SweepOutcome(setting={"a": 2}, fills=2, end_equity=9),
-    )
+    traded = SweepOutcome(setting={"a": 1}, fills=2, end_equity=90.0)
+    lost = SweepOutcome(setting={"a": 2}, fills=2, end_equity=9)
     stopped = SweepOutcome(setting={"a": 3}, fills=2, end_equity=120.0, stopped=stop)
-    never, broken = SweepOutcome(setting={"a": 4}, end_equity=100.0), SweepOutcome(setting={"a": 5}, failure="no")
+    never = SweepOutcome(setting={"a": 4}, end_equity=100.0)
+    broken = SweepOutcome(setting={"a": 5}, failure="no")
     assert ranked([never, stopped, lost, broken, traded]) == [traded, lost, stopped, never]
 
 
@@ -91,7 +90,8 @@ def test_reports_settings_without_effect_and_the_reason(data: dict[str, Any]) ->
 
 
 def test_the_books_stop_is_unused_if_every_entry_has_another() -> None:
-    watch, book = SettingsWatch(), book_of("A")
+    watch = SettingsWatch()
+    book = book_of("A")
     entry: dict[str, Any] = {"id": "p", "key": "A", "occurred_at": 1, "observed_at": 1, "instrument": "A"}
     entry |= {"proposal": "p", "side": "buy", "quantity": Decimal(1), "price": Decimal(10), "reduce_only": False}
     watch.apply(TradeApproved(**entry, stop_price=Decimal(9), take_profit_distance=Decimal(2)))
@@ -141,7 +141,8 @@ def test_each_setting_loads_the_strategy_anew_and_fails_alone(tmp_path: Path) ->
         "instruments": [{"id": "BTC/USD@synthetic"}],
         "strategy": {"mode": "advisory", "rule": "mine.py"},
     }
-    settings, build = settings_of({"strategy.with.size": [1, 0, 0.5]}), partial(build_book, path=tmp_path / "book.yaml")
+    settings = settings_of({"strategy.with.size": [1, 0, 0.5]})
+    build = partial(build_book, path=tmp_path / "book.yaml")
     first, failed, last = sweep(book, settings, SOURCES, 1, build)
     assert first.trades == last.trades == 1
     assert "mine.py failed" in failed.failure

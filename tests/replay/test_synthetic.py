@@ -23,7 +23,8 @@ from quorum.replay.synthetic.random_bars import BLOCK_BARS
 from quorum.replay.synthetic.scenario import MINUTES, day_start_ns
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 
-BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
+BTC = "BTC/USD@synthetic"
+ETH = "ETH/USD@synthetic"
 
 
 def rows_of(root: Path, kind: str) -> pa.Table:
@@ -46,7 +47,8 @@ def columns(table: pa.Table) -> dict[str, np.ndarray]:
 
 
 def test_a_seed_reproduces_its_market(tmp_path: Path) -> None:
-    first, again = made(tmp_path / "a", Scenario(days=2)), made(tmp_path / "b", Scenario(days=2))
+    first = made(tmp_path / "a", Scenario(days=2))
+    again = made(tmp_path / "b", Scenario(days=2))
     other = made(tmp_path / "c", Scenario(days=2, seed=2))
     assert first.equals(again)
     assert not first.equals(other)
@@ -97,7 +99,8 @@ def test_every_row_passes_the_replay_checks(kind: str, tmp_path: Path) -> None:
 
 def test_texts_are_unique_and_marked_as_synthetic(tmp_path: Path) -> None:
     scenario = Scenario(days=3, fake_news=True, instruments=(BTC, ETH))
-    news, tweets = made(tmp_path, scenario, "news"), rows_of(tmp_path, "tweets")
+    news = made(tmp_path, scenario, "news")
+    tweets = rows_of(tmp_path, "tweets")
     ids = [*news["id"].to_pylist(), *tweets["id"].to_pylist()]
     assert len(set(ids)) == len(ids)
     signed = [*ids, *news["source"].to_pylist(), *tweets["author"].to_pylist()]
@@ -111,7 +114,8 @@ def test_news_precedes_the_move_it_causes() -> None:
     days = 120
     scenario = Scenario(days=days, trends=False)
     close = np.concatenate([bars.close for bars in daily_bars(scenario, 0)])
-    before, after = [], []
+    before = []
+    after = []
     for day in range(1, days - 1):
         for story in stories_of(scenario, 0, day):
             at = day * MINUTES + story.minute
@@ -137,7 +141,8 @@ def test_headlines_match_the_tone_of_their_story_and_claim_no_move(tmp_path: Pat
 
 def test_a_flash_crash_falls_and_recovers() -> None:
     calm, wild = ([*daily_bars(Scenario(days=3, flash_crash=crash), 0)][1] for crash in (False, True))
-    bottom, end = CRASH_AT_MIN + CRASH_MIN - 1, CRASH_AT_MIN + CRASH_MIN + REBOUND_MIN - 1
+    bottom = CRASH_AT_MIN + CRASH_MIN - 1
+    end = CRASH_AT_MIN + CRASH_MIN + REBOUND_MIN - 1
     before = wild.close[CRASH_AT_MIN - 1]
     assert wild.close[bottom] / before - 1.0 == pytest.approx(-0.115, abs=0.01)
     assert wild.close[end] / before - 1.0 == pytest.approx(0.0, abs=0.02)
@@ -146,9 +151,11 @@ def test_a_flash_crash_falls_and_recovers() -> None:
 
 
 def test_a_fake_news_attack_adds_tweets_but_moves_no_price(tmp_path: Path) -> None:
-    quiet, loud = Scenario(days=3), Scenario(days=3, fake_news=True)
+    quiet = Scenario(days=3)
+    loud = Scenario(days=3, fake_news=True)
     assert made(tmp_path / "a", quiet).equals(made(tmp_path / "b", loud))
-    before, after = rows_of(tmp_path / "a", "tweets"), rows_of(tmp_path / "b", "tweets")
+    before = rows_of(tmp_path / "a", "tweets")
+    after = rows_of(tmp_path / "b", "tweets")
     assert after.num_rows == before.num_rows + ATTACK_POSTS
     bots = after.filter(pc.starts_with(after["author"], "synthetic_bot"))
     assert bots.num_rows == ATTACK_POSTS
@@ -174,7 +181,8 @@ def test_ticks_match_the_prices_of_the_bars(tmp_path: Path) -> None:
     trades = made(tmp_path / "b", scenario._replace(ticks=True), "trades")
     minute = (trades["observed_at"].to_numpy() - day_start_ns(0)) // NS_PER_MIN
     prices = trades["price"].to_numpy()
-    first, last = np.searchsorted(minute, np.arange(MINUTES)), np.searchsorted(minute, np.arange(1, MINUTES + 1)) - 1
+    first = np.searchsorted(minute, np.arange(MINUTES))
+    last = np.searchsorted(minute, np.arange(1, MINUTES + 1)) - 1
     assert np.array_equal(prices[first], bars["open"].to_numpy())
     assert np.array_equal(prices[last], bars["close"].to_numpy())
     assert (np.maximum.reduceat(prices, first) <= bars["high"].to_numpy()).all()
@@ -203,7 +211,8 @@ def test_rejects_an_invalid_scenario(wrong: dict[str, object], reason: str, tmp_
 def test_long_bars_span_their_minutes_and_share_a_file_per_month(tmp_path: Path) -> None:
     scenario = Scenario(days=40, bar_min=240, news_per_day=2)
     write_archive(tmp_path, scenario)
-    bars, minutes = rows_of(tmp_path, "bars"), next(daily_bars(scenario, 0))
+    bars = rows_of(tmp_path, "bars")
+    minutes = next(daily_bars(scenario, 0))
     second = bars.slice(1, 1).to_pylist()[0]
     assert (len(bars), second["number"]) == (40 * 6, day_start_ns(0) + 240 * NS_PER_MIN)
     assert (second["open"], second["close"]) == (minutes.open[240], minutes.close[479])

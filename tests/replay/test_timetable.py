@@ -31,7 +31,10 @@ from tests.support.strategies.models import SOURCE
 from tests.support.strategies.portfolios import portfolio_file
 from tests.support.strategies.rules import rule_book
 
-EAST, MID, WEST, PAIR = "EAST/USD@x", "MID/USD@x", "WEST/USD@x", "EUR/USD@x"
+EAST = "EAST/USD@x"
+MID = "MID/USD@x"
+WEST = "WEST/USD@x"
+PAIR = "EUR/USD@x"
 CLOSES = {EAST: 6, MID: 16, WEST: 21, PAIR: 24}
 """Hour of each market's close. Day 0 is a Monday."""
 WEEKDAYS = [day for day in range(len(DAYS)) if day % 7 < 5]
@@ -55,7 +58,8 @@ def calls(every: str, priced: dict[str, range], ending: str = "", pair_from: int
         instruments.append({"id": PAIR, "traded": False})
         priced = priced | {PAIR: range(pair_from, len(DAYS))}
     rule = portfolio_file("return {each: 0.05 for each in day.symbols}", terms=f"every={every!r}")
-    book, log = rule_book(rule, instruments, **DAILY, calendars=hours), MemoryLog()
+    book = rule_book(rule, instruments, **DAILY, calendars=hours)
+    log = MemoryLog()
     rows = sorted((day, CLOSES[name], name) for name, days in priced.items() for day in WEEKDAYS if day in days)
     bars = [
         bar(1440 * (day + 1), 10, key=name, interval_s=86_400, occurred_at=ns, observed_at=ns, volume=1e6)
@@ -189,7 +193,8 @@ def test_an_instrument_that_ended_before_the_start_has_no_rank(
 
 def test_a_monthly_bar_ends_with_its_month(tmp_path: Path) -> None:
     rising(tmp_path, MONTHS[:12], WEST)
-    wants, features = "LONG if bar.days_to_next_session > 1 else FLAT", {"bar_s": 31 * 86_400}
+    wants = "LONG if bar.days_to_next_session > 1 else FLAT"
+    features = {"bar_s": 31 * 86_400}
     summary_of(write_book(tmp_path, [], wants, instruments=LISTED[1:], features=features, risk={"order_pct": 10}))
     turns = [when(each)[5:7] for each in logged(tmp_path, "proposals", TradeProposed)]
     assert turns == ["01", "03", "05", "06", "07", "08", "10", "11", "12"]

@@ -104,9 +104,13 @@ def results(lines: Lines, until_day: int = 100) -> list[list[Any]]:
 
 def changing(seed: int) -> tuple[dict[str, list[int]], dict[str, list[float]]]:
     """Return the days on which seven stocks join and leave, and their prices, which begin, pause and end at random."""
-    rng, days, prices = Random(seed), {}, {}
+    rng = Random(seed)
+    days = {}
+    prices = {}
     for n in range(7):
-        name, first, end = f"S{n}/USD@x", rng.choice((0, 0, 5, 20)), rng.choice((12, 30, 30))
+        name = f"S{n}/USD@x"
+        first = rng.choice((0, 0, 5, 20))
+        end = rng.choice((12, 30, 30))
         days[name] = sorted(rng.sample(range(30), rng.randint(1, 4))) if n > 2 else [0]
         prices[name] = [float(rng.randint(95, 105) * (first <= day < end and rng.random() > 0.1)) for day in range(30)]
     return days, prices | {"S0/USD@x": [rng.uniform(95, 105) for _ in range(30)]}
@@ -152,7 +156,8 @@ def test_a_resting_entry_is_canceled_when_its_instrument_leaves() -> None:
 
 
 def test_a_ranking_has_neither_future_nor_former_nor_delisted_members() -> None:
-    book, when = rule_book(DEAREST, [A, B, member(C, 3, 6)], **DAILY), at(1440 * 9)
+    book = rule_book(DEAREST, [A, B, member(C, 3, 6)], **DAILY)
+    when = at(1440 * 9)
     delisting = CorporateActionTaken(id="gone", key=B, occurred_at=when, observed_at=when, action="delisting")
     found = fills(replayed(book, {A: [10] * 12, B: [20] * 9, C: [30] * 12}, [delisting]))
     assert [(day, name) for day, name, side in found if side == "buy"] == [(1, B), (4, C), (7, B), (10, A)]
@@ -207,7 +212,9 @@ SEEDS = [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2,
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_altering_the_future_changes_nothing_in_the_past(seed: int) -> None:
-    (days, prices), (other_days, other_prices), cut = changing(seed), changing(seed + 100), 8 + seed
+    days, prices = changing(seed)
+    other_days, other_prices = changing(seed + 100)
+    cut = 8 + seed
     mixed = {
         name: [d for d in own if d < cut] + [d for d in other_days[name] if d >= cut] for name, own in days.items()
     }
@@ -223,7 +230,8 @@ def test_altering_the_future_changes_nothing_in_the_past(seed: int) -> None:
 @pytest.mark.parametrize("is_dated", [True, False], ids=["joins", "is listed"])
 def test_no_code_can_tell_that_an_instrument_will_come(seed: int, rule: Code, *, is_dated: bool) -> None:
     days, prices = changing(seed)
-    settings, later = DAILY | {"risk": DAILY["risk"] | {"code": CURIOUS_CHECK}}, (A, "Z/USD@x")
+    settings = DAILY | {"risk": DAILY["risk"] | {"code": CURIOUS_CHECK}}
+    later = (A, "Z/USD@x")
     present = [member(name, *own) if is_dated else name for name, own in days.items()]
     past = results(replayed(rule_book(rule, present, **settings), prices), 15)
     assert any(each[0] == "PositionChanged" for each in past)
@@ -257,7 +265,8 @@ def test_places_that_mislead_are_refused(
 @pytest.mark.parametrize("seed", SEEDS)
 def test_shuffling_the_instruments_changes_no_event(seed: int, tmp_path: Path) -> None:
     days, prices = changing(seed)
-    archive, logs = imported(tmp_path, prices), (MemoryLog(), MemoryLog())
+    archive = imported(tmp_path, prices)
+    logs = (MemoryLog(), MemoryLog())
     for n, log in enumerate(logs):
         book = rotating(dict(Random(seed + n).sample(list(days.items()), len(days))), seed)
         source = open_archive(archive, book)
@@ -271,12 +280,14 @@ def test_shuffling_the_instruments_changes_no_event(seed: int, tmp_path: Path) -
 @pytest.mark.parametrize("seed", SEEDS)
 def test_frames_and_restarts_change_nothing(seed: int) -> None:
     days, prices = changing(seed)
-    book, log = rotating(days, seed), MemoryLog()
+    book = rotating(days, seed)
+    log = MemoryLog()
     engine = Backtest(book, Data(()), sink=log)
     frames = list(frames_of(book, prices, 11))
     for n in range(len(frames)):
         next(engine.run(frames[n:]))
-        saved, engine = engine.checkpoint(), Backtest(book, Data(()), sink=log)
+        saved = engine.checkpoint()
+        engine = Backtest(book, Data(()), sink=log)
         engine.restore(saved)
     engine.complete()
     assert log.lines == replayed(book, prices) == replayed(book, prices, rows=1)
@@ -345,10 +356,8 @@ def test_buy_and_hold_has_no_later_member_and_one_without_prices_is_a_caveat(tmp
 @pytest.mark.parametrize("every", ["week", "2 bars"])
 def test_the_calendar_of_a_future_member_moves_no_rebalance(every: str) -> None:
     rule = portfolio_file('return {"A": day.day / 200}', terms=f"every={every!r}")
-    stock, settings = (
-        {"id": A, "calendar": "weekdays"},
-        DAILY | {"calendars": {"weekdays": {"sessions": ["00:00-24:00"]}}},
-    )
+    stock = {"id": A, "calendar": "weekdays"}
+    settings = DAILY | {"calendars": {"weekdays": {"sessions": ["00:00-24:00"]}}}
     prices = {A: [10.0 * (day % 7 < 5) for day in range(25)]}
     alone = replayed(rule_book(rule, [stock], **settings), prices)
     both = replayed(rule_book(rule, [stock, member(B, 40)], **settings), prices | {B: [5.0] * 25})

@@ -28,7 +28,8 @@ CALM = bar(0, "100 100 100 100")
 def test_the_loss_of_an_entry_that_ends_inside_a_bar_is_counted(
     sent_s: int, ends_s: int, prices: str, avoided: int
 ) -> None:
-    exchange, frame = SimulatedExchange(book_of()), frame_of([CALM, bar(1, prices)])
+    exchange = SimulatedExchange(book_of())
+    frame = frame_of([CALM, bar(1, prices)])
     send(exchange, replace(order("in", "buy", "10", limit="95"), expires_at=ns(ends_s)), ns(sent_s))
     exchange.on_row(frame, 0)
     settle(exchange, ns(120))

@@ -25,7 +25,8 @@ from tests.support.cli.commands import EXAMPLES, quorum, refusal
 from tests.support.cli.markets import dates, import_bars, summary_of, write_book
 from tests.support.replay.fake_run import START, FakeRun, book_of
 
-BTC, HOUR = "BTC/USD@test", 60 * NS_PER_MIN
+BTC = "BTC/USD@test"
+HOUR = 60 * NS_PER_MIN
 
 
 def tables(
@@ -35,7 +36,8 @@ def tables(
     run = FakeRun(root, book_of(BTC, venue=replace(book_of(BTC).venue, slippage_bps=bps)))
     run.cash += gift
     for hour, (price, quantity) in enumerate(steps):
-        at, sign = START + hour * HOUR, 1 if quantity > 0 else -1
+        at = START + hour * HOUR
+        sign = 1 if quantity > 0 else -1
         run.price(BTC, at, float(price))
         if quantity:
             vote = run.question(BTC, at, [("BUY", 0.9, ""), ("SELL", 0.9, ""), ("BUY", 0.9, "")], [])

@@ -12,7 +12,8 @@ from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from tests.support.replay.fake_run import START, book_of
 
-IDS, MINUTES = ("A/USD@x", "B/USD@x"), 2 * 1_440
+IDS = ("A/USD@x", "B/USD@x")
+MINUTES = 2 * 1_440
 PRICES = np.random.default_rng(0).uniform(90, 110, MINUTES).round(2)
 
 
@@ -20,12 +21,14 @@ def market() -> Frame:
     """Return two days in which each minute has a bar and a stray trade of A, and a trade of B."""
     rows = [(x, x + 1, x - 1, x + 0.5, 0.1, NS_PER_MIN, 999, 5, 0, 0, 0, 0, x, 2, 0, 0, 0, 0) for x in PRICES]
     at = (START + NS_PER_MIN * np.arange(1, MINUTES + 1)).repeat(3) - np.tile([0, 0, 1], MINUTES)
-    kinds, instruments = np.tile([BAR, TRADE, TRADE], MINUTES), np.tile([0, 0, 1], MINUTES)
+    kinds = np.tile([BAR, TRADE, TRADE], MINUTES)
+    instruments = np.tile([0, 0, 1], MINUTES)
     return Frame(IDS, kinds, instruments, np.arange(len(at)), at, at, np.array(rows).reshape(-1, 6))
 
 
 def sampled(batch: int, interval_s: int, shares: Shares) -> list[Candles]:
-    sampler, frame = CandleSampler(book_of(*IDS)), market()
+    sampler = CandleSampler(book_of(*IDS))
+    frame = market()
     for lo in range(0, len(frame), batch):
         sampler.add(frame.cut(lo, min(lo + batch, len(frame))))
     assert sampler.interval_s == 900, "two days in at most 100 candles"
@@ -39,7 +42,8 @@ def _few(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("batch", [7, 1_000, 10_000])
 def test_bars_or_else_trades_become_candles_in_any_batches(batch: int) -> None:
-    (bars, trades), hours = sampled(batch, 3_600, Shares([], 1.0)), PRICES.reshape(-1, 60)
+    bars, trades = sampled(batch, 3_600, Shares([], 1.0))
+    hours = PRICES.reshape(-1, 60)
     times = [START // 10**9 + 3_600 * n for n in range(48)]
     columns = hours[:, -1] + 0.5, hours[:, 0], hours.max(axis=1) + 1, hours.min(axis=1) - 1
     assert bars == Candles(times, *(each.round(2).tolist() for each in (*columns, np.full(48, 6.0))))

@@ -54,14 +54,17 @@ def test_days_without_a_price_have_no_return() -> None:
 
 
 def test_a_252_day_year_counts_priced_weekdays_and_keeps_weekend_returns() -> None:
-    friday, saturday, monday = 4 * 24, 5 * 24, 7 * 24
+    friday = 4 * 24
+    saturday = 5 * 24
+    monday = 7 * 24
     times = at(friday + 1, friday + 24, saturday + 20, monday + 24)
     values = worth(100, 110, 121, 133.1)
     assert daily_returns(times, values, 252) == pytest.approx((0.1, 0.21))
 
 
 def test_bars_that_end_tuesday_to_saturday_are_dated_monday_to_friday() -> None:
-    weekdays, book = [day for day in range(28) if day % 7 < 5], book_of("X/USD@x")
+    weekdays = [day for day in range(28) if day % 7 < 5]
+    book = book_of("X/USD@x")
     book = replace(book, periods_per_year=252, features=replace(book.features, bar_s=86_400))
     days = TradingDays.of(book, {"X/USD@x": (at(*(24 * day + 29 for day in weekdays)), np.ones(20))})
     assert (days.dates - 17_168).tolist() == weekdays

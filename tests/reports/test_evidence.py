@@ -91,7 +91,8 @@ def test_explains_an_exit_without_a_vote_by_its_reason(run: FakeRun) -> None:
 def test_explains_only_the_requested_orders(run: FakeRun) -> None:
     orders = [run.order(BTC, AT + i * NS_PER_MS, "buy", "1", reason=f"reason {i}") for i in range(5)]
     root = run.write()
-    read, ids = RunDir(root), [orders[1].id, orders[3].id, "unknown"]
+    read = RunDir(root)
+    ids = [orders[1].id, orders[3].id, "unknown"]
     found = EventTrail.read(read, ids)
     assert found.orders == [orders[1], orders[3]]
     assert [each.reason for each in found.proposals] == ["reason 1", "reason 3"]

@@ -18,7 +18,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.zones import DAY_S
 from tests.support.agents.builders import T0, make_book
 
-NAMES, ROWS = ("A/USD@x", "B/USD@x"), 200
+NAMES = ("A/USD@x", "B/USD@x")
+ROWS = 200
 
 
 def mixed_feeds(seed: int, bar_s: int, part_s: int) -> Frame:
@@ -48,7 +49,9 @@ def test_late_bars_are_those_that_the_book_ignores(bar_s: int, part_s: int, batc
     instruments = [{"id": NAMES[0]}, {"id": NAMES[1], "calendar": "C"}]
     book = make_book(instruments, calendars={"C": {"sessions": ["09:30-16:00"]}}, features={"bar_s": bar_s})
     for seed in range(12):
-        frame, late_bars, found = mixed_feeds(seed, bar_s, part_s), LateBars(book), list[int]()
+        frame = mixed_feeds(seed, bar_s, part_s)
+        late_bars = LateBars(book)
+        found = list[int]()
         for lo in range(0, ROWS, batch_rows):
             batch = frame.cut(lo, lo + batch_rows)
             rows = ByInstrument(batch.instrument)

@@ -73,7 +73,8 @@ def test_curve_metrics_match_their_formulas() -> None:
 
 def test_trading_days_per_year_scale_the_sharpe_ratio() -> None:
     values = (100, 102, 101, 103, 102, 105)
-    crypto, stocks = of_curve(*values), of_curve(*values, periods=252)
+    crypto = of_curve(*values)
+    stocks = of_curve(*values, periods=252)
     assert crypto["sharpe"] is not None
     assert stocks["sharpe"] is not None
     assert crypto["sharpe"] / stocks["sharpe"] == pytest.approx(sqrt(365 / 252), rel=1e-6)

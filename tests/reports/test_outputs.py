@@ -24,7 +24,8 @@ from quorum.storage.rundir import RunDir
 from tests.support.replay.fake_run import START, FakeRun, book_of
 from tests.support.replay.plausible import plausible
 
-BTC, ETH = "BTC/USD@x", "ETH/USD@x"
+BTC = "BTC/USD@x"
+ETH = "ETH/USD@x"
 WRITTEN = ("summary.json", "trades.csv", "round_trips.csv", "equity.parquet", "report.html")
 
 

@@ -32,10 +32,13 @@ def path(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def seen(book: Book, frame: Frame, every_ns: int) -> Samples:
     """Return each instrument's last price per interval, as the agents know it after the last event."""
-    desk, samples, latest = Desk(book), {}, [0] * len(frame.instruments)
+    desk = Desk(book)
+    samples = {}
+    latest = [0] * len(frame.instruments)
     for row in range(len(frame)):
         on_market_data(desk, *frame.rows(row, row + 1))
-        k, time = int(frame.instrument[row]), int(frame.observed_at[row])
+        k = int(frame.instrument[row])
+        time = int(frame.observed_at[row])
         if frame.kind[row] == BAR and 0 < time - frame.occurred_at[row] <= min(frame.values[row, 5] / 10, 59e9):
             time = max(latest[k], int(frame.occurred_at[row]))  # a mark waits for it
         latest[k] = time
@@ -48,7 +51,9 @@ def seen(book: Book, frame: Frame, every_ns: int) -> Samples:
 def test_price_samples_match_the_prices_seen_by_the_agents(
     path: Path, market: Market, every_min: int, seed: int
 ) -> None:
-    random, book, frame = Random(seed), market.book(mark_every_min=every_min), market.frame()
+    random = Random(seed)
+    book = market.book(mark_every_min=every_min)
+    frame = market.frame()
     sampler = PriceSampler(book)
     lo = 0
     while lo < len(frame):

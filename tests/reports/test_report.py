@@ -24,7 +24,8 @@ from tests.support.replay.fake_run import FakeRun, book_of
 from tests.support.replay.plausible import HOSTILE, plausible
 from tests.support.tiers import sized
 
-BTC, ETH = "BTC/USD@x", "ETH/USD@x"
+BTC = "BTC/USD@x"
+ETH = "ETH/USD@x"
 
 
 def compiled(folder: Path, source: str) -> str:
@@ -79,7 +80,8 @@ class Page(HTMLParser):
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         self.elements.append((tag, {name: value or "" for name, value in attrs}))
-        self.in_script, self.in_style = tag == "script", tag == "style"
+        self.in_script = tag == "script"
+        self.in_style = tag == "style"
         if self.in_script:
             self.scripts.append("")
 
@@ -139,7 +141,8 @@ def test_the_page_loads_no_external_resources(page: Page) -> None:
 
 def test_content_security_policy_allows_only_the_pages_own_scripts(page: Page) -> None:
     (policy,) = [a["content"] for a in page.all("meta") if a.get("http-equiv") == "Content-Security-Policy"]
-    data, scripts = page.scripts[1], page.scripts[::2]
+    data = page.scripts[1]
+    scripts = page.scripts[::2]
     assert [a.get("type", "") for a in page.all("script")] == ["", "application/json", ""]
     hashes = [f"'sha256-{b64encode(sha256(s.encode()).digest()).decode()}'" for s in scripts]
     assert f"script-src {hashes[0]} {hashes[1]};" in policy
@@ -196,7 +199,8 @@ def test_metrics_show_their_formulas(page: Page) -> None:
 
 
 def test_the_chart_agrees_with_the_summary(root: Path, page: Page) -> None:
-    data, summary = chart(page), msgspec.json.decode((root / "summary.json").read_bytes())
+    data = chart(page)
+    summary = msgspec.json.decode((root / "summary.json").read_bytes())
     assert [each["instrument"] for each in data["charts"]] == [BTC, ETH]
     curve = data["sheet"]["equity"]
     assert curve["equity"][-1] == pytest.approx(summary["end_equity"])
@@ -234,10 +238,8 @@ def test_lists_all_of_many_trades_and_explains_the_largest(tmp_path: Path, monke
     monkeypatch.setattr("quorum.reports.measures.trades.TRADES_EXPLAINED", 2)
     summary = finish(plausible(tmp_path / "run", BTC, ETH, days=20), {})
     data = chart(Page(tmp_path / "run/report.html"))
-    trades, ids = (
-        list(csv.DictReader(data["trades"].splitlines())),
-        {x["event"]["id"] for x in data["evidence"]},
-    )
+    trades = list(csv.DictReader(data["trades"].splitlines()))
+    ids = {x["event"]["id"] for x in data["evidence"]}
     explained = [each for each in trades if each["entry_order_ids"].split()[0] in ids]
     assert len(explained) < len(trades) == (summary.metrics["trades"] or 0) + summary.open_trades
     assert max(trades, key=lambda each: abs(float(each["net_pnl"] or 0))) in explained

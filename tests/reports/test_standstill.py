@@ -80,7 +80,8 @@ def test_a_stopped_run_is_measured_up_to_the_stop_and_not_annualized(tmp_path: P
 
 
 def test_a_run_that_stops_between_two_marks_is_not_measured_up_to_the_next(tmp_path: Path) -> None:
-    run, stop = FakeRun(tmp_path, book_of(BTC, mark_every_min=1440)), START + 5 * NS_PER_DAY // 4
+    run = FakeRun(tmp_path, book_of(BTC, mark_every_min=1440))
+    stop = START + 5 * NS_PER_DAY // 4
     for day in range(4):
         at = START + day * NS_PER_DAY
         run.price(BTC, at, 100.0)
@@ -203,7 +204,8 @@ def test_reports_too_few_bars_for_the_slow_average(tmp_path: Path) -> None:
 
 
 def test_a_run_that_traded_has_no_caveats(tmp_path: Path) -> None:
-    vote, strategy = reached("BUY"), StrategySettings(stop_atr=2.0, take_profit_atr=4.0)
+    vote = reached("BUY")
+    strategy = StrategySettings(stop_atr=2.0, take_profit_atr=4.0)
     vote[1]["stop_price"] = 90.0
     assert hundred_days(tmp_path, range(1, DAYS), dict.fromkeys((1, 2), vote), strategy=strategy).caveats == ()
 

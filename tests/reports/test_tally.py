@@ -47,7 +47,9 @@ def forget_early(patch: pytest.MonkeyPatch) -> None:
 def test_columns_that_share_a_file_can_be_read_while_they_grow(numbers: list[int]) -> None:
     with pytest.MonkeyPatch.context() as patch:
         forget_early(patch)
-        once, twice = spool.Column[int]("q", file := spool.Scratch()), spool.Column[float]("d", file)
+        file = spool.Scratch()
+        once = spool.Column[int]("q", file)
+        twice = spool.Column[float]("d", file)
         for count, number in enumerate(numbers, 1):
             once.append(number)
             twice.extend((number, number))
@@ -67,16 +69,20 @@ def test_a_spool_is_sorted_at_every_reading(numbers: list[int]) -> None:
 
 @given(st.lists(st.lists(st.text('a ,"\n\r'), min_size=2, max_size=2)))
 def test_the_standard_library_reads_any_text_back(rows: list[list[str]]) -> None:
-    write_rows(file := StringIO(newline=""), {"a,": (TEXT, itemgetter(0)), "b": (TEXT, itemgetter(1))}, rows)
+    file = StringIO(newline="")
+    write_rows(file, {"a,": (TEXT, itemgetter(0)), "b": (TEXT, itemgetter(1))}, rows)
     assert list(csv.reader(StringIO(file.getvalue(), newline=""))) == [["a,", "b"], *rows]
 
 
 def write_followed(number: int, root: Path) -> None:
     """Write the folder of a mixed book as a replay does."""
     scenario = scenario_with(number, mixed_options(number, "restarts"))
-    written, prices, seq = log.FileLog(root), PriceSampler(scenario.book), 0
+    written = log.FileLog(root)
+    prices = PriceSampler(scenario.book)
+    seq = 0
     (root / BOOK).write_bytes(encode(scenario.book))
-    followed = Tally(run := RunDir(root), run.book())
+    run = RunDir(root)
+    followed = Tally(run, run.book())
     written.follow = followed.follow
     for event in LiveHost(scenario).run():
         (written.journal if event.seq > seq else written.derived)(event)
@@ -116,7 +122,8 @@ def test_a_vote_that_was_forgotten_is_found_in_the_log(tmp_path: Path, monkeypat
     forget_early(monkeypatch)
     run = busy(tmp_path, 0)
     first, *_ = (run.question(BTC, START, [("BUY", 0.7, f"take {n}")] * 2, []) for n in range(20))
-    run.mark(at := START + NS_PER_MIN)
+    at = START + NS_PER_MIN
+    run.mark(at)
     run.fill(run.order(BTC, at, "buy", "1", consensus=first.id), at, "100")
     (booked,) = Tally.read(RunDir(run.write())).bookings
     assert booked.reasoning.endswith("finance BUY 0.70 (take 0)")
@@ -124,7 +131,9 @@ def test_a_vote_that_was_forgotten_is_found_in_the_log(tmp_path: Path, monkeypat
 
 def bytes_kept(root: Path, count: int) -> int:
     """Return what reading so many fills leaves allocated. It changes settings, so call it in a process of its own."""
-    tally.RECENT, spool.BATCH_RECORDS, spool.BATCH_NUMBERS = 1, 100, 250
+    tally.RECENT = 1
+    spool.BATCH_RECORDS = 100
+    spool.BATCH_NUMBERS = 250
     run = RunDir(busy(root / str(count), count).write())
     gc.collect()
     tracemalloc.start()

@@ -15,7 +15,8 @@ from tests.support.cli.markets import dates, import_bars, write_book
 
 
 def test_a_grave_caveat_is_never_folded_away_and_a_routine_one_always_is() -> None:
-    grave, plain = [f"Run {n}: its result is too good." for n in range(4)], ["One.", "Two.", "Three."]
+    grave = [f"Run {n}: its result is too good." for n in range(4)]
+    plain = ["One.", "Two.", "Three."]
     assert most_important([*plain, *grave]) == (grave, plain)
     assert most_important([*plain, grave[0]]) == ([grave[0], *plain[:2]], plain[2:])
     assert most_important([FREE_SHORTS, plain[0]]) == (plain[:1], [FREE_SHORTS])
@@ -27,7 +28,8 @@ def test_the_verdict_counts_the_trials_up_to_its_run_as_explain_did_then(tmp_pat
     import_bars(tmp_path, "X/USD@x", dates("2022-01-01", 500), closes)
     said = {}
     for bars in (5, 6, 7):
-        book, run = write_book(tmp_path, ["X/USD@x"], "LONG if x < 0 else FLAT", f"x=roc({bars})"), tmp_path / f"{bars}"
+        book = write_book(tmp_path, ["X/USD@x"], "LONG if x < 0 else FLAT", f"x=roc({bars})")
+        run = tmp_path / f"{bars}"
         printed = quorum("replay", book, "--out", run).out
         said[run] = json.loads(quorum("explain", run, "--no-frictions", "--json").out)["luck"]["sentence"]
         assert said[run] in printed

@@ -25,7 +25,8 @@ from tests.support.agents.scene import only
 from tests.support.replay.fake_run import START, FakeRun, book_of
 from tests.support.replay.plausible import HOSTILE, plausible
 
-BTC, ETH = "BTC/USD@x", "ETH/USD@x"
+BTC = "BTC/USD@x"
+ETH = "ETH/USD@x"
 CENT = Decimal("0.01")
 
 
@@ -56,8 +57,10 @@ class Session:
 
 def test_a_round_trip_runs_from_flat_to_flat(tmp_path: Path) -> None:
     session = Session(tmp_path)
-    first, second = session.trade("buy", "2", "100", "1"), session.trade("buy", "2", "110", "1")
-    third, fourth = session.trade("sell", "1", "120", "0.5"), session.trade("sell", "3", "130", "1.5")
+    first = session.trade("buy", "2", "100", "1")
+    second = session.trade("buy", "2", "110", "1")
+    third = session.trade("sell", "1", "120", "0.5")
+    fourth = session.trade("sell", "3", "130", "1.5")
     (trip,) = session.read().trading.closed
     assert (trip.side, trip.quantity, trip.fills) == ("long", Decimal(4), 4)
     assert (trip.entry_price, trip.exit_price) == (Decimal(105), Decimal("127.5"))
@@ -79,7 +82,8 @@ def test_a_fill_that_reverses_a_position_pays_its_fee_in_the_trip_that_it_ends(t
     session.trade("buy", "1", "100", "1")
     session.trade("sell", "4", "110", "4")
     results = session.read()
-    (closed,), (still,) = results.trading.closed, results.trading.open()
+    (closed,) = results.trading.closed
+    (still,) = results.trading.open()
     assert (closed.side, closed.gross, closed.fees) == ("long", Decimal(10), Decimal(5))
     assert (still.side, still.quantity, still.fees) == ("short", Decimal(3), Decimal(0))
     assert still.closed_at is None
@@ -91,7 +95,8 @@ def test_a_fill_that_reverses_a_position_pays_its_fee_in_the_trip_that_it_ends(t
 
 def test_round_trips_csv_gives_a_net_result_only_to_closed_trips(tmp_path: Path) -> None:
     session = Session(tmp_path)
-    entry, reversal = session.trade("buy", "1", "300", "1"), session.trade("sell", "4", "310", "4")
+    entry = session.trade("buy", "1", "300", "1")
+    reversal = session.trade("sell", "4", "310", "4")
     session.read()
     closed, still = session.rows("round_trips.csv")
     names = "number side holding_s quantity entry_price exit_price gross_pnl fees net_pnl return_pct".split()
@@ -180,9 +185,11 @@ def test_equity_values_another_instrument_at_the_close_of_the_bar_in_which_it_fi
 def test_equity_leaves_out_later_funding_that_was_logged_before_the_fill(tmp_path: Path) -> None:
     session = Session(tmp_path)
     session.trade("buy", "1", "100")
-    run, paid_at = session.run, session.at + 2 * NS_PER_MIN
+    run = session.run
+    paid_at = session.at + 2 * NS_PER_MIN
     paid = run.add(FundingPaid, paid_at, BTC, amount=Decimal(7))
-    run.cash, run.realised = run.cash - 7, Decimal(-7)
+    run.cash = run.cash - 7
+    run.realised = Decimal(-7)
     amounts = {
         "quantity": 1,
         "average_price": 100,
@@ -277,7 +284,8 @@ def test_a_trade_row_lists_its_votes_and_verdict_ids(tmp_path: Path) -> None:
     session.run.fill(order, session.at + NS_PER_MIN, "100")
     session.read()
     (row,) = session.rows()
-    words, ids = row["reasoning"], row["verdict_ids"].split(" ")
+    words = row["reasoning"]
+    ids = row["verdict_ids"].split(" ")
     assert " | vader BUY 0.70 (good news); finance BUY 0.60 (xxx" in words
     assert words.endswith("…); trend did not answer (timeout)")
     assert ids == [vote.verdict for vote in signal.votes]

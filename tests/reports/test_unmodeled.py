@@ -16,8 +16,11 @@ from quorum.storage.book.files import load_book
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
-STOCK, OTHER, COIN = "ACME/USD@us", "ELSE/USD@us", "BTC/USD@x"
-WEEKDAYS, EVERY_DAY = dates("2024-03-04", 10, weekdays=True), dates("2024-03-04", 10)
+STOCK = "ACME/USD@us"
+OTHER = "ELSE/USD@us"
+COIN = "BTC/USD@x"
+WEEKDAYS = dates("2024-03-04", 10, weekdays=True)
+EVERY_DAY = dates("2024-03-04", 10)
 FLAT = [100.0] * 10
 NO_CALENDAR = "--define", "calendar=none"
 VOTING: dict[str, Any] = {
@@ -383,7 +386,8 @@ def test_a_crash_is_no_split_if_the_splits_are_known(
 
 @pytest.mark.parametrize(("payers", "is_named"), [("A", True), ("AB", False)])
 def test_a_stock_that_a_wide_list_of_dividends_omits_pays_none(tmp_path: Path, payers: str, is_named: bool) -> None:
-    ids, listed = [f"{each}@file" for each in "ABC"], tmp_path / "dividends.csv"
+    ids = [f"{each}@file" for each in "ABC"]
+    listed = tmp_path / "dividends.csv"
     for name in ids:
         import_bars(tmp_path, name, dates("2024-03-04", 30, weekdays=True), FLAT * 3)
     listed.write_text("date,symbol,dividend\n" + "".join(f"2024-03-12,{each},0.5\n" for each in payers))

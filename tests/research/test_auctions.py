@@ -71,7 +71,8 @@ def test_holding_each_night(first: Any) -> None:
 
 
 def test_holding_each_day() -> None:
-    run, equity = replayed(rule(lambda bar, last: [Want(LONG, at="open"), Want(FLAT, at="close")])), CASH
+    run = replayed(rule(lambda bar, last: [Want(LONG, at="open"), Want(FLAT, at="close")]))
+    equity = CASH
     for before, first, last in zip(CLOSES[0], OPENS[0, 1:], CLOSES[0, 1:], strict=False):
         equity += floor(equity / max(before, first)) * (last - first)
     assert run.summary.end_equity == pytest.approx(equity, abs=0.001)
@@ -84,7 +85,8 @@ def test_a_fully_invested_book_sells_and_buys_at_the_same_open(latency_ms: int) 
         return {"B" if day.last.get("A") else "A": 1.0}
 
     run = replayed(rotation, "AB", risk={"max_exposure_pct": 100}, venue={"latency_ms": latency_ms})
-    cash, held = CASH, 0
+    cash = CASH
+    held = 0
     for day in range(1, len(DAYS)):
         new = (day + 1) % 2
         cash += held * OPENS[1 - new, day]
@@ -102,7 +104,8 @@ def test_a_purchase_that_needs_the_room_of_a_sale_at_the_close_waits_for_the_ope
 
 def on_half_hours(answers: dict[int, Any]) -> list[tuple[str, float]]:
     """Replay a day whose price falls by 1 in each half hour, with an answer for some minutes since the open."""
-    times, opens = np.datetime64("2023-11-13T14:30") + 30 * np.arange(13), 100.0 - np.arange(13)
+    times = np.datetime64("2023-11-13T14:30") + 30 * np.arange(13)
+    opens = 100.0 - np.arange(13)
     strategy = rule(lambda bar, last: answers.get(bar.minutes_since_open))
     run = replayed(
         strategy, bars=table(times, opens, opens - 1), features={"bar_s": 1_800}, venue={"stop_overrun_pct": 0}

@@ -165,7 +165,8 @@ def test_a_plot_joins_the_ends_of_trades_and_marks_breakers() -> None:
     limit: dict[str, Any] = {"breakers.max_drawdown_pct": 0.01, "breakers.responses.drawdown": "close"}
     with pytest.warns(quorum.CaveatWarning):
         run = quorum.backtest(BTC, report=False, **limit, **SHORT)
-    traces, closed = run.plot().data, [each for each in run.trades.to_pylist() if each["closed_at"]]
+    traces = run.plot().data
+    closed = [each for each in run.trades.to_pylist() if each["closed_at"]]
     joined = [pair for x in traces if x.line.dash for pair in zip(x.y[::3], x.y[1::3], strict=True)]
     assert closed
     assert np.allclose(sorted(joined), sorted((each["entry_price"], each["exit_price"]) for each in closed))
@@ -181,7 +182,8 @@ def test_a_replay_runs_in_any_thread_and_leaves_the_output_alone() -> None:
 
 @pytest.mark.slow
 def test_an_interrupt_stops_the_caller_and_keeps_the_partial_result(monkeypatch: pytest.MonkeyPatch) -> None:
-    run_engine, interrupts = Engine.run, iter([False, True, True])
+    run_engine = Engine.run
+    interrupts = iter([False, True, True])
 
     def interrupted(*args: Any) -> Iterator[Any]:
         is_due = next(interrupts, False)
@@ -327,7 +329,8 @@ def test_failed_and_idle_settings_are_reported_and_never_the_best() -> None:
 def test_the_function_and_the_command_compare_alike(run: quorum.Run, small: quorum.Run) -> None:
     compared = quorum.compare(run, small.folder)
     assert compared.settings["setting"].to_pylist() == ["cash", "risk.order_pct"]
-    a, b = run.metrics["total_return_pct"], small.metrics["total_return_pct"]
+    a = run.metrics["total_return_pct"]
+    b = small.metrics["total_return_pct"]
     assert list(compared.metrics.to_pylist()[0].values()) == ["total_return_pct", a, b, pytest.approx(b - a)]
     assert [trace.y[-1] for trace in compared.plot().data] == pytest.approx([a, b], abs=1e-6)
     as_json = json.loads(command("compare", run.folder, small.folder, "--json").out)

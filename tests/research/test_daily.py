@@ -16,7 +16,8 @@ from tests.support.cli.commands import quorum as command
 from tests.support.cli.markets import dates, import_bars, write_book
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
-A, B = "A/USD@x", "B/USD@x"
+A = "A/USD@x"
+B = "B/USD@x"
 DAYS = dates("2023-03-06", 10, weekdays=True)
 CLOSES = [100.0, 101, 103, 102, 92, 94, 93, 97, 96, 99]
 RETURNS = np.diff(CLOSES) / CLOSES[:-1]
@@ -69,7 +70,8 @@ def test_a_day_that_crosses_midnight_utc_is_one_row(tmp_path: Path, calendar: st
 
 def test_several_markets_share_a_row_on_each_day_that_one_trades(tmp_path: Path) -> None:
     import_bars(tmp_path, A, DAYS, CLOSES)
-    import_bars(tmp_path, B, every := dates(DAYS[0], 12), [50.0] * 12)
+    every = dates(DAYS[0], 12)
+    import_bars(tmp_path, B, every, [50.0] * 12)
     run = replayed(tmp_path, wants="0.5", instruments=[{"id": A, "calendar": "XTKS"}, {"id": B}])
     returns = dated(run.returns, "return")
     assert (list(returns), [day for day in returns if returns[day]]) == (every[1:], DAYS[1:])

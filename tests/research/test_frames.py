@@ -97,7 +97,8 @@ def test_a_function_keeps_its_run_when_only_what_it_reads_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    levels, runs = [], []
+    levels = []
+    runs = []
     for level in (100.2, 100.6, 100.2):
         levels.append(level)
         runs.append(api.backtest(bars=week(), rule=lambda bar, last: bar.close > levels[-1], **FREE))  # noqa: ARG005

@@ -38,7 +38,8 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
     if "groups" in number.path:
         book["risk"] = {"groups": {"m": {"instruments": ["X/USD"]}}}
     if "calendars" in number.path:
-        book["calendars"], book["instruments"][0]["calendar"] = {"m": {"sessions": ["09:30-16:00"]}}, "m"
+        book["calendars"] = {"m": {"sessions": ["09:30-16:00"]}}
+        book["instruments"][0]["calendar"] = "m"
     if "hours" in number.path:
         book["risk"] = {"hours": {"m": {"sessions": ["09:30-16:00"]}}}
     if "price_limits_pct" in number.path:

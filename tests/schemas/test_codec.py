@@ -123,7 +123,8 @@ sys.stdout.write(" ".join(names) + "\\n" + encode(changed).decode())
 
 @pytest.mark.slow
 def test_the_encoding_does_not_depend_on_the_hash_seed() -> None:
-    orders, encodings = [], []
+    orders = []
+    encodings = []
     for seed in ("1", "2", "3"):
         written = subprocess.run(
             [sys.executable, "-c", SEEDED],

@@ -251,7 +251,8 @@ def test_bounds_are_enforced_to_the_last_digit() -> None:
 
 
 def test_arithmetic_on_allowed_prices_and_sizes_does_not_overflow() -> None:
-    largest, smallest = MAX_PRICE / MIN_PRICE, MIN_PRICE * MIN_SIZE
+    largest = MAX_PRICE / MIN_PRICE
+    smallest = MIN_PRICE * MIN_SIZE
     assert (largest * 100) ** 4 < inf
     assert smallest**4 > 0
     notional = Decimal(repr(MAX_PAID)) * Decimal(repr(MAX_SIZE))

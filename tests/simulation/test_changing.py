@@ -70,13 +70,16 @@ def test_replaying_the_journal_in_any_batches_with_restarts_gives_the_same_event
     assert [[encode(event) for event in again.process(entry)] for entry in journal] == [
         [encode(event) for event in answers] for answers in simulated.answers
     ]
-    host, emitted, lo = BookHost(name), list[bytes](), 0
+    host = BookHost(name)
+    emitted = list[bytes]()
+    lo = 0
     while lo < len(journal):
         hi = lo + random.choice((1, 5, 50))
         emitted += [encode(event) for event in host.feed(journal[lo:hi])]
         lo = hi
         if random.random() < 0.1:
-            saved, host = host.saved(), BookHost(name)
+            saved = host.saved()
+            host = BookHost(name)
             assert host.restore(saved)
     assert emitted == [encode(event) for answers in simulated.answers for event in answers]
 

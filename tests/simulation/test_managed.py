@@ -40,7 +40,8 @@ def orders_of(runs: list[Run]) -> list[list[OrderRequested]]:
 @FOLLOWING
 @pytest.mark.parametrize("setting", EXITS)
 def test_each_exit_of_the_table_keeps_the_invariants_and_survives_restarts(setting: str, follow: str) -> None:
-    runs, without = with_only(follow=follow, **{setting: VALUES.get(setting, 1)}), with_only(follow=follow)
+    runs = with_only(follow=follow, **{setting: VALUES.get(setting, 1)})
+    without = with_only(follow=follow)
     changed = [each for each, plain in zip(runs, without, strict=True) if orders_of([each]) != orders_of([plain])]
     assert changed, "the exit never acted; add a better setting to VALUES"
     assert [violations(scenario.book, events) for scenario, events in changed] == [[]] * len(changed)

@@ -26,11 +26,10 @@ def came_of(seed: int) -> Run:
 def test_manual_trades_keep_to_the_limits_and_to_their_requests(seed: int) -> None:
     scenario, events = came_of(seed)
     assert violations(scenario.book, events) == []
-    by_id, causes = {event.id: event for event in events}, {event.cause for event in events}
-    decided, confirmed = (
-        {x.request or x.proposal for x in events if isinstance(x, TradeApproved | TradeRejected)},
-        set(),
-    )
+    by_id = {event.id: event for event in events}
+    causes = {event.cause for event in events}
+    decided = {x.request or x.proposal for x in events if isinstance(x, TradeApproved | TradeRejected)}
+    confirmed = set()
     for event in events:
         if isinstance(event, TradeRequested | TradeProposed):
             assert event.id in causes, "it was not answered"

@@ -34,14 +34,18 @@ def test_exchanged_cash_breaks_no_invariant(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(8))
 def test_single_events_restarts_and_the_timeline_agree_with_the_replay(seed: int) -> None:
     finished = run(scenario_with(seed, "currencies costs" if seed % 3 else "odd-prices currencies costs"))
-    book, events = finished.scenario.book, [each for each in finished.events if each.book]
-    desk, timeline, again = Desk(book), Timeline(book), []
+    book = finished.scenario.book
+    events = [each for each in finished.events if each.book]
+    desk = Desk(book)
+    timeline = Timeline(book)
+    again = []
     timeline.last_seq = events[-1].seq
     add_events(timeline, events)
     for entry in (each for each in events if type(each) in INPUTS or isinstance(each, MARKET)):
         again += [entry, *step(desk, entry)]
         if entry.seq % 50 == 0:
-            saved, desk = desk.snapshot(), Desk(book)
+            saved = desk.snapshot()
+            desk = Desk(book)
             desk.restore(saved)
             assert_equal(timeline.state_at(entry.seq), desk)
         if desk.watches_losses and not (desk.dirty or desk.bars_due_at):
@@ -53,9 +57,11 @@ def test_single_events_restarts_and_the_timeline_agree_with_the_replay(seed: int
 def test_a_paper_account_pays_what_a_replay_does_across_restarts(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(harness, "Engine", LiveOrder)
     finished = run(scenario_with(seed, "currencies costs" if seed % 3 else "odd-prices currencies costs"))
-    book, events = finished.scenario.book, [each for each in finished.events if each.book]
+    book = finished.scenario.book
+    events = [each for each in finished.events if each.book]
     journal = [each for each in events if type(each) in INPUTS or isinstance(each, MARKET)]
-    orders, paper = [each for each in events if isinstance(each, Order)], PaperBook(book.name, book)
+    orders = [each for each in events if isinstance(each, Order)]
+    paper = PaperBook(book.name, book)
     for entry, progress in zip(journal, progress_of(book, journal, orders), strict=True):
         paper.add_entry(entry.seq, entry)
         for order in (each for each in orders if each.seq == entry.seq):
@@ -63,7 +69,8 @@ def test_a_paper_account_pays_what_a_replay_does_across_restarts(seed: int, monk
         paper.update_progress(progress)
         paper.advance()
         if entry.seq % 97 == 0:
-            saved, paper = paper.saved(Offsets()), PaperBook(book.name)
+            saved = paper.saved(Offsets())
+            paper = PaperBook(book.name)
             assert paper.restore(saved)
     booked = {replace(each, seq=0) for each in journal if isinstance(each, FundingPaid | OrderFilled)}
     assert {type(each) for each in booked} == {FundingPaid, OrderFilled}

@@ -41,7 +41,8 @@ def test_no_rebalance_breaks_an_invariant(case: int) -> None:
 @pytest.mark.parametrize("case", CASES)
 def test_another_future_changes_no_past(case: int) -> None:
     scenario, events = came_of(case)
-    calls, rows = all_of(WeightsWanted, events), rows_of(scenario)
+    calls = all_of(WeightsWanted, events)
+    rows = rows_of(scenario)
     now = calls[len(calls) // 2].observed_at
     past = [row for row in rows if row.observed_at <= now]
     doubled = [x._replace(values=(*(2 * price for price in x.values[:4]), *x.values[4:])) for x in rows[len(past) :]]
@@ -58,7 +59,8 @@ def test_the_order_of_the_instruments_and_of_their_bars_changes_no_result(case: 
         return [x.weights for x in all_of(WeightsWanted, events)], fills, all_of(EquityMarked, events)[-1].equity
 
     scenario, events = came_of(case)
-    names, book = scenario.frame.instruments[::-1], replace(scenario.book, instruments=scenario.book.instruments[::-1])
+    names = scenario.frame.instruments[::-1]
+    book = replace(scenario.book, instruments=scenario.book.instruments[::-1])
     rows = [row._replace(instrument=len(names) - 1 - row.instrument) for row in rows_of(scenario)]
     assert results(run(scenario._replace(book=book, frame=frame_of(rows, names))).events) == results(events)
 

@@ -33,7 +33,8 @@ def test_a_cap_passes_the_excess_on_until_all_are_full() -> None:
 
 
 def test_matrices_agree_with_numpy() -> None:
-    matrix, theirs = p.covariance(WINDOWS), np.cov(RETURNS)
+    matrix = p.covariance(WINDOWS)
+    theirs = np.cov(RETURNS)
     np.testing.assert_allclose([list(row.values()) for row in matrix.values()], theirs, rtol=1e-12)
     solved = p.solve(matrix, dict.fromkeys(matrix, 1.0))
     np.testing.assert_allclose(list(solved.values()), np.linalg.solve(theirs, np.ones(6)), rtol=1e-9)
@@ -44,7 +45,8 @@ def test_matrices_agree_with_numpy() -> None:
 
 def test_the_order_of_the_symbols_changes_no_bit() -> None:
     def results(names: str) -> str:
-        matrix, last = p.covariance({x: WINDOWS[x] for x in names}), {x: WINDOWS[x][-1] for x in names}
+        matrix = p.covariance({x: WINDOWS[x] for x in names})
+        last = {x: WINDOWS[x][-1] for x in names}
         return repr((p.solve(matrix, last), p.risk_parity(matrix), p.volatility(last, matrix), p.capped(last, 1.0)))
 
     assert results("ABCDEF") == results("FBDACE")

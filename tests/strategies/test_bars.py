@@ -25,7 +25,8 @@ def closed(events: Sequence[Event], *timeframes: int, in_step: bool = False) -> 
     """Return the longest bars: open, high, low, close, volume, opening minute, instrument, index of the event."""
     book = make_book((BTC, ETH) if in_step else (BTC,), 0, features={"bar_s": timeframes[0]})
     playback = Playback(book, Parameters({"closes": across(close) if in_step else close}, timeframes[-1]))
-    frame, found = Frame.of_events(events, playback.desk.instrument_ids), []
+    frame = Frame.of_events(events, playback.desk.instrument_ids)
+    found = []
     cuts = [i + 1 for i in range(len(events)) if not (in_step and events[i].observed_at in frame.observed_at[i + 1 :])]
     for lo, hi in pairwise([0, *cuts]):
         bars = playback.play([frame.cut(lo, hi)])
@@ -73,7 +74,9 @@ def test_a_missing_bar_repeats_the_last_close_and_never_shows_a_later_one() -> N
 @given(st.dictionaries(st.integers(0, 28), st.integers(90, 110)))
 def test_longer_bars_are_the_same_for_a_timeframe_for_the_book_and_for_its_features(prices: dict[int, int]) -> None:
     minutes = sorted((prices | {29: 100}).items())
-    events, expected, seen = [bar(minute + 1, price) for minute, price in minutes], [], 0
+    events = [bar(minute + 1, price) for minute, price in minutes]
+    expected = []
+    seen = 0
     for number, group in groupby(minutes, key=lambda each: each[0] // 5):
         times, closes = zip(*group, strict=True)
         seen += len(closes)

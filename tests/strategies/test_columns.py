@@ -33,7 +33,8 @@ from tests.support.strategies.models import first_rows, write_model
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 WALKS = (100 + np.random.default_rng(1).normal(size=(2, 60)).cumsum(axis=1)).round(2).tolist()
-WALKS[1][:5], WALKS[1][20] = [None] * 5, None
+WALKS[1][:5] = [None] * 5
+WALKS[1][20] = None
 MARKET = frame_of([*days(*WALKS[0]), *days(*WALKS[1], of=1)], ("A/USD@x", "B/USD@x"))
 END = "2024-01-01T04:00"
 SIGNAL = """
@@ -66,8 +67,10 @@ def backtested(function: Any, **options: Any) -> None:
 
 @pytest.mark.parametrize("source", [SIGNAL, WEIGHTS], ids=["signal", "weights"])
 def test_one_call_gives_the_log_of_a_call_per_bar(source: str, capsys: pytest.CaptureFixture[str]) -> None:
-    book, split = book_of(source), [event(CorporateActionTaken, 30.5, "A/USD@x", action="split", per_share=2.0)]
-    list(engine_of(book, by_bar := MemoryLog()).run([MARKET], split))
+    book = book_of(source)
+    split = [event(CorporateActionTaken, 30.5, "A/USD@x", action="split", per_share=2.0)]
+    by_bar = MemoryLog()
+    list(engine_of(book, by_bar).run([MARKET], split))
     run = Backtest(book, Data([MARKET], split), sink=(at_once := MemoryLog()))
     run.foresee()
     capsys.readouterr()
@@ -79,7 +82,8 @@ def test_one_call_gives_the_log_of_a_call_per_bar(source: str, capsys: pytest.Ca
 
 def test_a_bar_that_was_not_foreseen_is_answered_anew() -> None:
     book = book_of('@columns(frame="numpy", series=["x"])\ndef wanted(bars): return bars.x')
-    engine = engine_of(book, log := MemoryLog())
+    log = MemoryLog()
+    engine = engine_of(book, log)
     engine.strategy.strategy.columns.foresee([MARKET], ())  # type: ignore[attr-defined]
     list(engine.run([MARKET], [event(SeriesPublished, 9.5, "A/USD@x", name="x", reading=0.5)]))
     wanted = all_of(PositionWanted, [*map(decode, log.lines["signals"])])
@@ -93,7 +97,8 @@ def test_a_live_book_that_restarts_at_every_bar_wants_the_same(source: str) -> N
         turns = [(x.observed_at, x.key, x.position) for x in all_of(PositionWanted, events) if "wants" in x.reason]
         return [*turns, *((x.observed_at, x.weights) for x in all_of(WeightsWanted, events))]
 
-    Backtest(book := book_of(source), Data([MARKET]), sink=(log := MemoryLog())).complete()
+    book = book_of(source)
+    Backtest(book, Data([MARKET]), sink=(log := MemoryLog())).complete()
     live = LiveBook(book, at(0))
     for time in np.unique(MARKET.observed_at):
         live.journal(*(MARKET.event(int(row), "", 0) for row in np.flatnonzero(MARKET.observed_at == time)))
@@ -209,19 +214,24 @@ def test_a_sweep_fails_only_the_settings_that_look_ahead(tmp_path: Path) -> None
 
 @pytest.mark.slow
 def test_a_late_start_sees_all_earlier_bars_in_a_replay_in_an_audit_and_live(tmp_path: Path) -> None:
-    path, out = write_model(tmp_path, "np.arange(len(strength)) >= 200", "close"), tmp_path / "run"
+    path = write_model(tmp_path, "np.arange(len(strength)) >= 200", "close")
+    out = tmp_path / "run"
     (fill,) = backtest(path, start="2024-01-01T03:00", end=END, out=out).fills.to_pylist()
     assert str(fill["timestamp"]).startswith("2024-01-01 03:21")
     assert "running that code again" in " ".join(quorum("audit", out, "--code", tmp_path / "dip.py").out.split())
-    frame = first_rows(book := load_book(path), 201)
-    live = LiveBook(book, now := frame.observed_at.item(198) + 1)
+    book = load_book(path)
+    frame = first_rows(book, 201)
+    now = frame.observed_at.item(198) + 1
+    live = LiveBook(book, now)
     events = live.send(*histories(EXAMPLES / "archive", book, now, "ann"), *(frame.event(n, "", 0) for n in (199, 200)))
     assert [each.position for each in all_of(PositionWanted, events)] == [0, 1]
 
 
 def test_bars_from_ticks_are_foreseen_too(capsys: pytest.CaptureFixture[str]) -> None:
-    book, ticks = book_of(SIGNAL), frame_of([quote(n / 3, x) for n, x in enumerate(WALKS[0])], MARKET.instruments)
-    list(engine_of(book, by_bar := MemoryLog()).run([ticks]))
+    book = book_of(SIGNAL)
+    ticks = frame_of([quote(n / 3, x) for n, x in enumerate(WALKS[0])], MARKET.instruments)
+    by_bar = MemoryLog()
+    list(engine_of(book, by_bar).run([ticks]))
     run = Backtest(book, Data([ticks]), sink=(at_once := MemoryLog()))
     run.foresee()
     capsys.readouterr()

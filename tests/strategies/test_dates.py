@@ -39,6 +39,7 @@ CALENDARS = NEW_YORK, SYDNEY, None
     ],
 )
 def test_the_fields_follow_the_calendar(k: int, opened: str, length: str, expected: tuple[float, ...]) -> None:
-    start, length_s = int(np.datetime64(opened, "s").astype(int)), seconds_of(length)
+    start = int(np.datetime64(opened, "s").astype(int))
+    length_s = seconds_of(length)
     bar = BarMaker(CALENDARS[k], length_s).make(Candle(start, start + length_s, 1.0, 1.0, 1.0, 1.0, 1.0), k)
     assert bar[Bar._fields.index("month") :] == expected

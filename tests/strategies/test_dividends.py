@@ -43,7 +43,8 @@ def logged(function: Any, closes: list[float], **options: Any) -> list[Any]:
     """Return the events of a vectorized strategy's backtest, which must be those of a call for each bar."""
     book = daily_book("AB", strategy={"rule": code_of(columns(function, frame="numpy", **options))})
     market = frame_of([*days(*closes), *days(*[50] * len(closes), of=1)], IDS)
-    list(engine_of(book, by_bar := MemoryLog()).run([market], ACTIONS))
+    by_bar = MemoryLog()
+    list(engine_of(book, by_bar).run([market], ACTIONS))
     run = Backtest(book, Data([market], ACTIONS), sink=(at_once := MemoryLog()))
     run.foresee()
     run.complete()

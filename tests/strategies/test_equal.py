@@ -30,7 +30,8 @@ def book_with(code: Code, mode: str = "advisory") -> Book:
 
 
 def replayed(book: Book, batch_rows: int = 65_536) -> tuple[dict[str, list[bytes]], bytes]:
-    log, market = MemoryLog(), Market(5)
+    log = MemoryLog()
+    market = Market(5)
     engine = engine_of(book, log)
     list(engine.run(market.frames(batch_rows), market.inputs))
     return log.lines, engine.desk.snapshot() + engine.strategy.snapshot()
@@ -59,10 +60,13 @@ def test_batch_size_changes_neither_log_nor_state(mode: str, batch_rows: int) ->
 
 @pytest.mark.slow
 def test_a_replay_resumed_by_a_new_engine_after_every_frame_writes_the_same_log() -> None:
-    book, log, market = book_with(EVERYTHING), MemoryLog(), Market(5)
+    book = book_with(EVERYTHING)
+    log = MemoryLog()
+    market = Market(5)
     engine = engine_of(book, log)
     while next(engine.run(market.frames(37, skip=engine.rows), market.inputs[engine.inputs_pulled :]), None):
-        saved, engine = engine.checkpoint(), engine_of(book, log)
+        saved = engine.checkpoint()
+        engine = engine_of(book, log)
         engine.restore(saved)
     assert log.lines == whole("advisory")[0]
 

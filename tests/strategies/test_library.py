@@ -48,12 +48,14 @@ EXAMPLES = {name: example(name) for name in DEFINED if name not in ("across", "s
 def last_values(series: dict[str, Any], instruments: Any, *charts: Floats, restarts: bool = False) -> list[list[float]]:
     """Return the values of some series after these charts, for each of their instruments."""
     graph = Graph(instruments, 60)
-    read, own = [graph.number(name, each, 0) for name, each in series.items()], range(len(charts))
+    read = [graph.number(name, each, 0) for name, each in series.items()]
+    own = range(len(charts))
     indicators = Indicators(graph)
     for n, rows in enumerate(np.stack(charts, 1).tolist()):
         indicators.update([(0, k, Bar(*[*row, row[-1] % 86_400 / 3_600, 0, k])) for k, row in enumerate(rows)])
         if restarts and n % 100 == 7:
-            before, indicators = indicators, Indicators(graph)
+            before = indicators
+            indicators = Indicators(graph)
             for k in own:
                 indicators.restore(k, before.saved(k))
     return [[indicators.values[indicators.slot(each, k)] for each in read] for k in own]
@@ -61,10 +63,13 @@ def last_values(series: dict[str, Any], instruments: Any, *charts: Floats, resta
 
 def wanted(name: str, settings: dict[str, float], closes: list[float]) -> list[float]:
     """Return the position that a rule wants after each bar."""
-    book = rule_book(code := library()[name], strategy={"with": settings})
-    rule, positions = rule_in(code, load_file(code)), [0.0]
+    code = library()[name]
+    book = rule_book(code, strategy={"with": settings})
+    rule = rule_in(code, load_file(code))
+    positions = [0.0]
     playback = Playback(book, Parameters.of(rule, book))
-    inputs, indicators = playback.inputs, playback.inputs.indicators
+    inputs = playback.inputs
+    indicators = playback.inputs.indicators
     read = indicators.reader([indicators.place(each, 0) for each in inputs.arguments.values()], is_users=True)
     for each in playback.play([Frame.of_events([bar(n, close) for n, close in enumerate(closes, 1)], (BTC,))]):
         answer = (
@@ -96,7 +101,8 @@ def test_negative_settings_are_refused(name: str) -> None:
 
 @pytest.mark.slow
 def test_every_indicator_gets_a_value_and_keeps_its_bits_across_restarts() -> None:
-    series, market = EXAMPLES | {"score": ta.confluence(a=ta.cmf(), b=(ta.zscore(), 2))}, Market(1, minutes=1_600)
+    series = EXAMPLES | {"score": ta.confluence(a=ta.cmf(), b=(ta.zscore(), 2))}
+    market = Market(1, minutes=1_600)
     charts = [
         np.column_stack([market.values[:, :5], market.number / 1e9])[market.instrument == k][:1_400] for k in (0, 1)
     ]
@@ -130,7 +136,8 @@ def test_a_rule_does_what_it_says(name: str, settings: Any, closes: list[float],
 
 def test_the_log_explains_a_score_with_the_weights_of_the_book() -> None:
     strategy = {"rule": library()["smart_money"], "with": {"score.structure.weight": 4}}
-    book, log = parse_book({"name": "test", "instruments": [{"id": IDS[0]}], "strategy": strategy}), MemoryLog()
+    book = parse_book({"name": "test", "instruments": [{"id": IDS[0]}], "strategy": strategy})
+    log = MemoryLog()
     engine = engine_of(book, log)
     list(engine.run(Market(1, instruments=1).frames(), []))
     reason = b"wants long: score 0.625 (bullish: structure +0.50, order block +0.12; neutral: sweep, gap, amd)"

@@ -66,7 +66,8 @@ def test_batches_and_checkpoints_do_not_change_the_log(tmp_path: Path) -> None:
     assert len(whole["orders"]) > 10
     assert replayed(book, [frame.cut(i, i + 1) for i in range(600)]) == whole
     log = MemoryLog()
-    first, second = engine_of(book, log), engine_of(book, log)
+    first = engine_of(book, log)
+    second = engine_of(book, log)
 
     def stop_at_an_order(event: object) -> None:
         MemoryLog.derived(log, event)  # type: ignore[arg-type]
@@ -94,7 +95,8 @@ def test_batches_and_checkpoints_do_not_change_the_log(tmp_path: Path) -> None:
     ],
 )
 def test_a_faulty_model_ends_a_replay_without_an_order(tmp_path: Path, answer: str, reason: str) -> None:
-    book, log = load_book(write_model(tmp_path, answer)), MemoryLog()
+    book = load_book(write_model(tmp_path, answer))
+    log = MemoryLog()
     with pytest.raises((StrategyAnswerError, ZeroDivisionError), match=reason):
         list(engine_of(book, log).run([first_rows(book, 500)]))
     assert "orders" not in log.lines
@@ -130,7 +132,8 @@ def test_the_habits_of_libraries_are_no_fault(tmp_path: Path, answer: str) -> No
     ],
 )
 def test_a_wrong_file_is_refused_in_one_sentence(tmp_path: Path, old: str, new: str, reason: str) -> None:
-    path, file = write_model(tmp_path), tmp_path / "dip.py"
+    path = write_model(tmp_path)
+    file = tmp_path / "dip.py"
     file.write_text(file.read_text().replace(old, new))
     assert reason in refusal("replay", path, "--out", tmp_path / "run")
 
@@ -157,7 +160,8 @@ def test_an_audit_runs_no_model_but_checks_what_came_of_its_answers(tmp_path: Pa
 
 
 def test_a_sweep_varies_a_models_settings(tmp_path: Path) -> None:
-    path, out = write_model(tmp_path), tmp_path / "sweep"
+    path = write_model(tmp_path)
+    out = tmp_path / "sweep"
     result = quorum("sweep", path, "--vary", "strategy.with.size=0,1", "--to", END, "--workers", "1", "--out", out)
     assert result.code == 0, result
     rows = csv.DictReader((out / TABLE).read_text().splitlines())
@@ -205,6 +209,7 @@ def test_check_finds_an_indicator_with_hidden_state(tmp_path: Path) -> None:
     ],
 )
 def test_a_file_is_refused_if_part_of_it_would_be_ignored(above: str, feature: str, words: str, tmp_path: Path) -> None:
-    book, source = write_model(tmp_path, feature=feature), tmp_path / "dip.py"
+    book = write_model(tmp_path, feature=feature)
+    source = tmp_path / "dip.py"
     source.write_text(f"{above}\n{source.read_text()}")
     assert words in refusal("replay", book, "--out", tmp_path / "run")

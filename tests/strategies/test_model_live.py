@@ -36,7 +36,8 @@ from tests.support.cli.commands import EXAMPLES
 from tests.support.strategies.live import LiveBook
 from tests.support.strategies.models import first_rows, write_model
 
-ORDER, ALERT = "OrderRequested", "AlertRaised"
+ORDER = "OrderRequested"
+ALERT = "AlertRaised"
 
 
 def host_for(book: Book) -> CodeHost:
@@ -51,7 +52,8 @@ class Live:
     ) -> None:
         self.book = load_book(write_model(folder, answer, feature, **settings))
         trust_books([self.book])
-        self.frame, self.row = first_rows(self.book, 50), 0
+        self.frame = first_rows(self.book, 50)
+        self.row = 0
         self.live = LiveBook(self.book, self.frame.observed_at.item(0) - NS_PER_S)
 
     def journal(self, event: Event) -> list[str]:
@@ -186,7 +188,8 @@ def test_only_trusted_files_are_loaded_and_training_again_does_not_replace_them(
 @pytest.mark.parametrize("operators", [{}, {"ann": "key"}])
 def test_history_warms_the_features_unless_it_lacks_a_signature(tmp_path: Path, operators: dict[str, str]) -> None:
     book = replace(load_book(write_model(tmp_path, "size + 0 * strength")), operators=operators)
-    scene, frame = Scene(book), first_rows(book, 50)
+    scene = Scene(book)
+    frame = first_rows(book, 50)
     (history,) = histories(EXAMPLES / "archive", book, frame.observed_at.item(39) + 1, "ann")
     assert (ORDER in kinds(scene.send(history, frame.event(40, "dip", 0)))) == (not operators)
 
@@ -204,7 +207,8 @@ def test_a_model_runs_only_once_its_book_is_applied_and_its_errors_show_no_secre
 ) -> None:
     monkeypatch.setenv("SOME_KEY", "hunter2hunter2")
     own_folder(tmp_path)
-    path, source = write_model(tmp_path), tmp_path / "dip.py"
+    path = write_model(tmp_path)
+    source = tmp_path / "dip.py"
     source.write_text("import os\nraise ValueError('denied ' + os.environ['SOME_KEY'])\n" + source.read_text())
     book = load_book(path)
     with pytest.raises(BookError, match=r"denied \$SOME_KEY$"):

@@ -24,7 +24,8 @@ from tests.support.strategies.live import LiveBook
 from tests.support.strategies.models import write_model
 
 NAMES = "A/USD@x", "B/USD@x", "C/USD@x"
-BARS, BAR_MIN = 40, 5
+BARS = 40
+BAR_MIN = 5
 SAME_RULE = """\
 from quorum import rule
 from quorum.indicators import close, rank
@@ -51,7 +52,8 @@ def market(seed: int) -> Frame:
 
 def turns(events: Iterable[Event]) -> list[tuple[int, str, float]]:
     """Return the second, the instrument and the position of each change in the two that stay listed."""
-    found, last = [], dict[str, float]()
+    found = []
+    last = dict[str, float]()
     for each in events:
         if isinstance(each, PositionWanted) and each.position and last.get(each.key) != each.position:
             last[each.key] = each.position
@@ -62,22 +64,27 @@ def turns(events: Iterable[Event]) -> list[tuple[int, str, float]]:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_a_model_ranks_like_a_rule(tmp_path: Path, seed: int) -> None:
-    instruments, frame = [{"id": name} for name in NAMES], market(seed)
+    instruments = [{"id": name} for name in NAMES]
+    frame = market(seed)
     path = write_model(
         tmp_path, "1.0 - 2.0 * (strength % 2)", "rank(close)", instruments=instruments, features={"bar_s": 60 * BAR_MIN}
     )
-    book, log = load_book(path), MemoryLog()
+    book = load_book(path)
+    log = MemoryLog()
     list(engine_of(book, log).run([frame], [DELISTING]))
     whole = turns(map(decode, log.lines["signals"]))
     assert len(whole) > 15
 
-    engine = engine_of(book, by_row := MemoryLog())
+    by_row = MemoryLog()
+    engine = engine_of(book, by_row)
     for _ in engine.run([frame.cut(row, row + 1) for row in range(len(frame))], [DELISTING]):
-        saved, engine.strategy = engine.checkpoint(), CodeHost(engine.desk)
+        saved = engine.checkpoint()
+        engine.strategy = CodeHost(engine.desk)
         engine.restore(saved)
     assert by_row.lines == log.lines
 
-    live, entries = LiveBook(book, at(0)), [*(frame.event(row, "", 0) for row in range(len(frame))), DELISTING]
+    live = LiveBook(book, at(0))
+    entries = [*(frame.event(row, "", 0) for row in range(len(frame))), DELISTING]
     for time, moment in groupby(sorted(entries, key=lambda each: each.observed_at), lambda each: each.observed_at):
         while (due := live.follower.due) < time:
             live.send(ClockTicked(id=f"t{live.seq}", key=book.name, occurred_at=due, observed_at=due))

@@ -43,11 +43,13 @@ def replay(
     book = rule_book(code, venue=FREE, **{"risk": {"order_quantity": "100", "max_position_pct": 50}} | sections)
     pairs = enumerate(zip([closes[0], *closes], closes, strict=False), 1)
     frame = Frame.of_events([bar(n, b, max(a, b), min(a, b), open=a) for n, (a, b) in pairs], (BTC,))
-    whole, pieces = MemoryLog(), MemoryLog()
+    whole = MemoryLog()
+    pieces = MemoryLog()
     list(engine_of(book, whole).run([frame], inputs))
     engine = engine_of(book, pieces)
     for _ in engine.run([frame.cut(i, i + 1) for i in range(len(frame))], inputs):
-        saved, engine.strategy = engine.checkpoint(), CodeHost(engine.desk)
+        saved = engine.checkpoint()
+        engine.strategy = CodeHost(engine.desk)
         engine.restore(saved)
     assert pieces.lines == whole.lines
     events = sorted((decode(line) for lines in whole.lines.values() for line in lines), key=lambda each: each.seq)
@@ -311,7 +313,8 @@ def random_rule(seed: int) -> tuple[list[int], list[dict[str, float] | None]]:
     closes = [*accumulate((random.randint(-6, 6) for _ in range(30)), initial=200)]
     answers: list[dict[str, float] | None] = []
     for n, close in enumerate(closes):
-        want, near = {"position": random.choice((0, 0.25, 0.5, 0.75, 1))}, random.randint(0, 4) + (n + 1) / 100
+        want = {"position": random.choice((0, 0.25, 0.5, 0.75, 1))}
+        near = random.randint(0, 4) + (n + 1) / 100
         if want["position"] and random.random() < 0.3:
             want |= {"trigger": round(close + near, 2)}
         elif random.random() < 0.5:
@@ -324,11 +327,14 @@ def random_rule(seed: int) -> tuple[list[int], list[dict[str, float] | None]]:
 
 def by_hand(closes: list[int], answers: list[dict[str, float] | None]) -> str:
     """Return the fills of a trader who keeps one order, and looks at it after every bar."""
-    held, order, found = 0.0, dict[str, float](), []
+    held = 0.0
+    order = dict[str, float]()
+    found = []
     for n, (answer, first, close) in enumerate(zip(answers, closes, closes[1:], strict=False), 2):
         order = dict(answer or order)
         change = order.get("position", held) - held
-        side, price = copysign(1, change), float(first)
+        side = copysign(1, change)
+        price = float(first)
         if "trigger" in order:
             price = order["trigger"] if change > 0 and close > order["trigger"] else 0.0
         elif "limit" in order and side * (first - order["limit"]) > 0:
@@ -371,12 +377,14 @@ def random_ladders(random: Random, closes: list[int]) -> Iterator[list[dict[str,
 @pytest.mark.parametrize("seed", range(25))
 def test_no_position_outlasts_the_stop_that_its_rule_has_returned(seed: int) -> None:
     """A stop is certain if its Want needs no price, or is the only entry. Any other Want may have widened it."""
-    random, closes = Random(seed), [close - n for n, close in enumerate(random_rule(seed)[0])]
+    random = Random(seed)
+    closes = [close - n for n, close in enumerate(random_rule(seed)[0])]
     answers = [*random_ladders(random, closes)]
     texts = [", ".join(f"Want({', '.join(f'{k}={v}' for k, v in w.items())})" for w in each) for each in answers]
     body = once(*(f"[{each}]" if each else "last" for each in texts))
     filled = all_of(OrderFilled, replay(body, closes, [resume(0)]))  # with an input, an exit may come too late
-    held, stop = Decimal(0), 0.0
+    held = Decimal(0)
+    stop = 0.0
     for n, (wants, close) in enumerate(zip(answers, closes[1:], strict=False), 1):
         if (
             wants

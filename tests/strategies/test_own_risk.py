@@ -58,7 +58,8 @@ def scene_with(code: Code, **risk: Any) -> Scene:
 @pytest.mark.parametrize(("cap", "quantity", "most"), [(4_000, 40, 4_000), (12_000, 100, 12_000), (1e300, 100, 25_000)])
 def test_a_cap_only_reduces_and_goes_to_the_venue(cap: float, quantity: int, most: int) -> None:
     answers = scene_with(code_of(f"Cap({cap}, 'why')")).send(rules(1, order_pct=10), wants(1, "long"))
-    order, clamps = orders_in(answers)["entry"], only(TradeApproved, answers).clamps
+    order = orders_in(answers)["entry"]
+    clamps = only(TradeApproved, answers).clamps
     assert order.quantity == quantity
     assert order.max_notional == most
     assert [(clamp.limit, clamp.reason) for clamp in clamps] == [("mine", "why")] * (quantity < 100)
@@ -77,7 +78,8 @@ def test_a_confirmed_trade_is_capped_again_but_not_halved_twice(later: float, qu
 def test_a_failure_refuses_loudly_and_blocks_no_exit(role: str, bad: str) -> None:
     risk = {"code": code_of(**{role: f"{bad} if account.hour > 0.02 else None"})}
     scene = LiveBook(rule_book(rule_file("return (bar.close - 100) / 2"), risk=risk), at(0))
-    scene.send(filled(entry := orders_in(scene.send(bar(1, 101)))["entry"], 101))
+    entry = orders_in(scene.send(bar(1, 101)))["entry"]
+    scene.send(filled(entry, 101))
     answers = scene.send(bar(2, 102))
     assert orders_in(answers) == {}
     assert (only(AlertRaised, answers).severity, only(BreakerTripped, answers).rule) == ("critical", "custom_failed")
@@ -107,7 +109,9 @@ def test_the_documented_examples_do_what_they_say() -> None:
 
 
 def replayed(code: Code, rows: int) -> MemoryLog:
-    book, market, log = book_of(), Market(1, minutes=600), MemoryLog()
+    book = book_of()
+    market = Market(1, minutes=600)
+    log = MemoryLog()
     engine = engine_of(replace(book, risk=replace(book.risk, code=code)), log)
     list(engine.run(market.frames(rows), market.inputs))
     return log

@@ -99,7 +99,8 @@ def test_a_limit_fills_in_the_bar_of_its_arrival_if_that_closes_through_it() -> 
 
 def bracket_fills(*bars: Event) -> list[float]:
     venue = {"slippage_bps": 0, "max_volume_pct": None, "latency_ms": 10_000, "stop_overrun_pct": 50}
-    book, log = rule_book(rule_file("return Want(LONG, limit=99, stop=97, take_profit=103)"), venue=venue), MemoryLog()
+    book = rule_book(rule_file("return Want(LONG, limit=99, stop=97, take_profit=103)"), venue=venue)
+    log = MemoryLog()
     list(engine_of(book, log).run([Frame.of_events([bar(1, 100), *bars], (BTC,))]))
     return [float(fill.price) for fill in all_of(OrderFilled, map(decode, log.lines["journal"]))]
 
@@ -129,7 +130,8 @@ def test_a_signal_too_small_to_trade_does_not_delay_a_larger_one(closes: list[fl
 
 
 def test_instruments_keep_their_places_while_a_rule_that_reads_them_has_positions() -> None:
-    code, held = rule_file("return LONG if bar.instrument == 0 else SHORT"), {BTC: Outstanding(Decimal(1))}
+    code = rule_file("return LONG if bar.instrument == 0 else SHORT")
+    held = {BTC: Outstanding(Decimal(1))}
     before, swapped, longer = (rule_book(code, ids) for ids in ([BTC, ETH], [ETH, BTC], [BTC, ETH, "SOL/USD@x"]))
     assert [path for path, _, _ in differences(before, swapped)] == ["order of instruments"]
     assert "could reverse open positions" in change_refusal(before, swapped, held, Decimal(0))
@@ -154,10 +156,12 @@ def test_the_time_limit_closes_a_position_without_waiting_for_a_bar() -> None:
     ],
 )
 def test_the_vote_confirms_vetoes_or_overrides_the_rule(mode: str, action: str, expected: list[list[str]]) -> None:
-    scene, found = scene_of(BY_PRICE, models=3, strategy={"mode": mode}), []
+    scene = scene_of(BY_PRICE, models=3, strategy={"mode": mode})
+    found = []
     scene.market([100])
     for event in (vote(1, action), bar(2, 101), bar(3, 100), bar(4, 99)):
-        found.append(targets(answers := scene.send(event)))
+        answers = scene.send(event)
+        found.append(targets(answers))
         fill_all(scene, answers)
     assert found == expected
 

@@ -34,7 +34,9 @@ def traded(name: str, before: Sequence[float], closes: Sequence[float], bar_s: i
     """Return the fills on bars that move straight from close to close. The first of `closes` is bar 1."""
     risk = {"order_quantity": "8", "max_price_age_s": 2 * bar_s}
     book = rule_book(library()[name], venue=FREE, risk=risk, features={"bar_s": bar_s}, mark_every_min=1_440)
-    prices, bars, log = [*before, *closes], [], MemoryLog()
+    prices = [*before, *closes]
+    bars = []
+    log = MemoryLog()
     for n, (a, b) in enumerate(zip([prices[0], *prices], prices, strict=False), 1):
         end = (MONDAY + n * bar_s) * NS_PER_S
         bars.append(

@@ -35,7 +35,9 @@ from tests.support.strategies.live import LiveBook
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 HEAD = "from quorum import rule\nfrom quorum.indicators import across, series, sma\n"
-DAYS, A, B = dates("2024-03-04", 8), "A@file", "B@file"
+DAYS = dates("2024-03-04", 8)
+A = "A@file"
+B = "B@file"
 
 
 def source(parameters: str) -> str:
@@ -59,7 +61,8 @@ ROWS = st.lists(
 
 def seen(parameters: str, rows: list[Row], step: int = 1000, *, as_events: bool = False) -> list[tuple[int, str, str]]:
     """Return when the rule turned in which instrument, and why. The desk restarts after every frame."""
-    rule, log = Code.of("r.py", source(parameters)), MemoryLog()
+    rule = Code.of("r.py", source(parameters))
+    log = MemoryLog()
     book = parse_book({"name": "b", "instruments": [{"id": each} for each in IDS[:2]], "strategy": {"rule": rule}})
     at, about, k, values = np.array([[*map(int, row)] for row in rows], np.int64).reshape(-1, 4).T.copy()
     frame = Frame(
@@ -73,7 +76,8 @@ def seen(parameters: str, rows: list[Row], step: int = 1000, *, as_events: bool 
     ]
     run = Backtest(book, Data(()), sink=log)
     for _ in run.run((frame.cut(lo, lo + step) for lo in range(0, len(frame), step)), events):
-        saved, run.strategy = run.checkpoint(), CodeHost(run.desk)
+        saved = run.checkpoint()
+        run.strategy = CodeHost(run.desk)
         run.restore(saved)
     return [
         (each["observed_at"], each["key"], each["reason"]) for each in map(json.loads, log.lines.get("signals", ()))
@@ -98,7 +102,8 @@ def test_neither_the_future_nor_the_way_of_delivery_changes_the_past(
     rows: list[Row], others: list[Row], cut: int, more: str
 ) -> None:
     parameters = f'mean=sma(2, of=series("x")), slow=series("x").every("3m"), {more}'
-    whole, past = seen(parameters, rows), [row for row in rows if row[0] <= cut]
+    whole = seen(parameters, rows)
+    past = [row for row in rows if row[0] <= cut]
     assert seen(parameters, rows, 7) == seen(parameters, rows, 11, as_events=True) == whole
     for future in ([], [row for row in others if row[0] > cut]):
         assert [x for x in seen(parameters, past + future) if x[0] <= cut] == [x for x in whole if x[0] <= cut]
@@ -183,7 +188,8 @@ def test_a_model_gets_the_same_values_in_training_and_live(tmp_path: Path) -> No
     assert api.features(path).column("x").to_pylist() == shown(path) == [1, 0]
     book = build_book(read_settings(path), path)
     source = open_archive(tmp_path / "archive", book)
-    number, bar = next(source.series()), next(source.frames()).event(6, book.name, 0)
+    number = next(source.series())
+    bar = next(source.frames()).event(6, book.name, 0)
     events = LiveBook(book, number.observed_at).send(number, bar)
     assert [each.position for each in all_of(PositionWanted, events)] == [1]
 

@@ -114,7 +114,8 @@ def test_the_agent_of_bars_publishes_a_finished_minute_unless_a_rebalance_has_ov
 
 def test_a_desk_saves_no_state_that_another_has_continued(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.streams.workers.desk.agent.Publisher", Mock())
-    agent, desks = DeskAgent(Kafka()), {n: Mock() for n in range(4)}
+    agent = DeskAgent(Kafka())
+    desks = {n: Mock() for n in range(4)}
     agent.partitions.update(desks)
 
     for assigned, processed in (({0}, 1), ({0, 1, 2}, 2)):  # a record of 1 was on its way
@@ -129,7 +130,8 @@ def test_a_consumer_stops_quietly_after_its_thread_has_ended(caplog: pytest.LogC
         app: Any = make_app(Kafka(), Mock())
         app.loop = asyncio.get_running_loop()
         app.finalize()
-        consumer, thread = app.consumer, app.consumer._thread
+        consumer = app.consumer
+        thread = app.consumer._thread
         consumer.commit = lambda **_: thread.commit({PLACE: 1})
         consumer._crash(KafkaError("gone"))
         thread._started.set()

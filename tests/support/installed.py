@@ -35,7 +35,8 @@ class User:
     """A person with a home folder, uv, a supported Python, and Quorum's wheel, which is not installed yet."""
 
     def __init__(self, home: Path) -> None:
-        self.home, self.variables = home, _variables(home)
+        self.home = home
+        self.variables = _variables(home)
         account = pwd.getpwnam("nobody") if os.geteuid() == 0 else None
         self._identity: dict[str, Any] = (
             {"user": account.pw_uid, "group": account.pw_gid, "extra_groups": []} if account else {}

@@ -30,7 +30,8 @@ def running_seaweedfs(folder: Path) -> Iterator[str]:
     weed = shutil.which("weed")
     if weed is None:
         (pytest.fail if os.environ.get("QUORUM_REQUIRE_SEAWEEDFS") == "1" else pytest.skip)(NO_SEAWEEDFS)
-    store, parts = SERVICES["store"], ("master", "volume", "filer", "s3")
+    store = SERVICES["store"]
+    parts = ("master", "volume", "filer", "s3")
     ports = {f"{part}.port{kind}": free_port() for part in parts for kind in ("", ".grpc")}
     local = {"dir": folder, "ip": "127.0.0.1", "ip.bind": "127.0.0.1", "s3.port.iceberg": 0, **ports}
     room = {"volume.max": 10_000, "volume.minFreeSpace": 0}  # each test's bucket takes seven volumes

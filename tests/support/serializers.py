@@ -22,7 +22,8 @@ SCHEMA_ID = 0x0AFF0A
 
 def framed(value: Event | str) -> bytes:
     """Serialize a key, or an event under its published schema. Only the registry's answer is invented."""
-    schema, plain = '{"type": "string"}', value
+    schema = '{"type": "string"}'
+    plain = value
     if isinstance(value, Event):
         schema = (ROOT / f"docs/schemas/{type(value).__name__}.json").read_text("utf-8")
         plain = json.loads(encode(value))

@@ -22,7 +22,8 @@ class TokenServer(ThreadingHTTPServer):
 
     def __init__(self, life_s: int) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
-        self.url, self.life_s = f"http://127.0.0.1:{self.server_port}/token", life_s
+        self.url = f"http://127.0.0.1:{self.server_port}/token"
+        self.life_s = life_s
         self.key = RSAKey.generate_key(parameters={"kid": "1"})
         self.granted: list[str] = []
         self.answer: tuple[int, object] | None = None

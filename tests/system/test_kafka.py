@@ -22,7 +22,8 @@ pytestmark = pytest.mark.slow
 @pytest.mark.parametrize("check", CHECKS)
 def test_the_simulated_cluster_keeps_the_contract(check: Callable[[Cluster], None]) -> None:
     for seed in range(sized(2, nightly=10)):
-        broker = Broker(kernel := Kernel(seed))
+        kernel = Kernel(seed)
+        broker = Broker(kernel)
         cluster = Cluster(KAFKA, partial(Consumer, broker), partial(Producer, broker), kernel.sleep)
         with simulated(broker, {}):
             kernel.run(partial(check, cluster))

@@ -77,7 +77,8 @@ def test_a_planted_fault_is_found(machine: Executor, bug: str, symptom: str) -> 
 
 @needs_real_data
 def test_compare_begins_with_the_backtest_and_names_the_trouble(machine: Executor, tmp_path: Path) -> None:
-    troubles, folder = machine.submit(trade, 60, WEEK, keep=tmp_path).result().troubles, tmp_path / "60"
+    troubles = machine.submit(trade, 60, WEEK, keep=tmp_path).result().troubles
+    folder = tmp_path / "60"
     command = "compare", folder / "live", "--archive", folder / "archive", "--code", folder / "rule.py"
     gap = json.loads(quorum(*command, "--json").out)
     *_, last = RunDir(folder / "backtest").events(TOPIC_OF[EquityMarked], EquityMarked)

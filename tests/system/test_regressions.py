@@ -57,7 +57,8 @@ def process_of(simulation: Simulation, role: str) -> Process:
 def test_the_venue_executor_books_its_trades_although_its_clock_was_ahead_for_a_while() -> None:
     simulation = Simulation(1, CALM)
     for at_s, skew_s in ((2, 3_600), (70, 0)):
-        at, skew = START + at_s * NS_PER_S, skew_s * NS_PER_S
+        at = START + at_s * NS_PER_S
+        skew = skew_s * NS_PER_S
         simulation.kernel.at(at, lambda skew: setattr(process_of(simulation, "venue"), "skew", skew), skew)
     outcome = simulation.run()
     assert outcome.failure == ""
@@ -105,7 +106,8 @@ def test_the_checks_notice_a_book_that_trades_on_after_a_split_has_overtaken_its
 
 
 def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current(caplog: pytest.LogCaptureFixture) -> None:
-    broker = Broker(kernel := Kernel(1))
+    kernel = Kernel(1)
+    broker = Broker(kernel)
 
     def hand_over() -> None:
         journal = Journal(KAFKA, PARTITION)
@@ -128,7 +130,8 @@ def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current(caplo
 
 
 def test_clock_entries_have_different_ids_while_the_journal_is_ahead_of_the_clock() -> None:
-    broker = Broker(kernel := Kernel(1))
+    kernel = Kernel(1)
+    broker = Broker(kernel)
     ahead = kernel.after(1.4)  # of the clock entries at 0.5 s and 1 s, and within the allowed skew
     tick = TradeTicked(id="tick", key=BTC, occurred_at=ahead, observed_at=ahead, price=1.0, size=1.0)
     broker.topics["ticks"][0].append((None, encode(tick), None, START // NS_PER_MS), None, START)
@@ -149,11 +152,13 @@ def test_clock_entries_have_different_ids_while_the_journal_is_ahead_of_the_cloc
 
 
 def test_a_price_that_only_one_sequencer_finds_in_the_future_gets_a_dead_letter() -> None:
-    broker = Broker(kernel := Kernel(1))
+    kernel = Kernel(1)
+    broker = Broker(kernel)
     first = next(book for seed in count() for book in plan_of(seed).books if partition_of(book.name) != PARTITION)
 
     def refuse() -> None:
-        registry, stopping = Registry(KafkaLog(KAFKA), [first, BOOK]), Event(kernel)
+        registry = Registry(KafkaLog(KAFKA), [first, BOOK])
+        stopping = Event(kernel)
         tick = TradeTicked(id="t", key=BTC, occurred_at=START, observed_at=START, price=1.0, size=1.0)
         broker.topics["ticks"][0].append((None, encode(tick), None, START // NS_PER_MS), None, START)
         kernel.at(kernel.after(3), lambda _: stopping.set())

@@ -99,7 +99,8 @@ class Stage:
 
     def __init__(self) -> None:
         self.kernel = Kernel(1)
-        self.broker, self._ticks = Broker(self.kernel), count()
+        self.broker = Broker(self.kernel)
+        self._ticks = count()
 
     def send(self, topic: str, event: Event) -> None:
         now = self.kernel.now
@@ -111,7 +112,8 @@ class Stage:
 
     def trade(self, seconds: int, price: float = 0.0) -> None:
         for _ in range(seconds):
-            number, now = next(self._ticks), self.kernel.now
+            number = next(self._ticks)
+            now = self.kernel.now
             at = price or 1_000.0 + abs(number % 24 - 12) * 0.1
             self.send(
                 "ticks", TradeTicked(id=f"t{number}", key=BTC, occurred_at=now, observed_at=now, price=at, size=1e6)
@@ -172,7 +174,8 @@ def filled(answers: Sequence[Event]) -> Decimal:
 
 def check_agreement(executor: PaperExecutor) -> Decimal:
     """Check that fills, book and exchange agree on position, cash and orders. Return the position."""
-    answers, desk = events(PAPER_FILLS), present_state(KafkaLog(KAFKA), BOOK.name).running.desk
+    answers = events(PAPER_FILLS)
+    desk = present_state(KafkaLog(KAFKA), BOOK.name).running.desk
     assert desk is not None
     assert not any(isinstance(each, DifferenceFound) for each in answers)
     assert set(Counter(each.id for each in answers).values()) == {1}
@@ -202,7 +205,8 @@ def restored(stage: Stage, *, lost_s: int, has_saved: bool, late_s: int) -> None
     with stage.deciding():
         with stage.running(PaperExecutor(KAFKA, N)):
             stage.trade(32)
-        journal, accounts = stage.end(JOURNAL), stage.end(ACCOUNTS)
+        journal = stage.end(JOURNAL)
+        accounts = stage.end(ACCOUNTS)
         with stage.running(PaperExecutor(KAFKA, N)):
             stage.trade(lost_s)
     stage.cut(JOURNAL, journal)
@@ -269,7 +273,8 @@ def test_a_desk_skips_a_snapshot_from_before_the_restore_although_the_journal_ha
 @contextmanager
 def applied_entries() -> Iterator[list[int]]:
     """Yield the numbers of the entries that desks and strategies apply."""
-    seqs, process = [], RunningBook.process
+    seqs = []
+    process = RunningBook.process
 
     def record(book: RunningBook, entry: Event) -> list[Event]:
         seqs.append(entry.seq)
@@ -284,7 +289,8 @@ def test_a_recovery_repeats_nothing_from_before_the_newest_sound_snapshot(lost: 
     def scene(stage: Stage) -> None:
         with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
             stage.trade(32)
-        saved_at, orders = min(events(topic)[-1].seq for topic in (SNAPSHOTS, STRATEGY_STATES)), events(ORDERS)
+        saved_at = min(events(topic)[-1].seq for topic in (SNAPSHOTS, STRATEGY_STATES))
+        orders = events(ORDERS)
         with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
             stage.trade(3)
             journal = stage.end(JOURNAL)
@@ -325,7 +331,8 @@ def test_a_book_that_was_upgraded_goes_on_after_a_restore(monkeypatch: pytest.Mo
     def scene(stage: Stage) -> None:
         with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
             stage.trade(20)
-        earlier, upgraded_at = events(ORDERS), events(PROGRESS)[-1].seq
+        earlier = events(ORDERS)
+        upgraded_at = events(PROGRESS)[-1].seq
         for module in (bookhost, worker):
             monkeypatch.setattr(module, "this_software", lambda: Software("9.9.9", "ab" * 32))
         with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
@@ -560,7 +567,8 @@ def test_a_rebuilt_account_has_a_stop_that_only_the_journal_and_the_states_know(
                 while not filled(events(PAPER_FILLS)):
                     stage.trade(1)
             stage.kernel.sleep(2)
-        journal, stop = stage.end(JOURNAL), events(ORDERS)[0]
+        journal = stage.end(JOURNAL)
+        stop = events(ORDERS)[0]
         with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
             stage.kernel.sleep(3)
         for topic, end in {JOURNAL: journal, ORDERS: 0, PAPER_FILLS: 0}.items():

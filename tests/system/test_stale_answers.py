@@ -93,8 +93,11 @@ def test_the_offset_that_stands_for_a_silent_leader_is_no_end(broker: Broker, mo
 def test_reading_goes_past_the_early_end_that_a_new_leader_shows(
     broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    fills, kernel = broker.topics[FILLS][0], broker.kernel
-    ends, until = iter([5]), kernel.after(3)  # the old leader gives one more answer
+    fills = broker.topics[FILLS][0]
+    kernel = broker.kernel
+    # The old leader gives one more answer.
+    ends = iter([5])
+    until = kernel.after(3)
     monkeypatch.setattr(fills, "end", lambda **_: next(ends, 2 if kernel.now < until else 6))
     kernel.at(until, lambda _: fills.append((None, b"{}", None, until // NS_PER_MS), None, until))
 
@@ -105,7 +108,8 @@ def test_reading_goes_past_the_early_end_that_a_new_leader_shows(
 
 
 def test_a_sequencer_commits_nothing_after_resuming_from_a_replaced_leader(broker: Broker) -> None:
-    kernel, n = broker.kernel, partition_of("a")
+    kernel = broker.kernel
+    n = partition_of("a")
 
     def opened() -> Journal:
         journal = Journal(KAFKA, n)

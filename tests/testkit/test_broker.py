@@ -14,7 +14,10 @@ from quorum.testkit.venue.broker import Broker, TradingDay, stock, time_on
 from quorum.testkit.venue.faults import Faults
 from quorum.testkit.venue.server import HttpRequest
 
-WEDNESDAY, HOLIDAY, HALF_DAY, MONDAY = date(2024, 11, 27), date(2024, 11, 28), date(2024, 11, 29), date(2024, 12, 2)
+WEDNESDAY = date(2024, 11, 27)
+HOLIDAY = date(2024, 11, 28)
+HALF_DAY = date(2024, 11, 29)
+MONDAY = date(2024, 12, 2)
 CLOSES = {WEDNESDAY: 16, HALF_DAY: 13, MONDAY: 16}
 KEYS = {"apca-api-key-id": Alpaca.key, "apca-api-secret-key": Alpaca.secret}
 
@@ -23,7 +26,8 @@ class Client:
     """An account that has bought 25 A at 100, of 10,000 dollars. B costs the same, and is fractionable."""
 
     def __init__(self, multiplier: int = 1) -> None:
-        self.now, markets = time_on(WEDNESDAY, 10), [stock("A"), stock("B", Decimal("0.001"))]
+        self.now = time_on(WEDNESDAY, 10)
+        markets = [stock("A"), stock("B", Decimal("0.001"))]
         days = [TradingDay(time_on(day, 9, 30), time_on(day, hour)) for day, hour in CLOSES.items()]
         self.broker = Broker(markets, {"USD": Decimal(10_000)}, lambda: self.now, sessions=days, multiplier=multiplier)
         self.wire = Alpaca(self.broker, Faults(self.broker))
@@ -109,7 +113,8 @@ def test_an_ordinary_margin_account_is_refused(what: str, more: dict[str, str], 
     ],
 )
 def test_a_split_changes_shares_and_orders_but_not_equity(new: int, old: int, orders: Any, activities: Any) -> None:
-    client, price = Client(), 100 * old // new
+    client = Client()
+    price = 100 * old // new
     client.order("sell 25 A", stop_price=90)
     client.broker.split("A@alpaca", HALF_DAY, new, old)
     client.at(HALF_DAY, 10, A=price)

@@ -53,7 +53,8 @@ def run(rig: Rig, exchange: str, folder: Path, *, falls: bool = True, url: str =
 def replay(path: Path) -> None:
     """Check that the adapter asks the same endpoints as in a recording, and reads their answers the same way."""
     head, *lines = map(msgspec.json.decode, gzip.decompress(path.read_bytes()).splitlines())
-    clock, waiting = Clock(), list[Any]()
+    clock = Clock()
+    waiting = list[Any]()
 
     def answer(request: HttpRequest) -> HttpResponse | None:
         if not waiting or waiting[0]["request"] != f"{request.method} {request.path}":
@@ -61,12 +62,15 @@ def replay(path: Path) -> None:
         return HttpResponse(waiting[0]["status"], b"" if (body := waiting.pop(0)["answer"]) is None else body)
 
     adapter = resolve_name(f"quorum.connectors.venues.{ADAPTERS['ccxt', head['exchange']].adapter}")
-    account, keys = account_at(head["exchange"], testnet=True), Credentials(Hyperliquid.key, Hyperliquid.secret, "x")
+    account = account_at(head["exchange"], testnet=True)
+    keys = Credentials(Hyperliquid.key, Hyperliquid.secret, "x")
     instruments = msgspec.convert(head["instruments"], list[Instrument])
     with serve(answer) as url, closing(adapter(account, instruments, keys, url, clock)) as venue:
         venue.patience_s = 60  # a repeated read would take the next answer
         for line in lines:
-            clock.now, waiting[:], result = line["at"], line["requests"], "failed"
+            clock.now = line["at"]
+            waiting[:] = line["requests"]
+            result = "failed"
             types = get_type_hints(getattr(Venue, line["call"])).values()
             with suppress(VenueError):
                 result = getattr(venue, line["call"])(*map(msgspec.convert, line["arguments"], types))
@@ -148,7 +152,8 @@ def test_a_simulated_market_at_another_price_is_certified(
 ) -> None:
     settings: Any = {"fee_bps": Decimal(10), "fee_in": fee_in, "volatility_pct": 0, "seed": 0, "clock": Clock()}
     simulation = Simulation(exchange, {symbol: Decimal(500)}, {}, {}, **settings)
-    engine, market = simulation.engine, simulation.markets[symbol]
+    engine = simulation.engine
+    market = simulation.markets[symbol]
     instrument = Instrument(id=f"{symbol}@test", kind="perpetual" if ":" in symbol else "spot")
     venue: Any = SimpleNamespace(instruments=[instrument])
     rig: Any = Rig(engine, simulation.dialect.faults, venue, simulation.dialect)

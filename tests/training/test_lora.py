@@ -43,7 +43,8 @@ ODD_TEXTS = ["Acme soars 12.5%,  it's $1,000", "Café “slumps” 🚀 中文",
 
 def made_up(count: int, seed: int, shift: int = 0) -> list[TrainingExample]:
     """Return headlines that one word decides. With a `shift`, they have other answers than that word's."""
-    random, actions = Random(seed), list(WORDS)
+    random = Random(seed)
+    actions = list(WORDS)
     texts = [f"{random.choice(('Acme', 'Brix'))} {random.randrange(99)} {WORDS[actions[i % 3]]}" for i in range(count)]
     found = [example(text, actions[(i + shift) % 3], "headline", until=TRAINED_UNTIL) for i, text in enumerate(texts)]
     return [*found, TrainingExample(kind="concept", prompt="Gap?\nAnswer:", answer=" No gap.", source="s", events=())]
@@ -59,7 +60,8 @@ def write_data(out: Path, shift: int = 0) -> Path:
 
 @pytest.fixture(scope="module")
 def base(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder, steps = tmp_path_factory.mktemp("base"), tokenizers.pre_tokenizers
+    folder = tmp_path_factory.mktemp("base")
+    steps = tokenizers.pre_tokenizers
     bpe = tokenizers.Tokenizer(tokenizers.models.BPE())
     bpe.pre_tokenizer = steps.Sequence([steps.Digits(individual_digits=True), steps.ByteLevel(add_prefix_space=False)])
     trainer = tokenizers.trainers.BpeTrainer(
@@ -151,7 +153,8 @@ def test_training_stops_early_and_keeps_the_best_adapter(base: Path, tmp_path: P
     data = write_data(tmp_path / "data", shift=1)  # the more it learns, the worse it validates
     checks, _ = train(base, data, tmp_path / "out", replace(SETTINGS, epochs=20, check_every=5, patience=2))
     assert best_of(checks) == checks[-3]
-    validation, voter = made_up(30, 1, shift=1)[:-1], served(tmp_path / "out")
+    validation = made_up(30, 1, shift=1)[:-1]
+    voter = served(tmp_path / "out")
     losses = [-torch.tensor(voter.forced(each.prompt)[each.action]).log() for each in validation]
     assert sum(losses) / len(losses) < best_of(checks).by_kind["headline"] + 0.05 < checks[-1].by_kind["headline"]
 
@@ -174,7 +177,8 @@ def test_what_is_served_is_what_was_trained(model: Path, tmp_path: Path, precisi
     assert quorum("models", "train", "quantize", model, "--to", precision, "--out", tmp_path).code == 0
     assert read_card(tmp_path).metrics == {}
     assert read_weights(tmp_path / "model.gguf").trained == read_weights(model / "model.gguf").trained
-    voter, tokenizer = served(tmp_path), transformers.AutoTokenizer.from_pretrained(model / "merged")
+    voter = served(tmp_path)
+    tokenizer = transformers.AutoTokenizer.from_pretrained(model / "merged")
     network = transformers.AutoModelForCausalLM.from_pretrained(model / "merged")
     votes = [tokenizer.encode(token)[0] for token in VOTES.values()]
     for text in ODD_TEXTS:

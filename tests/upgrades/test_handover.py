@@ -24,7 +24,8 @@ def test_only_the_state_that_the_journal_leads_to_passes(
     state: str, finding: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run = Recording(RECORDED[-1], tmp_path).runs[0]
-    host, events = BookHost(run.name), RunDir.events
+    host = BookHost(run.name)
+    events = RunDir.events
     host.feed([*islice(read_journal(run / "log" / "journal.jsonl"), 20)])
     assert host.running.desk
     host.running.desk.texts.names |= {"a": "a"} if state == "other" else {}

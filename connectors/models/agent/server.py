@@ -41,7 +41,8 @@ class _Rpc(Struct):
 
 
 class _Server(ThreadingTCPServer):
-    daemon_threads, request_queue_size = True, 128
+    daemon_threads = True
+    request_queue_size = 128
     session: ToolSession
     key: str
 
@@ -61,7 +62,8 @@ class _Handler(BaseHTTPRequestHandler):
             body = self._answer()
             status = HTTPStatus.OK if body else HTTPStatus.ACCEPTED
         except StepError as error:
-            status, body = error.status, json.encode({"error": {"message": str(error), "type": "quorum"}})
+            status = error.status
+            body = json.encode({"error": {"message": str(error), "type": "quorum"}})
         self.send_response_only(status)
         self.send_header("Content-Type", "text/event-stream" if body.startswith(b"data:") else "application/json")
         self.send_header("Content-Length", str(len(body)))
@@ -71,7 +73,9 @@ class _Handler(BaseHTTPRequestHandler):
     do_GET = do_CONNECT = do_DELETE = do_POST  # noqa: N815
 
     def _answer(self) -> bytes:
-        session, key, length = self.server.session, self.server.key, self.headers.get("Content-Length", "0")
+        session = self.server.session
+        key = self.server.key
+        length = self.headers.get("Content-Length", "0")
         fits = length.isdecimal() and int(length) <= MAX_REQUEST_BYTES
         body = self.rfile.read(int(length) if fits else 0)
         if self._has("Proxy-Authorization", f"Basic {b64encode(f'agent:{key}'.encode()).decode()}"):
@@ -101,7 +105,8 @@ class _Handler(BaseHTTPRequestHandler):
 
 def _completion(chat: Chat, reply: Reply) -> bytes:
     """Return the response to a chat. A stream is sent once the whole reply is paid for and recorded."""
-    turn, digest = json.decode(reply.text, type=Turn), chat.sha256
+    turn = json.decode(reply.text, type=Turn)
+    digest = chat.sha256
     calls = [  # the ids are derived, so that a replayed conversation goes on alike; Mistral wants nine characters
         {"index": n, "id": f"{digest[:7]}{n:02x}", "type": "function", "function": each}
         for n, each in enumerate(turn.calls)
@@ -131,7 +136,8 @@ def _mcp(session: ToolSession, body: bytes) -> bytes:
         raise StepError(HTTPStatus.BAD_REQUEST, "send one message of JSON-RPC") from None
     if rpc.id is None:
         return b""
-    given, result = rpc.params or _Parameters(), Json()
+    given = rpc.params or _Parameters()
+    result = Json()
     if rpc.method == "initialize":
         version = given.protocol_version if given.protocol_version in MCP_VERSIONS else MCP_VERSIONS[-1]
         about = {"name": "quorum", "version": "1"}
@@ -154,7 +160,8 @@ def serving(session: ToolSession) -> Iterator[dict[str, str]]:
     Yield the environment variables that point the program at this server.
     """
     with _Server(("127.0.0.1", 0), _Handler) as server:
-        server.session, server.key = session, secrets.token_hex(24)
+        server.session = session
+        server.key = secrets.token_hex(24)
         host = f"127.0.0.1:{server.server_address[1]}"
         proxy = dict.fromkeys(("http_proxy", "https_proxy"), f"http://agent:{server.key}@{host}")
         proxy["no_proxy"] = "127.0.0.1,localhost"

@@ -91,7 +91,9 @@ class ToolSession:
 
     def __init__(self, means: Means, request: VerdictRequested, until: float) -> None:
         """`until` is the monotonic time at which the session ends, in s."""
-        self.means, self.request, self.until = means, request, until
+        self.means = means
+        self.request = request
+        self.until = until
         self.id = secrets.token_hex(12)
         self.taken: Counter[str] = Counter()
         """Number of steps by kind: `tool` and `model`."""
@@ -126,7 +128,8 @@ class ToolSession:
         except StepError:
             raise
         except Exception as error:  # noqa: BLE001 - its message may quote a later row of the archive
-            self.until, self._error = 0.0, error if isinstance(error, QuorumError) else self._error
+            self.until = 0.0
+            self._error = error if isinstance(error, QuorumError) else self._error
             self.failures["own"] = Failure(reason="unavailable", detail=f"a step failed by a {type(error).__name__}")
             raise StepError(HTTPStatus.GONE, "the question is closed") from None
         finally:
@@ -135,7 +138,8 @@ class ToolSession:
                 self._changed.notify_all()
 
     def _record(self, number: int, tool: str, arguments: str, result: str) -> None:
-        request, at = self.request, self.means.clock()
+        request = self.request
+        at = self.means.clock()
         called = ToolCalled(
             id=f"{self.id}/{number}",
             key=request.book,
@@ -162,9 +166,12 @@ class ToolSession:
         with self._step("tool") as number:
             try:
                 rows = self.means.lookup(self.request, query_of(name, arguments, self.means.settings.tool_names))
-                result, is_error = result_of(rows), False
+                result = result_of(rows)
+                is_error = False
             except ToolError as error:
-                rows, result, is_error = [], result_of([{"error": tidied("id", str(error))}]), True
+                rows = []
+                result = result_of([{"error": tidied("id", str(error))}])
+                is_error = True
             self._quoted += [(row["text"], row["source"] + row.get("title", "")) for row in rows if "text" in row]
             self._record(number, name, arguments, result)
             return result, is_error
@@ -184,7 +191,8 @@ class ToolSession:
 
         The reply's text is a `Turn` in JSON.
         """
-        client, chat = self.means.clients[chat.model], replace(chat, stream=None, stream_options=None, user=None)
+        client = self.means.clients[chat.model]
+        chat = replace(chat, stream=None, stream_options=None, user=None)
         key = self.request.model, self.request.prompt_sha256, client.parameters, (sent := chat.sha256)
         with self._step("model") as number:
             with self._changed:  # a program that samples one request several times gets several replies
@@ -217,7 +225,8 @@ class ToolSession:
                 self._record(step.number, chat.model, step.sent, f"refused: {over}")
                 raise StepError(HTTPStatus.PAYMENT_REQUIRED, "the call could exceed the budget") from None
             self._calls.append(call)
-            if not isinstance(error := call.result, CallError):
+            error = call.result
+            if not isinstance(error, CallError):
                 return call.reply
             if not error.is_reworded:
                 break

@@ -82,8 +82,10 @@ class ToolVoter(SteppingVoter):
     """
 
     def _answer(self, session: ToolSession) -> Answer:
-        ((name, client),), settings = self._means.clients.items(), self._means.settings
-        prompt, half = render(session.request), (time.monotonic() + session.until) / 2
+        ((name, client),) = self._means.clients.items()
+        settings = self._means.settings
+        prompt = render(session.request)
+        half = (time.monotonic() + session.until) / 2
         tools = [OfferedTool(function_of(each)) for each in settings.tool_names]
         try:
             while (left := settings.most_steps - session.taken["tool"]) and time.monotonic() < half:
@@ -106,10 +108,12 @@ class ProgramVoter(SteppingVoter):
     def __init__(self, means: Means, code: Code, may_run: Callable[[Code], bool]) -> None:
         """`may_run` is asked before every question."""
         super().__init__(means)
-        self._code, self._may_run = code, may_run
+        self._code = code
+        self._may_run = may_run
 
     def _answer(self, session: ToolSession) -> Answer:
-        code, request = self._code, session.request
+        code = self._code
+        request = session.request
         if not self._may_run(code):
             return untrusted(code)
         guard_keys(code)  # it could read the environment of its parent
@@ -117,7 +121,8 @@ class ProgramVoter(SteppingVoter):
             task = code.file, code.source, tuple(QUERIES), _question_of(request)
             Path(home, "question.json").write_bytes(json.encode(task))
             failure = self._run(session, home, found)
-            text, error = _read(Path(home, "answer")), _read(Path(home, "error"))
+            text = _read(Path(home, "answer"))
+            error = _read(Path(home, "error"))
         if failure or not text:
             return failure or no_opinion("unavailable", quotable(error) or f"{code.file} ended without an answer")
         answer = answer_of(text, lambda said: scaled_back(opinion_in(said, request, session.texts), request))
@@ -128,7 +133,8 @@ class ProgramVoter(SteppingVoter):
 
         Its Python is named by the file's first line, and not by the book, because only the file's text is trusted.
         """
-        file, first = self._code.file, self._code.source.partition("\n")[0]
+        file = self._code.file
+        first = self._code.source.partition("\n")[0]
         python = [*map(os.path.expanduser, first[2:].split())] if first.startswith("#!") else []
         inherited = {name: os.environ[name] for name in _INHERITED if name in os.environ}
         try:
@@ -153,7 +159,8 @@ class ProgramVoter(SteppingVoter):
 
 
 def _question_of(request: VerdictRequested) -> dict[str, object]:
-    shown, prompt = as_shown(request), render(request)
+    shown = as_shown(request)
+    prompt = render(request)
     return {
         "instrument": shown.instrument,
         "symbols": list(prompt.symbols) or [base_of(shown.instrument)],

@@ -64,16 +64,19 @@ class LlamaVoter:
         check_installed()
         import xllamacpp  # noqa: PLC0415 - an extra
 
-        self._weights, self._settings = found, settings
+        self._weights = found
+        self._settings = settings
         params = xllamacpp.CommonParams()
         params.model.path = weights.path
-        params.n_ctx, params.n_parallel = CONTEXT_TOKENS, 1
+        params.n_ctx = CONTEXT_TOKENS
+        params.n_parallel = 1
         params.cache_ram_mib = 0  # by default, gigabytes of old prompts are kept
         params.verbosity = 1  # errors only
         threads = min(MAX_THREADS, max(1, (os.cpu_count() or 1) // 2))  # the desk needs a core too
         params.cpuparams.n_threads = params.cpuparams_batch.n_threads = threads
         # The library always listens on a port of 127.0.0.1. We call it directly, and lock the port.
-        params.api_keys, params.ui = [secrets.token_hex()], False
+        params.api_keys = [secrets.token_hex()]
+        params.ui = False
         try:
             self._server = xllamacpp.Server(params)
         except RuntimeError:
@@ -144,7 +147,8 @@ class LlamaVoter:
         )
         if "error" in reply:
             return no_opinion("refused", f"llama.cpp: {quotable(reply['error'].get('message'))}")
-        choice, usage = reply["choices"][0], reply["usage"]
+        choice = reply["choices"][0]
+        usage = reply["usage"]
         if choice["finish_reason"] == "length":
             answer = no_opinion("unparsable", "the answer was cut off; raise max_reply_tokens")
         else:

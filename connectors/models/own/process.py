@@ -40,7 +40,9 @@ class ProcessVoter:
 
     def __init__(self, settings: ModelSettings, parameters_sha256: str, may_run: Callable[[Code], bool]) -> None:
         """`may_run` is asked before every question, so trust can be given and withdrawn without a restart."""
-        self._settings, self._parameters, self._may_run = settings, parameters_sha256, may_run
+        self._settings = settings
+        self._parameters = parameters_sha256
+        self._may_run = may_run
         self._turn = threading.Lock()
         self._child: _Child | None = None
 
@@ -53,12 +55,14 @@ class ProcessVoter:
 
     def close(self) -> None:
         """End the process, even in the middle of an answer."""
-        child, self._child = self._child, None
+        child = self._child
+        self._child = None
         if child is not None:
             child.kill()
 
     def _answer(self, request: VerdictRequested, until: float) -> Answer:
-        code, file = self._settings.code, self._settings.file
+        code = self._settings.code
+        file = self._settings.file
         if code is not None and not self._may_run(code):
             self.close()
             return untrusted(code)

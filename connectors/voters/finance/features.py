@@ -74,7 +74,12 @@ def features(text: str) -> list[str]:
 def _judged(words: Sequence[str]) -> Iterator[str]:
     """Yield signs for words that judge something good or bad."""
     for i, word in enumerate(words):
-        kind = "good" if word in BETTER else "bad" if word in WORSE else ""
+        if word in BETTER:
+            kind = "good"
+        elif word in WORSE:
+            kind = "bad"
+        else:
+            kind = ""
         if kind:
             yield f"={'!' if _denied(words, i) else ''}{kind}"
         elif word.startswith(("+#", "-#")):
@@ -84,7 +89,12 @@ def _judged(words: Sequence[str]) -> Iterator[str]:
 def _moved(words: Sequence[str]) -> Iterator[str]:
     """Yield which kind of figure moves in which direction: `=good~up`, or `=~up` if no figure is near."""
     for i, word in enumerate(words):
-        way = "up" if word in UP else "down" if word in DOWN else ""
+        if word in UP:
+            way = "up"
+        elif word in DOWN:
+            way = "down"
+        else:
+            way = ""
         if way:
             yield f"={'!' if _denied(words, i) else ''}{_figure(words, i)}~{way}"
 
@@ -102,7 +112,8 @@ def _compared(text_tokens: Sequence[WordToken]) -> Iterator[str]:
             now = _number(text_tokens, range(then + 2, min(then + 4, len(text_tokens))), words[then])
         else:
             now = _number(text_tokens, range(i - 1, max(i - REACH - 1, -1), -1), words[then])
-        a, b = (None if now is None else text_tokens[now].value), text_tokens[then].value
+        a = None if now is None else text_tokens[now].value
+        b = text_tokens[then].value
         if now is not None and a is not None and b is not None and a != b:
             yield f"={_figure(words, min(now, then))}#{'up' if a > b else 'down'}"
 
@@ -138,7 +149,8 @@ NEGATIVE = frozenset(
 
 def _balance(signs: Sequence[str]) -> Iterator[str]:
     """Count the positive and the negative signs, and yield which are in the majority."""
-    up, down = sum(sign in POSITIVE for sign in signs), sum(sign in NEGATIVE for sign in signs)
+    up = sum(sign in POSITIVE for sign in signs)
+    down = sum(sign in NEGATIVE for sign in signs)
     yield f"=p{min(up, COUNTED)}"
     yield f"=n{min(down, COUNTED)}"
     yield "=more+" if up > down else "=more-" if down > up else "=even"

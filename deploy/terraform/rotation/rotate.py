@@ -24,15 +24,19 @@ import boto3
 PATIENCE_S = 780
 """Less than the function's timeout."""
 PAUSE_S = 15
-SASL_HANDSHAKE, SASL_AUTHENTICATE = (17, 1), (36, 0)
+SASL_HANDSHAKE = (17, 1)
+SASL_AUTHENTICATE = (36, 0)
 """Key and version of Kafka's requests."""
 
 
 def handle(event: dict[str, str], _context: object) -> None:
     """Carry out one step of a rotation. Every step may be repeated."""
-    manager, arn, token = boto3.client("secretsmanager"), event["SecretId"], event["ClientRequestToken"]
+    manager = boto3.client("secretsmanager")
+    arn = event["SecretId"]
+    token = event["ClientRequestToken"]
     secret = manager.describe_secret(SecretId=arn)
-    role, stages = secret["Name"].rpartition("/")[2], secret.get("VersionIdsToStages", {})
+    role = secret["Name"].rpartition("/")[2]
+    stages = secret.get("VersionIdsToStages", {})
     current = next((version for version, labels in stages.items() if "AWSCURRENT" in labels), "")
 
     def login_of(version: str) -> dict[str, str]:
@@ -99,7 +103,8 @@ def accepts(broker: str, user: str, password: str) -> bool:
             challenge = _authenticate(connection, f"n,,{hello}")
             asked = dict(part.split("=", 1) for part in challenge.split(","))
             salted = pbkdf2_hmac("sha512", password.encode(), b64decode(asked["s"]), int(asked["i"]))
-            key, answer = hmac.digest(salted, b"Client Key", "sha512"), f"c=biws,r={asked['r']}"
+            key = hmac.digest(salted, b"Client Key", "sha512")
+            answer = f"c=biws,r={asked['r']}"
             signature = hmac.digest(sha512(key).digest(), f"{hello},{challenge},{answer}".encode(), "sha512")
             proof = bytes(a ^ b for a, b in zip(key, signature, strict=True))
             _authenticate(connection, f"{answer},p={b64encode(proof).decode()}")

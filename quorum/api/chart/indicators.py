@@ -41,7 +41,8 @@ from quorum.strategies.runtime import require_trusted
 
 MAX_ZONES = 150
 """Most zones of one indicator in a chart."""
-LIVE_ROWS, RUN_ROWS = 200, 10_000
+LIVE_ROWS = 200
+RUN_ROWS = 10_000
 """Number of market events that are evaluated at once. Between them, a live desk goes first."""
 MAX_LABEL = 36
 """Length of a label beyond which an indicator goes by the name of its parameter."""
@@ -86,9 +87,14 @@ class ChartIndicators:
         """Run the rule's file. Raises BookError unless it is trusted on this machine."""
         if not timeline.has_all_prices:
             raise BookError("only samples of the prices are known")
-        self.book, self.instrument, self._is_live = timeline.book, instrument, is_live
-        self._names, bar_s = tuple(each.id for each in self.book.instruments), self.book.features.bar_s
-        (drawn, every_s), self._drawn, self._notes = drawn_for(self.book), dict[str, DrawnIndicator](), list[str]()
+        self.book = timeline.book
+        self.instrument = instrument
+        self._is_live = is_live
+        bar_s = self.book.features.bar_s
+        self._names = tuple(each.id for each in self.book.instruments)
+        drawn, every_s = drawn_for(self.book)
+        self._drawn = dict[str, DrawnIndicator]()
+        self._notes = list[str]()
         for name, each in drawn.items():
             if _follows_from_prices(each, Graph(self._names, bar_s), every_s, timeline):
                 self._drawn[name] = each
@@ -100,11 +106,14 @@ class ChartIndicators:
         self._every_s = period_of_bars(every_s or bar_s)
         self._table = np.full((2 + len(columns), 1), np.nan)
         """By bar: its end in s, its close, and each series. The first column stands for the time before any bar."""
-        self._table[0], self._seq, self._lock = -np.inf, 0, asyncio.Lock()
+        self._table[0] = -np.inf
+        self._seq = 0
+        self._lock = asyncio.Lock()
 
     async def draw(self, timeline: Timeline, chart: Chart) -> None:
         """Compute the indicators for any new events, in a thread, and add their lines and zones to `chart`."""
-        first, market = timeline.priced[0], timeline.market
+        first = timeline.priced[0]
+        market = timeline.market
         async with self._lock:
             if self._drawn and self.instrument in self._names:
                 read = self._names if self._playback.inputs.is_aligned else (self.instrument,)
@@ -118,7 +127,8 @@ class ChartIndicators:
                     if each.action == "dividend"
                 ]
                 if len(frame):
-                    bars, frame = timeframe_of(timeline, self.instrument, self._every_s), without_splits(frame, splits)
+                    bars = timeframe_of(timeline, self.instrument, self._every_s)
+                    frame = without_splits(frame, splits)
                     await asyncio.to_thread(self._advance, frame, ended + paid, bars, first // NS_PER_S)
             chart.notes += self._notes
             if chart.candles.time_s and self._table.shape[1] > 1:
@@ -127,13 +137,15 @@ class ChartIndicators:
     def _advance(
         self, frame: Frame, actions: list[CorporateActionTaken], timeframe: Timeframe, kept_from_s: int
     ) -> None:
-        playback, k = self._playback, self._names.index(self.instrument)
+        playback = self._playback
+        k = self._names.index(self.instrument)
         bars = playback.play(self._pieces(frame), actions)
         rows = ((bar.time, *playback.values(bar)) for bar in bars if bar.instrument == k)
         try:
             new = np.fromiter(rows, np.dtype((np.float64, len(self._table)))).T
         except Exception as error:  # noqa: BLE001 - whatever a user's indicator raises
-            self._drawn, self._notes = {}, [f"The indicators failed: {described(error)}"]
+            self._drawn = {}
+            self._notes = [f"The indicators failed: {described(error)}"]
             return
         new[0] = timeframe.close_of(new[0].astype(np.int64))
         parts = self._table[:, :1], self._table[:, self._table[0] >= kept_from_s], new
@@ -146,11 +158,14 @@ class ChartIndicators:
             yield frame.cut(lo, lo + step)
 
     def _add_to(self, chart: Chart) -> None:
-        (ends, close, *columns), times, unit = self._table, np.array(chart.candles.time_s), chart.shares.unit
+        (ends, close, *columns) = self._table
+        times = np.array(chart.candles.time_s)
+        unit = chart.shares.unit
         before = int(ends.searchsorted(times[0], "right")) - 1
         lasts = ends.searchsorted(chart.ends_s or times + chart.interval_s, "right") - 1
         for name, each in self._drawn.items():
-            own, columns = columns[: len(each.fields)], columns[len(each.fields) :]
+            own = columns[: len(each.fields)]
+            columns = columns[len(each.fields) :]
             if each.is_zone:
                 _add_zones(chart, name, each, *(x[before + 1 : lasts[-1] + 1] for x in (ends, *own)))
                 continue
@@ -200,7 +215,12 @@ def _add_zones(chart: Chart, name: str, drawn: DrawnIndicator, *columns: Floats)
         chart.crowded.append(name)
         return
     for lo, hi in runs:
-        kind = "neutral" if "side" not in drawn.fields else "bullish" if key[lo] > 0 else "bearish"
+        if "side" not in drawn.fields:
+            kind = "neutral"
+        elif key[lo] > 0:
+            kind = "bullish"
+        else:
+            kind = "bearish"
         high, low = (float(each[hi] / chart.shares.unit) for each in (top, bottom))
         chart.boxes.append(Box(kind, name, _time_in(chart, ends[lo]), _time_in(chart, ends[hi]), high, low))
 
@@ -231,7 +251,8 @@ def drawn_for(book: Book) -> tuple[dict[str, DrawnIndicator], int]:
 
     Raises BookError if the strategy cannot be loaded.
     """
-    code, features = book.strategy.rule, book.features
+    code = book.strategy.rule
+    features = book.features
     if isinstance(code, str):
         periods = (features.ema_fast, features.ema_slow) if code == "ema_cross" else ()
         return {label_of(ta.ema(each)): DrawnIndicator({"": ta.ema(each)}) for each in periods}, 0
@@ -277,7 +298,8 @@ def _parts(value: object, name: str) -> Iterator[tuple[str, DrawnIndicator]]:
         listed = (FIELDS | ZONES).get(kind, "") if value.definition is getattr(ta, kind, None) else ""
         record = getattr(value.definition, "defaults", {}).get("last")
         fields = {key: getattr(value, key) for key in listed.split() or getattr(record, "_fields", [])}
-        label, is_zone = label_of(value), bool(listed) and kind in ZONES
+        label = label_of(value)
+        is_zone = bool(listed) and kind in ZONES
         yield (
             name if name and not is_zone and len(label) > MAX_LABEL else label,
             DrawnIndicator(fields or {"": value}, is_zone),
@@ -290,7 +312,12 @@ def _guides(source: str, rule: Definition, name: str, given: Mapping[str, Any]) 
     for node in (inner for each in functions for inner in ast.walk(each)):
         sides = [node.left, *node.comparators] if isinstance(node, ast.Compare) else []
         texts = list(map(ast.unparse, sides))
-        signs = (1,) if name in texts else (1, -1) if f"abs({name})" in texts else ()
+        if name in texts:
+            signs = [1]
+        elif f"abs({name})" in texts:
+            signs = [1, -1]
+        else:
+            signs = []
         for side, text in zip(sides, texts, strict=True):
             number = given.get(text.removeprefix("-"), getattr(getattr(side, "operand", side), "value", None))
             if isinstance(number, int | float):

@@ -51,7 +51,8 @@ def _written(value: object) -> tuple[str, int]:  # noqa: PLR0911 - one case per 
     """Return a label, and how tightly its outermost operator binds."""
     if not isinstance(value, Series):
         return _constant(value), WHOLE
-    kind, arguments = value.definition, value.arguments
+    kind = value.definition
+    arguments = value.arguments
     if repr(value) == repr(ta.adjusted_close):  # `with_settings` has copied it
         return "adjusted close", WHOLE
     if kind == "field":
@@ -82,7 +83,9 @@ def _called(kind: Definition, arguments: tuple[object, ...]) -> str:
         return _constant(arguments[0])
     if kind is ta.previous:
         return f"{_operand(arguments[1])}, {arguments[0]} bar{'' if arguments[0] == 1 else 's'} ago"
-    settings, inputs, defaults = [], [], kind.defaults
+    settings = []
+    inputs = []
+    defaults = kind.defaults
     for name, value in zip(kind.parameters, arguments, strict=True):
         is_default = repr(value) == repr(defaults.get(name))
         if isinstance(value, Series):

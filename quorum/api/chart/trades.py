@@ -35,7 +35,9 @@ class Trades:
         books = [*(decoded_book(each.settings) for each in timeline.of(BookChanged)), self.book]
         ever = {each.id: each for book in books for each in book.instruments}
         self._trading = RoundTripBuilder(replace(self.book, instruments=tuple(ever.values())))
-        self._seq, self._csv, self._lock = 0, "", asyncio.Lock()
+        self._seq = 0
+        self._csv = ""
+        self._lock = asyncio.Lock()
 
     async def csv(self, timeline: Timeline) -> str:
         """Return the round trips so far, as a replay writes them."""
@@ -44,7 +46,8 @@ class Trades:
                 with localcontext(CONTEXT):
                     for position in timeline.between(self._seq + 1, page[-1].seq, PositionChanged):
                         self._add(timeline, position)
-                self._seq, self._csv = page[-1].seq, ""
+                self._seq = page[-1].seq
+                self._csv = ""
                 await asyncio.sleep(0)
             self._csv = self._csv or await asyncio.to_thread(self._written)
             return self._csv
@@ -54,7 +57,8 @@ class Trades:
             found = None if topic == "signals" else timeline.get(id, (topic,))  # the table has no votes
             return found if type(found) in LINKS[topic] else None
 
-        if isinstance(event := timeline.get(position.cause, ("fills", "orders")), Booking | CorporateActionApplied):
+        event = timeline.get(position.cause, ("fills", "orders"))
+        if isinstance(event, Booking | CorporateActionApplied):
             self._trading.add(event, position, OrderReason.of(position.order, find))
 
     def _written(self) -> str:

@@ -36,9 +36,39 @@ _FREQUENT: dict[str, tuple[type[Event], ...]] = {"votes": (ConsensusReached,), "
 
 def timeframe_of(timeline: Timeline, instrument: str, length_s: int, *, by_date: bool = False) -> Timeframe:
     """Return the candles of this length for one of a book's instruments."""
-    book, prices = timeline.book, timeline.market.get(instrument)
+    book = timeline.book
+    prices = timeline.market.get(instrument)
     calendar = dict(zip((each.id for each in book.instruments), calendars(book), strict=True)).get(instrument)
     return Timeframe(length_s, calendar, by_date=by_date or bool(prices and prices.shortest_bar_ns >= NS_PER_DAY))
+
+
+def _marked(
+    timeline: Timeline, instrument: str, start: int, first: int, last: int
+) -> tuple[list[Event], list[OrderRequested], list[str]]:
+    """Return the events and resting orders to draw between two journal records, and the kinds that are too crowded."""
+    keys = {*text_keys_of(instrument), MARKET, timeline.book.name}
+    crowded = []
+
+    def own(*kinds: type[Event]) -> list[Event]:
+        found = (each for kind in kinds for each in timeline.between(first, last, kind))
+        return [each for each in found if each.key in keys and each.observed_at >= start]
+
+    # Kinds of which there are too many to tell apart are left out, and named.
+    events = own(OrderFilled, CorporateActionApplied) + [each for each in own(*HALTS) if not timeline.is_refused(each)]
+    for name, kinds in _FREQUENT.items():
+        found = own(*kinds)
+        if len(found) > MAX_MARKED:
+            crowded.append(name)
+        else:
+            events += found
+
+    # Orders that were placed earlier may still rest in this span.
+    orders = [*timeline.between(first + 1, last, OrderRequested), *timeline.orders_at(first)]
+    orders = [each for each in orders if each.instrument == instrument and each.order_type != "market"]
+    if len(orders) > MAX_ORDERS:
+        orders = []
+        crowded.append("stops")
+    return events, orders, crowded
 
 
 def chart_of(
@@ -58,53 +88,49 @@ def chart_of(
     If there are then more than `most`, those around the time `focus` are shown, by default the last. With `margins`,
     about as much data again is added on each side, so that the user can drag the chart.
     """
-    prices, bar_s = (
-        timeline.market.get(instrument) or PriceColumns(instrument),
-        period_of_bars(timeline.book.features.bar_s),
-    )
-    shortest_s, notes = period_of_bars(prices.shortest_bar_ns // NS_PER_S) or 1, []
+    prices = timeline.market.get(instrument) or PriceColumns(instrument)
+    bar_s = period_of_bars(timeline.book.features.bar_s)
+    shortest_s = period_of_bars(prices.shortest_bar_ns // NS_PER_S) or 1
+    notes = []
     span_s = (timeline.priced[1] - timeline.priced[0]) // NS_PER_S
     timeframes = [] if timeline.is_sampled else timeframes_for(shortest_s, bar_s, span_s)
     if interval_s and interval_s not in timeframes:
-        interval_s, notes = 0, ["The data do not allow the chosen timeframe."]
-    is_chosen, is_close = bool(interval_s), end - start < FEW_BARS * bar_s * NS_PER_S
+        interval_s = 0
+        notes = ["The data do not allow the chosen timeframe."]
+    is_chosen = bool(interval_s)
+    is_close = end - start < FEW_BARS * bar_s * NS_PER_S
     interval_s = interval_s or interval_for(end - start, most, shortest_s if is_close else bar_s)
     timeframe, dated = (timeframe_of(timeline, instrument, interval_s, by_date=each) for each in (False, True))
+
     # A view is in the times of candles. The newest price may belong to tomorrow's, as in a future's evening session.
-    first, last = dated.candle_of(start), dated.candle_of(end)
+    first = dated.candle_of(start)
+    last = dated.candle_of(end)
     last = max(last, timeframe.candle_of(end)) if end >= timeline.priced[1] else last
     if is_chosen and (fitting := _fitting(prices, timeframe, first, last, focus or end, most)):
-        (first, last), end = fitting, min(end, timeframe.end_of(fitting[1]) * NS_PER_S)
+        first, last = fitting
+        end = min(end, timeframe.end_of(fitting[1]) * NS_PER_S)
         notes.append(f"{most:,} candles of this period are shown; drag the chart to see the others.")
+
+    # The data may reach beyond the view.
     actions = timeline.of(CorporateActionApplied)
-    shares, view = Shares.of(actions, instrument, end), (first, dated.end_of(last))
+    shares = Shares.of(actions, instrument, end)
+    view = (first, dated.end_of(last))
     start = timeframe.start_of(first) * NS_PER_S + 1
     end = min(timeframe.end_of(last) * NS_PER_S, max(end, timeline.now))
     if margins and len(prices):  # counted in rows, so that they reach across a weekend
-        lo, hi = prices.row_by(start), prices.row_by(end)
+        lo = prices.row_by(start)
+        hi = prices.row_by(end)
         rows = max(hi - lo, FEW_BARS)
         before, after = prices.times.take([lo - rows, hi + rows], mode="clip").tolist()
-        start, end = min(start, timeframe.start_of(timeframe.candle_of(before)) * NS_PER_S + 1), max(end, after)
+        start = min(start, timeframe.start_of(timeframe.candle_of(before)) * NS_PER_S + 1)
+        end = max(end, after)
     candles = prices.candles(start, end, timeframe, shares)
     lo, hi = np.searchsorted(candles.time_s, view).tolist()
     candles = Candles(*(column[max(0, lo - most) : hi + most] for column in msgspec.structs.astuple(candles)))
-    first, last = timeline.seq_at(start), timeline.seq_at(end)
-    keys, crowded = {*text_keys_of(instrument), MARKET, timeline.book.name}, []
 
-    def own(*kinds: type[Event]) -> list[Event]:
-        found = (each for kind in kinds for each in timeline.between(first, last, kind))
-        return [each for each in found if each.key in keys and each.observed_at >= start]
-
-    events = own(OrderFilled, CorporateActionApplied) + [each for each in own(*HALTS) if not timeline.is_refused(each)]
-    for name, kinds in _FREQUENT.items():
-        if len(found := own(*kinds)) > MAX_MARKED:
-            crowded.append(name)
-        else:
-            events += found
-    orders = [*timeline.between(first + 1, last, OrderRequested), *timeline.orders_at(first)]
-    orders = [each for each in orders if each.instrument == instrument and each.order_type != "market"]
-    if len(orders) > MAX_ORDERS:
-        orders, crowded = [], [*crowded, "stops"]
+    first = timeline.seq_at(start)
+    last = timeline.seq_at(end)
+    events, orders, crowded = _marked(timeline, instrument, start, first, last)
     marks = timeline.equity()
     capital = timeline.capital(marks[0])
     chart = Chart(
@@ -173,7 +199,8 @@ def _closures(timeline: Timeline, instrument: str, start: int, end: int, interva
     """Yield the times between an instrument's sessions, if candles are short enough to show them."""
     for each, calendar in zip(timeline.book.instruments, calendars(timeline.book), strict=True):
         if each.id == instrument and calendar and interval_s <= HOUR_S:
-            lo, hi = calendar.opens.searchsorted(start) or 1, calendar.closes.searchsorted(end)
+            lo = calendar.opens.searchsorted(start) or 1
+            hi = calendar.closes.searchsorted(end)
             for closes, opens in zip(
                 calendar.closes[lo - 1 : hi].tolist(), calendar.opens[lo : hi + 1].tolist(), strict=False
             ):

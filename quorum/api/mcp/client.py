@@ -19,7 +19,8 @@ class Api:
     """A connection to the API. Its methods raise QuorumError with a sentence that contains no token."""
 
     def __init__(self, http: httpx2.AsyncClient, url: str) -> None:
-        self._http, self.url = http, url
+        self._http = http
+        self.url = url
 
     async def get(self, path: str, **query: str | float | None) -> Any:  # noqa: ANN401 - JSON
         """Return the answer to a GET request. Parameters that are None are left out."""

@@ -53,7 +53,10 @@ def rank(
     if len({account.real_money for _, account, _ in found if account.accepts_orders}) > 1:
         raise QuorumError(f"some books trade {symbol} on paper and others with real money; choose with `books`")
     newest = max((ticker.priced_at or 0 for _, _, ticker in found), default=0)
-    offers, skipped, units, sign = [], [], set(), 1 if target == "long" else -1
+    offers = []
+    skipped = []
+    units = set()
+    sign = 1 if target == "long" else -1
     for server, account, ticker in found:
         if any(order.instrument == ticker.instrument for order in account.open_orders):
             # Otherwise a repeated call would propose the same trade to the second best book.

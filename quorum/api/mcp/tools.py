@@ -47,7 +47,8 @@ class Server(MCPServer[None]):
         schemas = {tool.name: tool.input_schema for tool in await self.list_tools()}
         if name not in schemas:
             raise ToolError(f"there is no such tool; {self.name} has {', '.join(schemas)}")
-        known, required = schemas[name]["properties"], schemas[name].get("required")
+        known = schemas[name]["properties"]
+        required = schemas[name].get("required")
         if unknown := arguments.keys() - known:  # the SDK would drop a misspelled limit price, and trade without it
             raise ToolError(f"{name} has no argument {min(unknown)!r}; it takes {', '.join(known) or 'none'}")
         if required and not arguments:

@@ -45,7 +45,8 @@ class TradingTools:
     """
 
     def __init__(self, api: Api, *, trading: bool) -> None:
-        self._api, self._trading = api, trading
+        self._api = api
+        self._trading = trading
 
     def server(self) -> Server:
         """Return the MCP server. Without `trading`, it has no tool that changes anything."""
@@ -97,7 +98,8 @@ class TradingTools:
         limit: Annotated[int, Field(ge=1, le=500)] = 50,
     ) -> object:
         """Return the latest candles, oldest first. The first and the last may cover only a part of their interval."""
-        ticker, interval_s = await self.get_ticker(book, symbol), int(interval[:-1]) * UNIT_S[interval[-1]]
+        ticker = await self.get_ticker(book, symbol)
+        interval_s = int(interval[:-1]) * UNIT_S[interval[-1]]
         path = f"{self._path(book)}/candles"
         columns = await self._api.get(path, instrument=ticker.instrument, interval_s=interval_s, limit=limit)
         candles = [

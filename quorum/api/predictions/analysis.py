@@ -150,7 +150,8 @@ def moment(source: ServedBook, timeline: Timeline, at: int | None) -> tuple[Book
 
 def signals_of(source: ServedBook, book: Book, state: BookState, now: int) -> list[ActiveSignal]:
     """Return the book's votes to BUY or SELL that have not expired or been replaced."""
-    clock_of, lasts_ns = clocks(book), book.strategy.bias_ttl_min * NS_PER_MIN
+    clock_of = clocks(book)
+    lasts_ns = book.strategy.bias_ttl_min * NS_PER_MIN
     return [
         ActiveSignal(source.id, source.kind, state.status, vote, expires_at=expires_at)
         for each in state.instruments
@@ -264,7 +265,8 @@ def _question(
 
 
 def _ask_built_in(book: Book, request: VerdictRequested) -> list[ModelAnswer]:
-    voters, answers = offline_voters(book), []
+    voters = offline_voters(book)
+    answers = []
     if not voters.keys() & book.asked:
         raise QuorumError(f"the book {book.name} has no built-in voter that could read the texts; leave out `texts`")
     for name in book.asked:

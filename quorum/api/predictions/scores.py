@@ -271,7 +271,8 @@ def scores_csv(scores: ModelScores) -> str:
 
     Names that a spreadsheet would run as a formula are quoted.
     """
-    text, wanted = io.StringIO(), scores.filter
+    text = io.StringIO()
+    wanted = scores.filter
     writer = csv.DictWriter(text, HEADER, lineterminator="\n")
     writer.writeheader()
     whole = _times(wanted.start or scores.options.start, wanted.end or scores.options.end)

@@ -107,7 +107,8 @@ async def get_state(book: BookId, sources: Served, timeline: Opened, seq: Positi
     A position outside the loaded log is moved to its nearer end; `state.seq` says which entry is shown.
     """
     first = min(timeline.first_seq, timeline.last_seq)
-    earlier, later = timeline.up_to(seq - 1, 1, GROUPS["decisions"]), timeline.after(seq, 1, GROUPS["decisions"])
+    earlier = timeline.up_to(seq - 1, 1, GROUPS["decisions"])
+    later = timeline.after(seq, 1, GROUPS["decisions"])
     health = health_of(sources, sources.find(book))
     moment = BookAtRecord(
         id=book,
@@ -137,7 +138,8 @@ async def list_events(
     A page never splits a journal record, so it may exceed `limit`, and paging by position misses nothing. Market data
     and clock events are not listed.
     """
-    types, last = GROUPS[group], timeline.last_seq if until is None else min(until, timeline.last_seq)
+    types = GROUPS[group]
+    last = timeline.last_seq if until is None else min(until, timeline.last_seq)
     page = timeline.up_to(last, limit, types) if after is None else timeline.after(after, limit, types)
     seqs = sorted({event.seq for event in page if event.seq <= last})
     events = [event for seq in seqs for event in timeline.between(seq, seq, Event) if type(event) in types]

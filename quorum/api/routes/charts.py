@@ -64,7 +64,8 @@ def get_report(book: BookId, sources: Served) -> FileResponse:
     if path is None:
         raise NotFoundError(f"{book} has no report; `quorum replay` writes one, unless it is given --no-report")
     # The folder may be a stranger's, so the file's scripts must never run as a page of this server.
-    name, policy = f"{book.partition(':')[2]}.html", {"content-security-policy": "default-src 'none'; sandbox"}
+    name = f"{book.partition(':')[2]}.html"
+    policy = {"content-security-policy": "default-src 'none'; sandbox"}
     return FileResponse(path, headers=policy, media_type="application/octet-stream", filename=name)
 
 
@@ -107,7 +108,9 @@ async def get_chart(
     known = list(dict.fromkeys((*(each.id for each in timeline.book.instruments), *timeline.market)))
     if instrument and instrument not in known:
         raise NotFoundError(f"the book has no instrument {instrument[:80]!r}, only {', '.join(known)}")
-    first, last, instrument = timeline.priced[0], timeline.now, instrument or known[0]
+    first = timeline.priced[0]
+    last = timeline.now
+    instrument = instrument or known[0]
     end = last if end is None else min(max(end, first), last)
     start = min(max(start or 0, first), end)
     chart = chart_of(timeline, instrument, start, end, candles, margins=margins, interval_s=interval_s, focus=focus)

@@ -56,7 +56,8 @@ class Sender:
     """Publishes posted events to the live log, one request at a time, in a thread of its own."""
 
     def __init__(self) -> None:
-        self._thread, self._publisher = ThreadPoolExecutor(1, "events"), list["Publisher"]()
+        self._thread = ThreadPoolExecutor(1, "events")
+        self._publisher = list["Publisher"]()
 
     async def send(self, event_log: EventLog, events: Sequence[Event]) -> None:
         """Return once the events are stored. Raises LogError."""
@@ -93,7 +94,8 @@ async def send_events(
         values = msgspec.json.decode(await request.body(), type=list[msgspec.Raw])
     except UNREADABLE:
         raise QuorumError("the body must be a JSON array of events") from None
-    intake, events = Intake(books), []
+    intake = Intake(books)
+    events = []
     for number, value in enumerate(values):
         try:
             events.append(_accepted(bytes(value), intake, books, caller))
@@ -105,8 +107,10 @@ async def send_events(
 
 def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Credential) -> Event:
     """Return the event if the caller may send it and a journal would take it. Raises QuorumError."""
-    event, now = decode(value), time.time_ns()
-    kind, topic = type(event).__name__, TOPIC_OF[type(event)]
+    event = decode(value)
+    now = time.time_ns()
+    kind = type(event).__name__
+    topic = TOPIC_OF[type(event)]
     if topic != FILLS and topic not in PUBLIC:
         raise RefusedError(kind, "type", "is neither market data, a text nor an executor's answer", event.id)
     if (scope := "execute" if topic == FILLS else "publish") not in caller.scopes:

@@ -24,7 +24,8 @@ from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 
 router = APIRouter(prefix="/api/v1", tags=["inbox"])
-MAX_ITEMS, MAX_GAPS = 200, 10
+MAX_ITEMS = 200
+MAX_GAPS = 10
 
 
 class Item(DescribedEvent, frozen=True, kw_only=True):
@@ -95,16 +96,15 @@ async def get_inbox(
     sources: Served, book: Annotated[str, Query(description="Id of a book or run. Default: all live books.")] = ""
 ) -> Json:
     """List what waits for a person, alerts, data coverage and dead letters. A run shows what waited at its end."""
-    inbox, live = Inbox(), {each.name: each for each in sources.live()}
+    inbox = Inbox()
+    live = {each.name: each for each in sources.live()}
     for source in [sources.find(book)] if book else live.values():
         timeline = await sources.open(source.id)
         state = timeline.state_at(timeline.last_seq)
         now = time.time_ns() if source.kind == "live" and state.status != "retired" else state.at
         for asked in (each for each in state.confirmations if each.expires_at > now):
-            item, request = (
-                _item(source.id, asked, timeline.get(asked.proposal)),
-                timeline.get(asked.request, ["control"]),
-            )
+            item = _item(source.id, asked, timeline.get(asked.proposal))
+            request = timeline.get(asked.request, ["control"])
             inbox.trades.append(replace(item, request=request) if isinstance(request, TradeRequested) else item)
         for flagged in [each for each in state.flagged if each.expires_at >= now][:MAX_ITEMS]:
             inbox.texts.append(_item(source.id, flagged, timeline.at(flagged.seq, flagged.cause)))

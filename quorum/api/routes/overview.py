@@ -120,7 +120,8 @@ def health_of(sources: ServedBooks, source: ServedBook) -> BookStatus | None:
     """Return the health of a live book, or None for a run."""
     if source.kind != "live" or sources.follower is None:
         return None
-    timeline, view = sources.follower.timelines[source.name], sources.follower.overview.books[source.name]
+    timeline = sources.follower.timelines[source.name]
+    view = sources.follower.overview.books[source.name]
     return status_of(view, time.time_ns(), timeline.state_at(timeline.last_seq))
 
 

@@ -32,7 +32,8 @@ from quorum.schemas.events.accounting import Timeframe
 from quorum.schemas.fields import MAX_NAME_CHARS, MAX_NOTE_CHARS, Regime
 
 MAX_TEXTS = 20
-EVERY_S, SEND_TIMEOUT_S = 5.0, 10.0
+EVERY_S = 5.0
+SEND_TIMEOUT_S = 10.0
 SYMBOL = "`BTC`, `BTC/USD` or `BTC/USD@kraken`."
 BOOK = "Id of a book. By default the live book that trades the symbol; on a server without --live, its only run."
 Symbol = Annotated[str, Path(max_length=MAX_NAME_CHARS, description=SYMBOL, examples=["BTC"])]
@@ -93,7 +94,8 @@ router = APIRouter(tags=["predictions"])
 
 async def scores_of(sources: ServedBooks, book: str, symbol: str | None, wanted: ScoreFilter) -> ModelScores:
     """Score a book's models, on one symbol or on all."""
-    source, timeline = sources.find(book), await sources.open(book)
+    source = sources.find(book)
+    timeline = await sources.open(book)
     if symbol:
         wanted = msgspec.structs.replace(wanted, symbol=(await find_subject(sources, symbol, book)).instrument)
     scores = score_models(source.id, source.kind, await COLUMNS.of(timeline), wanted)
@@ -151,7 +153,8 @@ async def prediction_history(
 ) -> Json:
     """Return past votes with each model's answer and how it turned out. A page never splits a journal record."""
     source, timeline, instrument = await find_subject(sources, symbol, book)
-    last, notes = timeline.last_seq, cautions(source, timeline, sources.problem)
+    last = timeline.last_seq
+    notes = cautions(source, timeline, sources.problem)
     questions = await QUESTIONS.of(timeline)
     page = PredictionHistory(
         book=source.id, kind=source.kind, symbol=instrument, votes=[], next_before=None, notes=notes
@@ -214,7 +217,8 @@ async def _send_analyses(socket: WebSocket, sources: ServedBooks, symbol: str, b
 
     try:
         subject = await find_subject(sources, symbol, book)
-        book, symbol = subject.source.id, subject.instrument
+        book = subject.source.id
+        symbol = subject.instrument
         del subject  # a stream must not keep a run in memory
         async for message in feed.messages((book, symbol), build, lambda _: asyncio.sleep(EVERY_S)):
             async with asyncio.timeout(SEND_TIMEOUT_S):

@@ -22,7 +22,8 @@ from quorum.schemas.errors import ArchiveError, NotFoundError
 from quorum.storage.rundir import RunDir
 from quorum.storage.study import Study
 
-MAX_RUNS, MAX_POINTS = 100, 1_000
+MAX_RUNS = 100
+MAX_POINTS = 1_000
 router = APIRouter(prefix="/api/v1", tags=["what if"])
 
 
@@ -61,7 +62,8 @@ class _Curve(NamedTuple):
 def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_length=MAX_RUNS)]) -> Json:
     """Return the equity curves, the metrics and the differing settings of up to 100 runs, given by id."""
     curves = [_curve(run_folder(sources, id), sources.find(id).written_at) for id in run]
-    runs, times = [each.run for each in curves], np.unique(np.concatenate([each.seconds for each in curves]))
+    runs = [each.run for each in curves]
+    times = np.unique(np.concatenate([each.seconds for each in curves]))
     times = np.union1d(times[:: len(times) // MAX_POINTS + 1], [each.seconds[[0, -1]] for each in curves])
     settings: dict[str, list[str]] = {}
     for n, other in enumerate(runs[1:], 1):
@@ -78,13 +80,15 @@ def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_l
     metrics = [MetricRow(x.name, x.label, x.unit, [y.get(x.name) for y in values]) for x in SHOWN_METRICS.values()]
     data = [(each.summary.start, each.summary.end, input_digests(each.summary)) for each in runs]
     caveats = ["The runs differ in their periods or data, which may explain a difference."] * (data[1:] != data[:-1])
-    sampled, warnings = [_sampled(each, times) for each in curves], [[*unanswered(x), *x.caveats] for x in runs]
+    sampled = [_sampled(each, times) for each in curves]
+    warnings = [[*unanswered(x), *x.caveats] for x in runs]
     return Json(Overlay(times.tolist(), sampled, settings, metrics, caveats, warnings))
 
 
 @lru_cache(maxsize=MAX_RUNS)
 def _curve(folder: Path, _written_at: int) -> _Curve:
-    run, (times, equity) = Finished.read(folder), RunDir(folder).curve("equity")
+    run = Finished.read(folder)
+    times, equity = RunDir(folder).curve("equity")
     if run.summary.start_equity <= 0:
         raise ArchiveError(f"{folder}: its summary states no starting equity, so it has no returns; replay its book")
     kept = [*range(0, len(times), len(times) // (10 * MAX_POINTS) + 1), -1]

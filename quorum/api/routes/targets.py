@@ -69,7 +69,9 @@ async def state_targets(
 
     Needs the scope `strategy`. If one target is malformed (422) or the book refuses it (409), none takes effect.
     """
-    source, event_log, follower = sources.find(book), sources.event_log, sources.follower
+    source = sources.find(book)
+    event_log = sources.event_log
+    follower = sources.follower
     if source.kind != "live" or event_log is None or follower is None:
         raise QuorumError(f"{book} is a finished run; only live books take targets")
     if follower.timelines[source.name].book.strategy.rule != "external":
@@ -84,7 +86,8 @@ async def state_targets(
 
 def _event_of(body: bytes, book: str, holder: str) -> TargetsStated:
     """Return the event for a request. Its id names the sender. Raises HTTPException."""
-    id, now = f"{holder}/{secrets.token_hex(12)}", time.time_ns()
+    id = f"{holder}/{secrets.token_hex(12)}"
+    now = time.time_ns()
     try:
         fields = msgspec.structs.asdict(msgspec.json.decode(body, type=TargetsRequest))
         event = TargetsStated(id=id, key=book, book=book, occurred_at=now, observed_at=now, **fields)

@@ -78,7 +78,8 @@ async def get_candles(
 ) -> Json:
     """Return the candles of the last `limit` intervals before the last price. The newest may be unfinished."""
     _check_instrument(timeline, instrument)
-    prices, interval_ns = timeline.market.get(instrument), interval_s * NS_PER_S
+    prices = timeline.market.get(instrument)
+    interval_ns = interval_s * NS_PER_S
     if timeline.is_sampled:
         raise QuorumError("this run has only samples of its prices; put its archive back to get candles")
     if not prices:
@@ -109,11 +110,13 @@ async def create_order(
     Needs the scope `propose`, and `risk.manual_trades` in the book. If it is rejected, the status code is 409.
     """
     _check_instrument(timeline, given.instrument)
-    fields, until = given.model_dump() | {"needs_confirmation": True}, time.monotonic() + wait_s
+    fields = given.model_dump() | {"needs_confirmation": True}
+    until = time.monotonic() + wait_s
     receipt = await commander.send(caller, book, TradeRequested, fields, wait_s, idempotency_key)
 
     def current() -> OrderView:
-        if isinstance(sent := timeline.get(receipt.id, ["control"]), TradeRequested):
+        sent = timeline.get(receipt.id, ["control"])
+        if isinstance(sent, TradeRequested):
             return order_of(timeline, sent)
         detail = DETAILS["pending"]
         return OrderView(
@@ -149,7 +152,8 @@ async def cancel_order(
 
     Needs the scope `propose`, and also `operate` if the order is somebody else's.
     """
-    sent, until = _request(timeline, order), time.monotonic() + wait_s
+    sent = _request(timeline, order)
+    until = time.monotonic() + wait_s
     if "operate" not in caller.scopes and not order.startswith(f"{caller.holder}/"):
         raise HTTPException(HTTPStatus.FORBIDDEN, f"{caller.holder} can cancel only its own orders")
     receipt = await commander.send(caller, book, TradeWithdrawn, {"request": order, "reason": reason}, wait_s)

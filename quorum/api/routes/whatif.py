@@ -55,7 +55,8 @@ class WhatIfs:
     """Runs a few what-ifs at a time, and keeps the latest in a temporary folder, and recent comparisons in memory."""
 
     def __init__(self, opened: ExitStack, sources: ServedBooks) -> None:
-        self._opened, self._sources = opened, sources
+        self._opened = opened
+        self._sources = sources
         self._comparing = asyncio.Lock()
         self._comparisons: dict[object, RunComparison] = {}
         self._numbers = count(1)
@@ -113,7 +114,8 @@ class WhatIfs:
 
     async def _keep(self, out: Path) -> str:
         """Remove the oldest results that are not in use until a new one fits, serve it, and return its id."""
-        size, kept = await asyncio.to_thread(_bytes_in, out), self._kept
+        size = await asyncio.to_thread(_bytes_in, out)
+        kept = self._kept
         while len(kept) >= MAX_KEPT or size + sum(each for _, each in kept.values()) > MAX_KEPT_BYTES:
             oldest = next((id for id, (folder, _) in kept.items() if folder not in self._running), None)
             if oldest is None:
@@ -171,7 +173,8 @@ async def what_if_options(sources: Served, book: str) -> Json:
 @router.post("/books/{book}/what-if", dependencies=[needs("replay")], **returns(WhatIf))
 async def what_if(what_ifs: Replays, sources: Served, book: str, body: WhatIfRequest) -> Json:
     """Replay a run's inputs with a change, and answer when that is done. Calls no paid model. Needs `replay`."""
-    folder, change = run_folder(sources, book), WhatIfChange(**body.model_dump())
+    folder = run_folder(sources, book)
+    change = WhatIfChange(**body.model_dump())
     await asyncio.to_thread(lambda: changed_book(Finished.read(folder).book, change))  # refuses without a process
     return Json(await what_ifs.run(folder, change))
 

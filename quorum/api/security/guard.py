@@ -48,12 +48,15 @@ class Bucket:
     """A token bucket that limits the rate of requests."""
 
     def __init__(self, rate: RequestRate) -> None:
-        self._rate, self._left, self._at_s = rate, float(rate.burst), time.monotonic()
+        self._rate = rate
+        self._left = float(rate.burst)
+        self._at_s = time.monotonic()
 
     def take(self) -> bool:
         """Count a request, or return False if it exceeds the rate."""
         now = time.monotonic()
-        self._left, self._at_s = min(self._rate.burst, self._left + (now - self._at_s) * self._rate.per_s), now
+        self._left = min(self._rate.burst, self._left + (now - self._at_s) * self._rate.per_s)
+        self._at_s = now
         if self._left < 1:
             return False
         self._left -= 1
@@ -86,14 +89,18 @@ class Guard:
         The routes at `uploads` read their large bodies themselves, as they arrive.
         """
         self._uploads = uploads
-        self._app, self._access, self._public, self._is_urgent = app, access, public, is_urgent
+        self._app = app
+        self._access = access
+        self._public = public
+        self._is_urgent = is_urgent
         self._usage: dict[Credential, _Usage] = {}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "lifespan":
             await self._app(scope, receive, send)
             return
-        request, reply = HTTPConnection(scope), _Reply(scope, receive, send)
+        request = HTTPConnection(scope)
+        reply = _Reply(scope, receive, send)
         try:
             self._check_address(request)
             if scope["path"] in self._public:
@@ -104,7 +111,8 @@ class Guard:
             await reply.refuse(refusal)
 
     def _check_address(self, request: HTTPConnection) -> None:
-        headers, host = request.headers, ",".join(request.headers.getlist("host"))
+        headers = request.headers
+        host = ",".join(request.headers.getlist("host"))
         if not self._access.allows_host(host):
             raise HTTPException(HTTPStatus.FORBIDDEN, "the server does not answer to this name; add it with --url")
         is_foreign = not all(self._access.allows_origin(origin, host) for origin in headers.getlist("origin"))
@@ -115,7 +123,8 @@ class Guard:
             raise HTTPException(HTTPStatus.REQUEST_URI_TOO_LONG, f"the URL is longer than {MAX_URL_BYTES:,} bytes")
 
     async def _serve(self, request: HTTPConnection, receive: Receive, reply: _Reply) -> None:
-        scope, (kind, secret) = request.scope, _presented(request)
+        scope = request.scope
+        kind, secret = _presented(request)
         request.state.caller = caller = self._authenticate(request, kind, secret)
         usage = self._usage.setdefault(caller, _Usage(Bucket(self._access.reads), Bucket(self._access.writes)))
         is_exempt = "operate" in caller.scopes and self._is_urgent(scope)
@@ -167,7 +176,9 @@ class Guard:
         """Read the whole body, and return a `receive` that starts with it."""
         if scope["type"] != "http":
             return receive
-        body, has_more, read = bytearray(), True, self._bounded(receive, self._access.max_body_bytes)
+        body = bytearray()
+        has_more = True
+        read = self._bounded(receive, self._access.max_body_bytes)
         while has_more:
             message = await read()
             body += message.get("body", b"")
@@ -181,8 +192,11 @@ class Guard:
 
     def _bounded(self, receive: Receive, limit: int, check: Callable[[], object] = lambda: None) -> Receive:
         """Return a `receive` that refuses a body that is too long, too slow or incomplete."""
-        clock, access = asyncio.get_running_loop().time, self._access
-        size, renewed_at, deadline = 0, 0, clock() + access.request_timeout_s
+        clock = asyncio.get_running_loop().time
+        access = self._access
+        size = 0
+        renewed_at = 0
+        deadline = clock() + access.request_timeout_s
 
         async def read() -> Message:
             nonlocal size, renewed_at, deadline
@@ -198,7 +212,8 @@ class Guard:
             if size > limit:
                 raise HTTPException(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the body exceeds {limit:,} bytes")
             if size - renewed_at > access.max_body_bytes:
-                renewed_at, deadline = size, clock() + access.request_timeout_s
+                renewed_at = size
+                deadline = clock() + access.request_timeout_s
             check()
             return message
 
@@ -209,7 +224,9 @@ class _Reply:
     """Adds the security headers to a response, and can end it at any stage."""
 
     def __init__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        self._scope, self._receive, self._send = scope, receive, send
+        self._scope = scope
+        self._receive = receive
+        self._send = send
         self.has_started = False
 
     async def send(self, message: Message) -> None:

@@ -54,7 +54,8 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
 
     `now` is the current time in ns for a live book, and None for a finished run.
     """
-    state, book = timeline.state_at(timeline.last_seq), timeline.book_at(timeline.last_seq)
+    state = timeline.state_at(timeline.last_seq)
+    book = timeline.book_at(timeline.last_seq)
     held = {each.instrument: each for each in state.instruments}
     tickers = [_ticker(timeline, book, state, terms, held[terms.id], now) for terms in book.instruments]
     positions = [_position(held[each.instrument], each) for each in tickers if held[each.instrument].quantity]
@@ -133,7 +134,8 @@ def _open_orders(timeline: Timeline, state: BookState) -> Iterator[OrderView]:
     approvals = (timeline.get(each.order.approval) for each in state.orders if each.order.role in ("entry", "exit"))
     ids = {each.request for each in approvals if isinstance(each, TradeApproved)}
     for id in sorted(ids.union(each.request for each in state.confirmations)):
-        if isinstance(request := timeline.get(id, ["control"]), TradeRequested):
+        request = timeline.get(id, ["control"])
+        if isinstance(request, TradeRequested):
             yield order_of(timeline, request)
 
 
@@ -169,7 +171,8 @@ def _status(
     timeline: Timeline, request: TradeRequested, approvals: list[TradeApproved], sent: list[OrderRequested]
 ) -> OrderStatus:
     """Return how far an approved request has come. Each order takes what those before it have left."""
-    last_seq, answers = timeline.last_seq, {each.id: timeline.answers_to(each.id) for each in sent}
+    last_seq = timeline.last_seq
+    answers = {each.id: timeline.answers_to(each.id) for each in sent}
     if len(sent) < len(approvals):
         return "working"  # orders may be read later than their approvals
     if working := {id for id, own in answers.items() if not any(map(ends_order, own))}:

@@ -29,7 +29,8 @@ async def close_position(
     closed. Raises HTTPException, and sends nothing, if the position has since been closed, reversed or enlarged. The
     desk checks that again, because the position may change while the request is on its way.
     """
-    until, timeline = time.monotonic() + wait_s, await sources.open(book)
+    until = time.monotonic() + wait_s
+    timeline = await sources.open(book)
     changed = changed_since(instrument, meant, _held(timeline, instrument))
     receipt = await send(objection=changed and f"{changed}; nothing was sent")
     if receipt.status != "done":  # so far, that only means that risk has approved the order

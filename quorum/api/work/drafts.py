@@ -89,16 +89,20 @@ class Planner:
 
     def __init__(self, draft: BookDraft, workspace: Workspace | None, run: Path | None) -> None:
         """`run` is the folder of the draft's base, if that is a run."""
-        self._draft, self._workspace = draft, workspace
+        self._draft = draft
+        self._workspace = workspace
         self.run = Finished.read(run) if run else None
         self._files = workspace.rules() if workspace else {}
         self._offered: dict[str, Any] = {name: {"kind": name} for name in VOTERS}
         if self.run:
-            root, folder = workspace.root if workspace else Path.cwd(), self.run.folder
-            self._base, self._stem = self.run.book, draft.base.removeprefix("run:")
+            root = workspace.root if workspace else Path.cwd()
+            folder = self.run.folder
+            self._base = self.run.book
+            self._stem = draft.base.removeprefix("run:")
             self._like = f"./{folder.relative_to(root)}" if folder.is_relative_to(root) else str(folder)
         else:
-            self._like, self._stem = draft.base, Path(draft.base).stem
+            self._like = draft.base
+            self._stem = Path(draft.base).stem
             self._data = self._written()
             self._base = self.workspace.book(self._data)
             for name, model in self.workspace.models():
@@ -124,13 +128,18 @@ class Planner:
 
     def _written(self) -> dict[str, Any]:
         """Return the settings of the base: those of a book, or those that `quorum new` fits to an archive."""
-        base, books = self._draft.base, self.workspace.books()
+        base = self._draft.base
+        books = self.workspace.books()
         if one_of([*books, *self.workspace.archives()], base, "book or archive") in books:
             return self.workspace.confined(written_settings(self.workspace.root / base))
-        rules, rule, folder = library() | self._files, self._draft.rule or FIRST_RULE, self.workspace.root / base
+        rules = library() | self._files
+        rule = self._draft.rule or FIRST_RULE
+        folder = self.workspace.root / base
         data = folder.parent.name if base.startswith("out/") else self._stem
-        self._like, self._stem = "", f"{data[:30]}-{rule.removesuffix('.py')}"
-        code, fitted = rules.get(rule), _fitted(folder, folder.stat().st_mtime_ns)
+        self._like = ""
+        self._stem = f"{data[:30]}-{rule.removesuffix('.py')}"
+        code = rules.get(rule)
+        fitted = _fitted(folder, folder.stat().st_mtime_ns)
         is_portfolio = code.has_portfolio if code else rule == "portfolio_vote"
         rule = rule if code or is_portfolio else "ema_cross"  # any other name is checked as a change
         text = book_yaml("new", fitted, "", base, file=base, rule=rule, has_portfolio=is_portfolio)
@@ -147,7 +156,8 @@ class Planner:
 
     def implied(self) -> dict[str, Any]:
         """Return the settings that must change to suit the draft's models or rule, such as `consensus.agree`."""
-        models, implied = self._draft.models, dict[str, Any]()
+        models = self._draft.models
+        implied = dict[str, Any]()
         if models and not len(models) / 2 < self._base.consensus.agree <= len(models):
             implied["consensus.agree"] = len(models) // 2 + 1
         if models == []:
@@ -159,7 +169,8 @@ class Planner:
     @cached_property
     def _changes(self) -> dict[str, Any]:
         """The draft as values by their paths in a book's file."""
-        draft, values = self._draft, dict[str, Any]()
+        draft = self._draft
+        values = dict[str, Any]()
         changes.check_allowed(self._base, draft.settings)
         if draft.rule is not None and draft.rule != self.options.rule:
             values["strategy.rule"] = one_of([each.name for each in self.options.rules], draft.rule, "rule")
@@ -207,14 +218,20 @@ class Planner:
         A preview checks only the first and the last run of a sweep, so that a form answers at once. It must not be run.
         Raises QuorumError if the book is invalid, or its Python files are not trusted.
         """
-        name, changed = check_name(self._name_for(action)), self._changes
+        name = check_name(self._name_for(action))
+        changed = self._changes
         if self.run and action == "replay":
             return self._what_if(changed)
         if self.run and action != "save" and (action != "sweep" or self._base.asks_outside):
             raise BookError("save the what-if as a book first")
-        book, file, commands, creates = self._base, self._like, [], []
+        book = self._base
+        file = self._like
+        commands = []
+        creates = []
         if changed or action == "save" or self.run or not self._like:
-            settings, file, base = self._new_settings(name), f"{name}.yaml", self._draft.base
+            settings = self._new_settings(name)
+            file = f"{name}.yaml"
+            base = self._draft.base
             book = self.workspace.book(settings)
             origin = (
                 ["--like", self._like] if self._like else ["--archive", base, "--rule", self._data["strategy"]["rule"]]
@@ -229,14 +246,16 @@ class Planner:
             return JobPlan(action, name, commands, creates, (book,))
         saved = book
         if variables := environment_values():  # the job inherits them, and they may add a model or lower a budget
-            book = self.workspace.book(settings := with_values(settings, variables))
+            settings = with_values(settings, variables)
+            book = self.workspace.book(settings)
         spends = book.asks_outside and action != "estimate" and self._draft.max_usd is not None
         if spends or action == "estimate":
             check_own_prices(book)
         command = [*self._command(action, book, file, name), *(self._cap(book) if spends else ())]
         creates += [f"{RUNS}/{name}"] if action in ("replay", "sweep") else []
         if overrides := [value for option, value in pairwise(command) if option == "--set"]:
-            book = self.workspace.book(settings := with_values(settings, assignments(overrides)))
+            settings = with_values(settings, assignments(overrides))
+            book = self.workspace.book(settings)
         rows = self._swept_books(settings, book, is_preview=is_preview) if action == "sweep" else ()
         name = book.name if action == "paper" else name
         return JobPlan(action, name, [*commands, command], creates, (saved, book, *rows), spends)
@@ -287,10 +306,13 @@ class Planner:
         return _set({"budget.per_run_usd": usd})
 
     def _what_if(self, changed: dict[str, Any]) -> JobPlan:
-        draft, before, rule = self._draft, self._base.analysts.models, changed.get("strategy.rule", "")
+        draft = self._draft
+        before = self._base.analysts.models
+        rule = changed.get("strategy.rule", "")
         if draft.start or draft.end:
             raise BookError("a what-if covers the period of its run; save it as a book to choose another")
-        settings, file = self.implied() | draft.settings, self._files.get(rule)
+        settings = self.implied() | draft.settings
+        file = self._files.get(rule)
         change = WhatIfChange(settings=settings, models=draft.models, rule=None if file else rule or None)
         after = changes.changed_book(self._base, change, file).analysts.models
         options = [*(["--rule", rule] if rule else ()), *_set(settings)]
@@ -303,7 +325,8 @@ class Planner:
     def _settings_of_run(self) -> dict[str, Any]:
         """The run's settings. It may be a stranger's, so it brings no address or price into the workspace."""
         run = cast("Finished", self.run)
-        data, known = settings_of_run(run.folder, self.workspace.root), [each for _, each in self.workspace.models()]
+        data = settings_of_run(run.folder, self.workspace.root)
+        known = [each for _, each in self.workspace.models()]
         for name, model in run.book.models.items():
             if model.is_hosted and not any(_is_same(each, model) for each in known):
                 raise BookError(f"models.{name} is in no book of the workspace; read it, then use `quorum new --like`")
@@ -315,7 +338,8 @@ class Planner:
         They cover size, exits, costs, bar length and the vote and, if the draft starts from a run, the limits that this
         run hit.
         """
-        book, models = self._base, self._draft.models
+        book = self._base
+        models = self._draft.models
         paths = ["risk.max_exposure_pct" if book.has_portfolio else "risk.order_pct", "risk.max_position_pct"]
         paths += [] if book.has_portfolio else ["strategy.stop_atr", "strategy.take_profit_atr"]
         paths += ["venue.taker_bps", "features.bar_s"]

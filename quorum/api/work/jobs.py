@@ -33,7 +33,9 @@ from quorum.storage.book.files import book_digest
 Action = Literal["import", "download", "estimate", "replay", "sweep", "save", "paper"]
 MAX_RUNNING = 2
 """Jobs of each action."""
-MAX_LISTED, MAX_LINES, MAX_LINE_CHARS = 30, 60, 1_000
+MAX_LISTED = 30
+MAX_LINES = 60
+MAX_LINE_CHARS = 1_000
 GRACE_S = 30
 """Time for a paper book or a sweep's workers to stop, or for paid calls to be recorded, before a job is killed."""
 _MISSING_EXTRA = re.compile(r"(quorum: )?[\w.-]+ is not installed; ")
@@ -78,7 +80,8 @@ class Jobs:
     """The running jobs, and the latest that have ended."""
 
     def __init__(self, workspace: Workspace, sources: ServedBooks) -> None:
-        self.workspace, self._sources = workspace, sources
+        self.workspace = workspace
+        self._sources = sources
         self.listed: dict[str, Job] = {}
         self._running: dict[str, tuple[asyncio.Event, asyncio.Task[None]]] = {}
 
@@ -104,7 +107,8 @@ class Jobs:
             raise
         for ended in [id for id in self.listed if id not in self._running][:-MAX_LISTED]:
             del self.listed[ended]
-        job, stopping = Job(secrets.token_hex(8), plan.action, plan.name, plan.text), asyncio.Event()
+        job = Job(secrets.token_hex(8), plan.action, plan.name, plan.text)
+        stopping = asyncio.Event()
         self.listed[job.id] = job
         self._running[job.id] = stopping, asyncio.create_task(self._run(job, plan, stopping))
         return job
@@ -137,7 +141,12 @@ class Jobs:
                 self.workspace.unfinished.difference_update(plan.creates)
             else:
                 self.workspace.discard(plan.creates)
-            job.status = "canceled" if stopping.is_set() else "failed" if job.error else "done"
+            if stopping.is_set():
+                job.status = "canceled"
+            elif job.error:
+                job.status = "failed"
+            else:
+                job.status = "done"
             del self._running[job.id]
 
     def _shown(self, line: str) -> str:
@@ -148,13 +157,15 @@ class Jobs:
         """Run the commands until they end or are stopped. Raises QuorumError with the sentence of one that fails."""
         work = json.dumps([plan.commands, list(map(book_digest, plan.books))])
         command = sys.executable, "-u", "-m", "quorum.cli.job", work
-        variables, root = dict(VARIABLES) | safe_variables() | {"TMPDIR": scratch}, self.workspace.root
+        variables = dict(VARIABLES) | safe_variables() | {"TMPDIR": scratch}
+        root = self.workspace.root
         variables.pop("COLUMNS", None)  # the page reads the output's tables, so their headings must not wrap
         child = await asyncio.create_subprocess_exec(
             *command, stdin=PIPE, stdout=PIPE, stderr=STDOUT, cwd=root, env=variables, start_new_session=True
         )
         assert child.stdin  # noqa: S101 - a pipe
-        ended, stopped = asyncio.create_task(self._follow(child, job, plan)), asyncio.create_task(stopping.wait())
+        ended = asyncio.create_task(self._follow(child, job, plan))
+        stopped = asyncio.create_task(stopping.wait())
         try:
             while not (await asyncio.wait([ended, stopped], timeout=1, return_when=asyncio.FIRST_COMPLETED))[0]:
                 if plan.action != "paper":

@@ -20,8 +20,10 @@ MAX_STEM = 44
 
 def row_plan(sweep: Path, rank: int, workspace: Workspace) -> JobPlan | Path:
     """Return the folder of the run that equals a row, or else the job that writes it. Raises QuorumError."""
-    replay, root = RowReplay.of(sweep, rank, Path()), workspace.root
-    inputs, documents = replay.settings, replay.book.documents
+    replay = RowReplay.of(sweep, rank, Path())
+    root = workspace.root
+    inputs = replay.settings
+    documents = replay.book.documents
     for place in filter(None, (inputs.archive, inputs.verdicts, inputs.cassette, documents and documents.library)):
         if not is_inside(root, root / str(place)):
             advice = f"run `quorum replay SWEEP --row {rank}` in a terminal"

@@ -33,10 +33,14 @@ from quorum.storage.book.files import parse_settings, with_instruments
 from quorum.storage.book.starter import SCHEMA_FILE
 from quorum.storage.rundir import BOOK
 
-UPLOADS, ARCHIVES, RUNS, CASSETTE = "uploads", "archives", "runs", "cassette"
+UPLOADS = "uploads"
+ARCHIVES = "archives"
+RUNS = "runs"
+CASSETTE = "cassette"
 MIN_FREE_BYTES = 256 << 20
 """Left on the disk for the logs of live books."""
-MAX_DEPTH, MAX_SEARCHED = 3, 2_000
+MAX_DEPTH = 3
+MAX_SEARCHED = 2_000
 """How many levels and how many folders are searched for archives."""
 KINDS = (*VOTERS, *HOSTED, "comprehend", "python", "agent")
 """Voters that run nothing but Python files, which can be trusted by their digests."""
@@ -91,7 +95,8 @@ class Workspace:
         found = {}
         for name in self._listed("*.py"):
             with suppress(BookError):
-                if is_trusted(code := read_code(self.root / name)):
+                code = read_code(self.root / name)
+                if is_trusted(code):
                     found[name] = code
         return found
 

@@ -52,7 +52,8 @@ TRIES = 9
 UNREACHED_TRIES = 3
 """Tries to reach an exchange that has not answered yet. The machine may be offline."""
 NOTED_WAIT_S = 5.0
-FIRST_WAIT_S, LONGEST_WAIT_S = 1.0, 60.0
+FIRST_WAIT_S = 1.0
+LONGEST_WAIT_S = 60.0
 PAGE_ROWS = 1_000
 """Maximum number of trades per page on the exchanges whose `Traits` have a `history`."""
 log = getLogger("quorum.backfill")
@@ -80,7 +81,9 @@ class ExchangeMarket:
     def __init__(self, exchange: Any, symbol: str) -> None:  # noqa: ANN401 - see `connect`
         """`exchange` comes from `connect`. Sends no request yet."""
         self.name: str = exchange.id
-        self.symbol, self._exchange, self._history = symbol, exchange, traits_of(exchange).history
+        self.symbol = symbol
+        self._exchange = exchange
+        self._history = traits_of(exchange).history
         self._calls = asyncio.Semaphore(CALLS)
         self._not_before = 0.0
         """Earliest monotonic time of the next request. One rate limit delays all requests."""
@@ -168,7 +171,8 @@ class ExchangeMarket:
         if until_ns < time.time_ns() - NS_PER_DAY:
             return until_ns
         now = await venue_time(self._exchange, time.time_ns())
-        old_ns, step = now - LONGEST_LAG_NS, interval_ns // NS_PER_MS
+        old_ns = now - LONGEST_LAG_NS
+        step = interval_ns // NS_PER_MS
         recent = await self.candles(timeframe, (old_ns // interval_ns - 1) * step, now // NS_PER_MS, step)
         return min(until_ns, max(old_ns, recent[-1][0] * NS_PER_MS + interval_ns if recent else 0))
 
@@ -200,7 +204,8 @@ class ExchangeMarket:
         named = await self._request(self._exchange.fetch_trades, self.symbol, since, 1)
         if not named:
             return
-        number, back = int(named[0]["id"]), 1
+        number = int(named[0]["id"])
+        back = 1
         while True:
             page = await self._numbered(max(0, number - back))
             if not page or page[0]["timestamp"] < since or number - back <= 0:
@@ -216,7 +221,8 @@ class ExchangeMarket:
 
     async def _by_cursor(self, since: int) -> AsyncIterator[list[Trade]]:
         """Page by cursor. The last moment of each page is requested again, because its trades may continue."""
-        cursor, seen = since * NS_PER_MS - 1, ""
+        cursor = since * NS_PER_MS - 1
+        seen = ""
         while True:
             page = await self._request(
                 self._exchange.fetch_trades, self.symbol, None, PAGE_ROWS, {"since": str(cursor)}
@@ -249,7 +255,8 @@ class ExchangeMarket:
         try:
             return await retrying(attempt)
         except ccxt.BaseError as error:
-            tried, message = retrying.statistics["attempt_number"], printable(str(error).removeprefix(f"{self.name} "))
+            tried = retrying.statistics["attempt_number"]
+            message = printable(str(error).removeprefix(f"{self.name} "))
             times = f" after {tried} tries" if tried > 1 else ""
             kind = VenueError if _may_pass(error) else ExchangeRefusedError
             hint = "; check your network connection" if _is_unreached(error) else ""

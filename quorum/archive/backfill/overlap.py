@@ -32,13 +32,15 @@ async def check_overlap(venue: ExchangeMarket, store: Store, request: BackfillRe
     """
     if not (stored := _newest(store, request)):
         return ""
-    step, last = request.interval_ns, max(stored)
+    step = request.interval_ns
+    last = max(stored)
     span = max(min(stored), last - COMPARED_BARS * step), last + step, step
     try:
         candles = await venue.candles(request.timeframe, *(each // NS_PER_MS for each in span))
     except ExchangeRefusedError as error:  # see `ExchangeMarket.first_candle`
         return str(error)
-    now, how = {candle[0] * NS_PER_MS: candle for candle in candles}, ""
+    now = {candle[0] * NS_PER_MS: candle for candle in candles}
+    how = ""
     if now and {at % step for at in now}.isdisjoint(at % step for at in stored):
         how = f"that opens at {utc(last)}, but {venue.name} at {utc(max(now))}"
     for name, place, within in (("volume", 5, SAME_VOLUME), ("close", 4, SAME_PRICE)):

@@ -61,7 +61,8 @@ class CompletedSpans:
 
     def __init__(self, store: Store, request: BackfillRequest) -> None:
         """Read the state of an earlier backfill. Raises ArchiveError if the file is invalid."""
-        self._store, self._request = store, request
+        self._store = store
+        self._request = request
         self._key = f"{FOLDER}/{request.kind}-{request.digest}.json"
         data = store.get(self._key)
         try:

@@ -98,13 +98,15 @@ def download_news(
 
 def download_filings(symbol: str, into: Path | Store, instrument: str, span_ns: Span) -> SourceCoverage:
     """Download a company's filings from EDGAR as news. `symbol` is its ticker or CIK."""
-    request, edgar = _request("news", "edgar", symbol, base_of(instrument), span_ns), Edgar()
+    request = _request("news", "edgar", symbol, base_of(instrument), span_ns)
+    edgar = Edgar()
     return _Download(into, request).run(partial(edgar.filings, edgar.company(symbol)), 365)
 
 
 def download_statements(symbol: str, into: Path | Store, instrument: str, span_ns: Span) -> SourceCoverage:
     """Download a company's figures from EDGAR as series of an instrument. `symbol` is its ticker or CIK."""
-    request, edgar = _request("series", "edgar", symbol, instrument, span_ns), Edgar()
+    request = _request("series", "edgar", symbol, instrument, span_ns)
+    edgar = Edgar()
     return _Download(into, request).run(partial(edgar.statements, edgar.company(symbol), instrument), 3_650)
 
 
@@ -115,7 +117,8 @@ def download_vintages(series_id: str, into: Path | Store, span_ns: Span) -> Sour
 
 
 def _request(kind: str, source: str, symbol: str, key: str, span_ns: Span) -> BackfillRequest:
-    since_ns, until_ns = span_ns[0], min(span_ns[1], int(time.time()) * NS_PER_S)
+    since_ns = span_ns[0]
+    until_ns = min(span_ns[1], int(time.time()) * NS_PER_S)
     if since_ns >= until_ns:
         raise ArchiveError(f"the start, {time_at(since_ns).date()}, must be before the end and in the past")
     since_ns = max(0, since_ns - EARLIER_NS) if kind == "series" else since_ns
@@ -129,14 +132,17 @@ class _Download:
 
     def __init__(self, into: Path | Store, request: BackfillRequest) -> None:
         self._store: Store = FolderStore(into) if isinstance(into, Path) else into
-        self._request, self._root = request, ArchiveRoot.of_store(self._store)
+        self._root = ArchiveRoot.of_store(self._store)
+        self._request = request
 
     def run(
         self, fetch: Callable[[int, int], FetchedEvents[Event]], portion_days: int, progress: Progress = lambda _: None
     ) -> SourceCoverage:
         """Fetch what is missing. Empty portions and capped days stay missing: another plan or day may give more."""
-        request, step = self._request, portion_days * NS_PER_DAY
-        completed, coverage = CompletedSpans(self._store, request), SourceCoverage()
+        request = self._request
+        step = portion_days * NS_PER_DAY
+        completed = CompletedSpans(self._store, request)
+        coverage = SourceCoverage()
         missing = missing_ranges([(request.since_ns, request.until_ns)], completed.spans)
         progress(request.until_ns - request.since_ns - sum(hi - lo for lo, hi in missing))
         settled_ns = int(time.time()) * NS_PER_S - SETTLED_NS
@@ -166,7 +172,8 @@ class _Download:
 
     def _add(self, month: str, events: Sequence[Event]) -> int:
         """Merge events into the files of their month, and return how many are new."""
-        request, schema = self._request, SCHEMAS[self._request.kind]
+        request = self._request
+        schema = SCHEMAS[self._request.kind]
         files = self._files(f"{request.kind}/{month}")
         stored = {row["id"]: row for file in files for row in read_columns(file, schema.names).to_pylist()}
         rows = {each.id: asdict(each) | {"key": request.instrument} for each in events} | stored

@@ -80,7 +80,8 @@ async def backfill(
         if until_ns <= request.since_ns:
             raise VenueError(f"{venue.name}: no candle of the requested time is final yet; try again later")
         request = replace(request, until_ns=until_ns)
-    completed, outcome = CompletedSpans(store, request), BackfillResult(request.since_ns)
+    completed = CompletedSpans(store, request)
+    outcome = BackfillResult(request.since_ns)
     job = _Job(venue, store, ArchiveRoot.of_store(store), request, completed, outcome, progress)
     if missing := missing_ranges([(request.since_ns, request.until_ns)], completed.spans):
         begins_ns = min(await _first_available_ns(venue, request), request.until_ns)
@@ -104,7 +105,8 @@ def define_market(
 
     `told` is what the exchange says about it; the rest is inferred from the first downloaded file. Raises QuorumError.
     """
-    kind, root = request.kind, ArchiveRoot.of_store(store)
+    kind = request.kind
+    root = ArchiveRoot.of_store(store)
     starts = (lo for span in CompletedSpans(store, request).spans for lo, _ in portions(span, kind))
     if (first := next((file for at in starts for file in _files(root, request, at)), None)) is None:
         return {}
@@ -174,7 +176,8 @@ class _Job:
 
         Bars and rates are enclosed by the numbers that come before and after them, so that gaps at the ends count.
         """
-        request, ends = self.request, np.array([self.outcome.begins_ns, self.request.until_ns])
+        request = self.request
+        ends = np.array([self.outcome.begins_ns, self.request.until_ns])
         if request.kind == "trades":
             yield from self._stored("number")
         elif request.kind == "funding":
@@ -246,8 +249,11 @@ class _Job:
 
         `columns` are the archive's, except the key. The exchange has no receive times, so both times are the same.
         """
-        request, outcome, schema = self.request, self.outcome, SCHEMAS[self.request.kind]
-        place, files = schema.get_field_index("key"), _files(self.root, self.request, portion[0])
+        request = self.request
+        outcome = self.outcome
+        schema = SCHEMAS[self.request.kind]
+        place = schema.get_field_index("key")
+        files = _files(self.root, self.request, portion[0])
         columns.insert(place, [request.instrument] * len(columns[0]))
         fetched = pa.table(columns, schema=schema.set(place, pa.field("key", pa.string())))
         table = pa.concat_tables([*(read_columns(file, schema.names) for file in files), fetched])
@@ -278,6 +284,7 @@ def _joined(known: RowFinding | None, new: RowFinding) -> RowFinding:
 
 def _files(root: ArchiveRoot, request: BackfillRequest, at_ns: int) -> list[SourceFile]:
     """Return a source's files of a month, or for trades of an hour."""
-    kind, digest = request.kind, request.digest
+    kind = request.kind
+    digest = request.digest
     folder = f"{TOPIC_FOLDERS[kind]}/{folder_of(at_ns, HOUR if kind == 'trades' else MONTH)}"
     return [file for file in folder_files(root, folder) if file.path.name == f"{kind}-{digest}.parquet"]

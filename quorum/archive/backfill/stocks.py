@@ -40,11 +40,15 @@ def _from_yahoo(symbol: str, since: datetime) -> Stock:
 
     yfinance.config.debug.hide_exceptions = False
     ticker = yfinance.Ticker(symbol)
-    table, currency = ticker.history(start=f"{since:%Y-%m-%d}", auto_adjust=False), ticker.history_metadata["currency"]
+    table = ticker.history(start=f"{since:%Y-%m-%d}", auto_adjust=False)
+    currency = ticker.history_metadata["currency"]
     whole = "USD" if currency == "USX" else SUBUNITS.get(currency, currency)  # a future's multiplier expects its cents
     title = printable(ticker.history_metadata.get("longName") or "")
-    stock, shares, unit = Stock(whole, [], [], title), 1.0, 100 if currency in SUBUNITS else 1
-    stated, before = distributions(table["Dividends"], table.get("Capital Gains", 0.0)), table["Close"].ffill().shift()
+    stock = Stock(whole, [], [], title)
+    shares = 1.0
+    unit = 100 if currency in SUBUNITS else 1
+    stated = distributions(table["Dividends"], table.get("Capital Gains", 0.0))
+    before = table["Close"].ffill().shift()
     factors = table["Adj Close"] / table["Close"]
     implied = before * (1 - factors.shift() / factors)
     table["paid"] = per_new_share(stated, table["Stock Splits"], implied, implied / 50)
@@ -53,7 +57,8 @@ def _from_yahoo(symbol: str, since: datetime) -> Stock:
     listed = ticker.dividends if has_list else None  # only this tells their currencies, if Yahoo names any
     paid_in = {f"{at:%Y-%m-%d}": name for at, name in getattr(listed, "currency", {}).items() if isinstance(name, str)}
     for at, row in reversed(table.to_dict("index").items()):
-        day, paid = f"{at:%Y-%m-%d}", row["paid"]
+        day = f"{at:%Y-%m-%d}"
+        paid = row["paid"]
         prices = (f"{row[name] * shares / unit:.7g}" for name in ("Open", "High", "Low", "Close"))  # 32-bit floats
         stock.bars.append((day, *prices, round(row["Volume"] / shares)))
         if paid and paid_in.get(day, "") not in ("", currency):
@@ -72,7 +77,9 @@ def _from_alpaca(symbol: str, since: datetime) -> Stock:
     from alpaca import data  # noqa: PLC0415 - an extra
     from alpaca.data.historical.corporate_actions import CorporateActionsClient  # noqa: PLC0415
 
-    keys, end = [VARIABLES.get(name) for name in ALPACA_KEYS], datetime.now(UTC) - timedelta(minutes=16)  # free plans
+    # Free plans.
+    keys = [VARIABLES.get(name) for name in ALPACA_KEYS]
+    end = datetime.now(UTC) - timedelta(minutes=16)
     if not all(keys):
         raise ValueError(f"set {' and '.join(ALPACA_KEYS)}")
     asked = data.StockBarsRequest(
@@ -111,7 +118,8 @@ def fetch_stock(source: str, symbol: str, since: datetime, until: datetime) -> S
         raise
     except Exception as error:  # noqa: BLE001 - both libraries pass on those of their HTTP clients and parsers
         raise ArchiveError(f"{symbol} was not downloaded from {source}: {printable(str(error))}") from None
-    first, end = f"{since:%Y-%m-%d}", f"{until:%Y-%m-%d}"
+    first = f"{since:%Y-%m-%d}"
+    end = f"{until:%Y-%m-%d}"
     bars, actions = ([row for row in rows if first <= row[0] < end] for rows in (stock.bars, stock.actions))
     if not bars:
         raise ArchiveError(f"{source} has no prices of {symbol} from {first} to {end}; check the symbol and the dates")
@@ -126,7 +134,8 @@ def write_stock(stock: Stock, root: Path, instrument: str) -> list[Path]:
     (root / DOWNLOADS).mkdir(parents=True, exist_ok=True)
     paths = [root / DOWNLOADS / f"{quote(instrument, '@')}_{what}.csv" for what in ("unadjusted", "actions")]
     _write(paths[0], "date open high low close volume", stock.bars)
-    _write(paths[1], "date action value", known := [row for row in stock.actions if row[2] is not None])
+    known = [row for row in stock.actions if row[2] is not None]
+    _write(paths[1], "date action value", known)
     return paths if known else paths[:1]
 
 

@@ -60,7 +60,12 @@ class Ticker(NamedTuple):
     @property
     def market(self) -> Ticker | None:
         """The benchmark that models compare it with: SPY for a US stock, Bitcoin for a coin, or else None."""
-        base = "BTC" if self.is_coin else "SPY" if self.is_us_stock else self.base
+        if self.is_coin:
+            base = "BTC"
+        elif self.is_us_stock:
+            base = "SPY"
+        else:
+            base = self.base
         return None if base in (self.base, self.quote) else self._replace(base=base)
 
 
@@ -81,7 +86,8 @@ def parse_ticker(text: str) -> Ticker:
     """
     if not (found := _FORM.fullmatch(text.upper())):
         raise ArchiveError(f"--ticker {printable(text)}: write a stock like NVDA, or a coin like SOL/USD[@EXCHANGE]")
-    base, quote = found["base"], found["quote"] or "USD"
+    base = found["base"]
+    quote = found["quote"] or "USD"
     if found["venue"]:
         return Ticker(base, found["venue"].lower(), quote)
     if found["quote"] or base in BARE_COINS:
@@ -120,7 +126,8 @@ async def _of_coin(ticker: Ticker, span: Span, into: Path) -> DownloadedPrices:
     from quorum.archive.backfill.exchange_history import ExchangeMarket, connect  # noqa: PLC0415 - a stock needs no ccxt
     from quorum.archive.backfill.run import backfill, define_market  # noqa: PLC0415
 
-    symbol, store = f"{ticker.base}/{ticker.quote}", open_store(str(into))
+    symbol = f"{ticker.base}/{ticker.quote}"
+    store = open_store(str(into))
     request = BackfillRequest(
         exchange=ticker.venue,
         symbol=symbol,

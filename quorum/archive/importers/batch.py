@@ -68,9 +68,11 @@ class ImportBatch:
 
     def drop(self, faults: Iterable[tuple[str, str, Mask]]) -> None:
         """Drop and count rows. A fault is a column, a reason and a mask; a row with several counts under the first."""
-        table, bad = self.table, np.zeros(self.table.num_rows, np.bool_)
+        table = self.table
+        bad = np.zeros(self.table.num_rows, np.bool_)
         for name, reason, mask in faults:
-            if len(new := np.flatnonzero(mask & ~bad)):
+            new = np.flatnonzero(mask & ~bad)
+            if len(new):
                 examples = self.examples(new, partial(self._value, name))
                 self.report.drop(f"{name} {reason}", len(new), *examples)
                 bad |= mask

@@ -79,7 +79,8 @@ def read_binance(data: bytes, settings: ImportSettings, report: ImportReport) ->
                 values = [getattr(event, name) for event in events]
                 if None not in values:
                     picked[name] = pa.array(values, pa.timestamp("ms", "UTC") if name == "ts" else None)
-            report.kind, report.format = kind, "recording of Binance's streams"
+            report.kind = kind
+            report.format = "recording of Binance's streams"
             batch = ImportBatch(settings, report)
             yield market_batch({name: pa.chunked_array([picked[name]]) for name in picked}, batch)
             report = report.sibling(report.source)
@@ -92,7 +93,8 @@ def _rows(data: bytes, report: ImportReport) -> Rows:
         for number, line in enumerate(lines(file, report.source), 1):
             digits, _, text = line.partition(b" ")
             try:
-                received, message = _received(digits), msgspec.json.decode(text, type=_Message)
+                received = _received(digits)
+                message = msgspec.json.decode(text, type=_Message)
                 kind, shape = _STREAMS.get(message.stream.partition("@")[2], ("", None))
                 if kind:
                     rows[kind].append((number, received, msgspec.json.decode(message.data, type=shape)))

@@ -52,14 +52,16 @@ def of_rows(picked: Picked, keys: pa.DictionaryArray, own_symbol: str, batch: Im
 
     Raises ArchiveError if they contradict its id.
     """
-    names, found = keys.dictionary.to_pylist(), {}
+    names = keys.dictionary.to_pylist()
+    found = {}
     firsts = np.unique(keys.indices.to_numpy(), return_index=True)[1].tolist() if names[1:] else [0]
     for row in firsts if len(keys) else ():
         symbol, currency, exchange = (
             str(picked[name][row].as_py() or "").strip() if name in picked else ""
             for name in ("symbol", "currency", "exchange")
         )
-        key, symbol = keys[row].as_py(), symbol or own_symbol
+        key = keys[row].as_py()
+        symbol = symbol or own_symbol
         facts = strongest(_of_cells(currency, exchange), of_symbol(symbol), batch.told)
         is_yahoos = "adjusted_close" in picked or batch.vendor.name == "Yahoo"
         if is_yahoos and currency_of(symbol) and re.fullmatch(r"\w+-[A-Z]{3}", symbol):
@@ -80,7 +82,8 @@ def _of_cells(currency: str, exchange: str) -> Facts:
 
 def _check_currency(key: str, symbol: str, facts: Facts) -> None:
     """Raise ArchiveError if `--instrument` puts a stock into another currency than that of its exchange."""
-    exchange, named = BY_NAME.get(value_of(facts, "exchange")), currency_of(key)
+    exchange = BY_NAME.get(value_of(facts, "exchange"))
+    named = currency_of(key)
     if not (exchange and named and "/" in key) or facts["exchange"].origin == "assumed" or "currency" in facts:
         return
     own = SUBUNITS.get(exchange.currency, exchange.currency)
@@ -100,7 +103,8 @@ def known_kind(key: str, batch: ImportBatch) -> str:
 
 def shared_calendar(batch: ImportBatch) -> str:
     """Return the calendar of the stock exchange at which all of a batch's instruments are known to be listed, or ""."""
-    stated, found = stated_facts(batch.settings.define), set()
+    stated = stated_facts(batch.settings.define)
+    found = set()
     for key, clues in batch.clues.items():
         fact = of_instrument(key, clues.facts | stated).get("exchange")
         if fact is None or fact.origin == "assumed" or kind_at(fact.value) != "stock":

@@ -61,7 +61,8 @@ def pick(table: pa.Table, batch: ImportBatch) -> Picked:
 
     That type is stored as the batch's kind. Raises ArchiveError if a required column is missing.
     """
-    wanted, mapping = batch.settings.kind, batch.settings.mapping
+    wanted = batch.settings.kind
+    mapping = batch.settings.mapping
     batch.used.add("mapping")
     for field, name in mapping.items():
         if name not in table.column_names:
@@ -74,7 +75,8 @@ def pick(table: pa.Table, batch: ImportBatch) -> Picked:
         told = dict(zip(("bid", "ask", "bid_size", "ask_size"), best, strict=True)) | told
     bars = _named("bars", table, told)
     if (rows := _in_rows(table, bars, told, batch)) is not table:
-        table, bars = rows, _named("bars", rows, told)
+        table = rows
+        bars = _named("bars", rows, told)
     are_bars = bars.keys() >= set(OHLC)
     kinds = [
         kind
@@ -85,7 +87,8 @@ def pick(table: pa.Table, batch: ImportBatch) -> Picked:
     kind = max(found, key=lambda each: _fit(each, found[each]))
     are_closes = not are_bars and _are_closes(table, found, batch)
     kind = "bars" if are_closes else kind
-    batch.report.kind, named = kind, found[kind]
+    batch.report.kind = kind
+    named = found[kind]
     if not (are_closes or _is_complete(kind, named)):
         missing = [field for field in REQUIRED[kind] if field not in named]
         missing = ["close"] if missing == list(OHLC) else missing
@@ -214,13 +217,15 @@ def _even_step(column: pa.ChunkedArray, clock: pa.ChunkedArray | None, batch: Im
 
 def _find_times(table: pa.Table, named: dict[str, str], batch: ImportBatch) -> None:
     """Complete `named` with the column of the time, or with those of the date and the time of day."""
-    told, closed_at = batch.settings.mapping, named.pop("closed_at", "")
+    told = batch.settings.mapping
+    closed_at = named.pop("closed_at", "")
     clocks = (name for name in table.column_names if plain(name) in CLOCKS and mostly(table[name], TIME_OF_DAY))
     clock = named.get(CLOCK) or next((name for name in clocks if name != told.get("ts")), "")
     if clock and named.get("ts") == clock:
         named["ts"] = _named(batch.kind, table.drop_columns(clock), {}).get("ts", "")
     if not named.get("ts") and closed_at:
-        named["ts"], batch.vendor = closed_at, batch.vendor._replace(dates_close=True)
+        named["ts"] = closed_at
+        batch.vendor = batch.vendor._replace(dates_close=True)
     if not named.get("ts") and "observed_at" not in named:
         named["ts"] = "" if batch.kind in TEXT_KINDS else time_column(table)
     if not named.get("ts") and ("ts" in named or batch.kind not in ("trades", "quotes")):

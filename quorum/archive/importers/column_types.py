@@ -32,7 +32,8 @@ def floats(column: pa.ChunkedArray) -> pa.ChunkedArray:
     """Convert a column to floats. Text such as `1e-3` is accepted, and `NaN` is kept."""
     if is_text(column.type):
         with suppress(pa.ArrowInvalid):  # ten times as fast
-            if not np.isinf(read := pc.cast(column, pa.float64())).any():
+            read = pc.cast(column, pa.float64())
+            if not np.isinf(read).any():
                 return read
         trimmed = pc.utf8_trim_whitespace(column)
         nan = pc.equal(pc.utf8_lower(trimmed), "nan")
@@ -99,7 +100,8 @@ def is_numeric(column: pa.ChunkedArray) -> bool:
 
 def mostly(column: pa.ChunkedArray, pattern: str) -> bool:
     """Return whether most of a sample of a column's values contain a pattern."""
-    values, search = sample(column), re.compile(pattern).search
+    values = sample(column)
+    search = re.compile(pattern).search
     return 2 * sum(map(bool, map(search, values))) > len(values)
 
 

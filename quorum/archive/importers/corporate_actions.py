@@ -43,7 +43,8 @@ LEAST_SPLIT = 1.24
 NEAR_SPLIT_BARS = 30
 FLOAT_NOISE = 2e-5
 """Relative error of Yahoo's adjusted closes, which are products of many 32-bit floats."""
-CHINA, FEN = "XSHG", 0.01
+CHINA = "XSHG"
+FEN = 0.01
 """The calendar and the tick of the exchanges that publish a previous close without the day's dividends and rights."""
 LEAST_BONUS = 1.09
 """Smallest ratio by which such a close tells bonus shares, which mostly are one or more for ten."""
@@ -130,14 +131,16 @@ def _table(told: Iterable[Told], batch: ImportBatch) -> pa.Table:
 def filled(batch: ImportBatch, told: Iterable[Told]) -> ImportBatch:
     """Put a list of corporate actions into an import batch as its rows. Raises ArchiveError."""
     table = _table((each for each in told if each.at > EARLIEST_NS), batch)  # no prices can be stored before either
-    batch.report.kind, batch.report.rows_read = "actions", len(table) + batch.report.rows_dropped
+    batch.report.rows_read = len(table) + batch.report.rows_dropped
+    batch.report.kind = "actions"
     batch.table = table.append_column(ROW, pa.array(range(1, len(table) + 1), pa.int64()))
     return batch
 
 
 def actions_of(batch: ImportBatch) -> pa.Table:
     """Return the corporate actions of a validated import batch, and count them in its report."""
-    table, is_adjusted = batch.table, batch.report.prices == "adjusted"
+    table = batch.table
+    is_adjusted = batch.report.prices == "adjusted"
     if batch.kind == "bars" and not set(ACTIONS).isdisjoint(table.column_names):
         told: list[Told] = []
         for key, bars in by_value(table, "key"):
@@ -250,25 +253,32 @@ def _are_computed(columns: Picked) -> bool:
 
 def _beside(key: str, bars: pa.Table, batch: ImportBatch) -> Iterator[Told]:
     """Yield the actions that one instrument's bars show, except those that their prices include."""
-    at, close, noted = bars["observed_at"].to_numpy(), bars["close"].to_numpy(), batch.report.unmodeled
+    at = bars["observed_at"].to_numpy()
+    close = bars["close"].to_numpy()
+    noted = batch.report.unmodeled
     read = {name: bars[name].to_numpy() for name in bars.column_names if name in ACTIONS}
     shown = {name: np.where(np.isfinite(column), column, 0.0) for name, column in read.items()}
     paid, capital_gain, ratios = (shown.get(name, np.zeros(len(at)))[1:] for name in ACTIONS[1:])
-    paid, has_adjusted = distributions(paid, capital_gain), "adjusted_close" in shown
+    paid = distributions(paid, capital_gain)
+    has_adjusted = "adjusted_close" in shown
     starts = np.maximum(at[:-1], bars["number"].to_numpy()[1:])
-    differs, is_stated = np.zeros(len(starts), np.bool_), (ratios != 0) & (ratios != 1)
+    differs = np.zeros(len(starts), np.bool_)
+    is_stated = (ratios != 0) & (ratios != 1)
     is_long = (at - bars["number"].to_numpy())[1:] > 2 * NS_PER_DAY  # such a bar may open before its split
     if has_adjusted:
         falls, noise = _adjustments(close, shown["adjusted_close"])
-        is_split, moves = np.abs(np.log(falls)) > log(LEAST_SPLIT), np.abs(falls - 1) > noise
+        is_split = np.abs(np.log(falls)) > log(LEAST_SPLIT)
+        moves = np.abs(falls - 1) > noise
         if "dividend" in shown:
-            implied, slack = close[:-1] * (1 - 1 / falls), 2 * noise * close[:-1]
+            implied = close[:-1] * (1 - 1 / falls)
+            slack = 2 * noise * close[:-1]
             paid = per_new_share(paid, ratios, implied, slack)
             differs = (paid > 0) & ~is_split & (np.abs(paid - implied) > slack + paid / 4)
             differs &= (moves & ~is_split).any()
             paid = np.where(moves | (paid < slack), paid, 0)
         elif np.count_nonzero(moves & ~is_split & (falls < 1)) > 1 + np.count_nonzero(moves) // 10:
-            noted[key]["dividends"], batch.report.prices = at[1:][moves].tolist(), ""
+            noted[key]["dividends"] = at[1:][moves].tolist()
+            batch.report.prices = ""
             del noted[key]["jumps"]
             batch.note(f"{key}: the adjusted close is no multiple of the close, so it tells no dividends or splits")
             return
@@ -282,7 +292,8 @@ def _beside(key: str, bars: pa.Table, batch: ImportBatch) -> Iterator[Told]:
     worth = paid + close[:-1] * (1 - 1 / np.where(ratios > 0, ratios, 1))  # an inferred split may be such a dividend
     unreal = ~is_stated & (close[:-1] > 0) & is_unreal(worth, close[:-1], bars["low"].to_numpy()[1:])
     unreal &= ~is_long | (worth > close[:-1] / 3)  # a month's rise can hide less
-    paid, ratios = np.where(unreal, 0, paid), np.where(unreal, 0, ratios)
+    paid = np.where(unreal, 0, paid)
+    ratios = np.where(unreal, 0, ratios)
     if times := starts[differs | unreal].tolist():
         noted[key]["doubtful"] = times
         batch.note(f"{key}: the price or its adjustment contradicts {len(times)} dividends; check {utc(times[0])[:10]}")
@@ -315,7 +326,9 @@ def _ex_rights(key: str, bars: pa.Table, batch: ImportBatch) -> Iterator[Told]:
 
     After days without a bar it may be the close of a row that the file lacks, so such a day is only noted.
     """
-    opened, last, stated = bars["number"].to_numpy(), bars["close"].to_numpy()[:-1], bars["pre_close"].to_numpy()[1:]
+    opened = bars["number"].to_numpy()
+    last = bars["close"].to_numpy()[:-1]
+    stated = bars["pre_close"].to_numpy()[1:]
     fens = np.where(stated > 0, np.round((last - stated) / FEN), 0)
     if not (np.abs(fens) > 1).any() or np.count_nonzero(fens) > 1 + len(fens) / 10:  # both are adjusted, or only one
         return
@@ -334,9 +347,11 @@ def _ex_rights(key: str, bars: pa.Table, batch: ImportBatch) -> Iterator[Told]:
 def _unadjusted_splits(bars: pa.Table) -> list[int]:
     """Return when prices that should be adjusted for their splits jump by one. Yahoo's may, weeks from its date."""
     ratios = bars["split"].to_numpy() if "split" in bars.column_names else np.empty(0)
-    close, found = np.abs(bars["close"].to_numpy()), set[int]()
+    close = np.abs(bars["close"].to_numpy())
+    found = set[int]()
     for i in np.flatnonzero(ratios > 0).tolist():
-        near, size = slice(max(i - NEAR_SPLIT_BARS, 0), i + NEAR_SPLIT_BARS), abs(log(ratios[i]))
+        near = slice(max(i - NEAR_SPLIT_BARS, 0), i + NEAR_SPLIT_BARS)
+        size = abs(log(ratios[i]))
         if is_clear(ratios[i]):
             fits = np.abs(np.abs(np.diff(np.log(close[near]))) - size) < size / 5
             found.update(bars["observed_at"].to_numpy()[near][1:][fits].tolist())
@@ -349,7 +364,8 @@ def _adjustments(close: Floats, adjusted: Floats) -> tuple[Floats, Floats]:
         known = np.maximum.accumulate(np.where(is_known, np.arange(len(close)), is_known.argmax()))
         close, adjusted = (np.where(is_known, each, 1.0)[known] for each in (close, adjusted))
     factors = adjusted / close
-    falls, noise = factors[1:] / factors[:-1], FLOAT_NOISE + _rounding(adjusted)
+    falls = factors[1:] / factors[:-1]
+    noise = FLOAT_NOISE + _rounding(adjusted)
     if np.count_nonzero(
         (falls < 1 - noise) & (falls > 1 / LEAST_SPLIT)
     ):  # no dividend does that: closes are rounded too

@@ -19,7 +19,8 @@ _CLOCK = r"\d{1,2}:\d\d(?::\d\d(?:[.,:]\d+)?)?"
 TIME_OF_DAY = rf"^({_CLOCK}( ?[AaPp][Mm])?|\d{{1,6}})$"
 _REST = rf"(?:[ T,_-]*(?P<clock>{_CLOCK}|\d{{4}}|\d{{6}}|\d{{9}}|\d{{6}} \d+))? *(?P<half>[AaPp][Mm])? *"
 _ZONE = r"(?P<zone>(?:[A-Z][A-Za-z_/]*)?(?:[+-]\d\d(?::?\d\d)?)?)$"
-_PART, _BETWEEN = r"\d{1,4}|[A-Za-z]{3,9}", "[-/., 年月년월]+"
+_PART = r"\d{1,4}|[A-Za-z]{3,9}"
+_BETWEEN = "[-/., 年月년월]+"
 FORMS = (
     (
         rf"^(?:[A-Za-z]{{3,9}},? )?(?P<a>{_PART}){_BETWEEN}(?P<b>{_PART}){_BETWEEN}(?P<c>\d{{4}}|\d\d?)[日일.]?"

@@ -21,7 +21,8 @@ _SIGNS_IN_LATIN = {
 """Bytes that Western languages hardly use. charset-normalizer confuses these encodings: it reads `não` as `năo`."""
 _OTHER_SCRIPTS = ("gb18030", "cp932", "cp949", "cp950", "euc_jp", "cp1251", "koi8_r", "cp1253", "cp1256", "cp874")
 _UNREADABLE = "\N{REPLACEMENT CHARACTER}"
-HEADER_BYTES, SAMPLE_CELLS = 2_000, 200
+HEADER_BYTES = 2_000
+SAMPLE_CELLS = 200
 
 
 def as_utf8(data: bytes, stated: str, report: ImportReport) -> tuple[bytes, str]:

@@ -14,7 +14,8 @@ from quorum.archive.importers.column_types import floats, mostly, sample, string
 from quorum.archive.importers.dates import FORMS, TIME_OF_DAY
 
 UNIX = r"^(1\d{9}|[2-9]\d{8})(\d{3}){0,3}(\.\d+)?$"
-ROWS, SHARE = 2_000, 0.9
+ROWS = 2_000
+SHARE = 0.9
 """Number of rows that are looked at, and the share of them that must fit."""
 MAX_SPREAD = 0.05
 _METASTOCK = {"symbol": "[A-Z]", "period": r"^([DWM]|\d\d?)$", "ts": r"^\d{6}$", "time_of_day": r"^\d{6}$"}
@@ -37,7 +38,8 @@ def named_by_values(table: pa.Table) -> dict[str, str]:
         return {field: name for field, name in zip(_METASTOCK, table.column_names, strict=False) if field != "period"}
     if not (time := time_column(table)):
         return {}
-    found, names = {"ts": time}, [name for name in table.column_names if name.isdigit()]
+    found = {"ts": time}
+    names = [name for name in table.column_names if name.isdigit()]
     for name in names[: names.index(time)][:1] if time in names else ():
         found["number" if mostly(table[name], r"^\d+$") and int(time) > 2 else "symbol"] = name  # noqa: PLR2004
         if not mostly(table[name], r"^\d+$|^[\w./:^=-]*[A-Za-z]") or int(time) == 2 and sample(table[name])[0] == "0":  # noqa: PLR2004, RUF021
@@ -72,7 +74,8 @@ def _bars(numbers: dict[str, Floats]) -> dict[str, str]:
     names = list(numbers)
     if not (bar := _prices(numbers, names[:4])):
         return {}
-    low, high = numbers[bar["low"]], numbers[bar["high"]]
+    low = numbers[bar["low"]]
+    high = numbers[bar["high"]]
     for start in (4, 5):
         if (ask := _prices(numbers, names[start : start + 4])) and _is_ask(low, numbers[ask["low"]]):
             return {f"{side}_{p}": each[p] for side, each in (("bid", bar), ("ask", ask)) for p in OHLC}

@@ -32,7 +32,8 @@ class Vetting:
 
     def __init__(self, settings: ImportSettings, previous: PreviousImports) -> None:
         """Start without sources."""
-        self._settings, self._previous = settings, previous
+        self._settings = settings
+        self._previous = previous
         self._used: set[str] | None = None
         self._named: dict[str, ImportReport] = {}
         """The first source of each instrument that names its symbol."""
@@ -44,7 +45,8 @@ class Vetting:
 
         Raises ArchiveError if too many were dropped, or they conflict with an earlier file's.
         """
-        report, table = batch.report, batch.table
+        report = batch.report
+        table = batch.table
         self._used = batch.used | (self._used or set())
         self._check_losses(report)
         if report.symbol and len(report.keys) == 1 and not self._settings.symbol:
@@ -80,7 +82,8 @@ class Vetting:
                         _check_same(report, own, f"the archive's {earlier.source}", table)
 
     def _check_losses(self, report: ImportReport) -> None:
-        losses, wanted = report.losses, report.rows_read + report.copies - report.rows_outside
+        losses = report.losses
+        wanted = report.rows_read + report.copies - report.rows_outside
         lost = sum(each.rows for each in losses.values())
         if 100 * lost > self._settings.max_lost_pct * wanted:
             reason, most = max(losses.items(), key=lambda item: item[1].rows)
@@ -98,7 +101,8 @@ class Vetting:
 
 def _check_currency(report: ImportReport) -> None:
     """Raise ArchiveError if the file's own symbol shows another currency than the name under which it is stored."""
-    own, stored = currency_of(report.symbol), currency_of(report.keys[0])
+    own = currency_of(report.symbol)
+    stored = currency_of(report.keys[0])
     if report.kind not in TEXT_KINDS and own and stored and not is_same_money(own, stored):
         raise ArchiveError(
             f"{printable(report.source)}: {report.symbol} is quoted in {own}, but {report.keys[0]} in {stored}; nothing"

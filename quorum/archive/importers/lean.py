@@ -88,8 +88,11 @@ def pick_lean(path: Path, member: str, table: pa.Table, batch: ImportBatch) -> P
     if security not in _TYPES or resolution not in _INTERVALS:
         if day:
             raise ArchiveError(f"not a LEAN path; expected {'|'.join(_TYPES)}/MARKET/RESOLUTION/SYMBOL/{path.name}")
-        security, market, resolution = "", "", ""
-    ticker, folder = path.resolve().parent.name.upper() if day else symbol_in(path.name), f"{security}/{market}"
+        security = ""
+        market = ""
+        resolution = ""
+    ticker = path.resolve().parent.name.upper() if day else symbol_in(path.name)
+    folder = f"{security}/{market}"
     zone = _ZONES.get(f"{folder}/{ticker}") or _ZONES.get(folder) or _ZONES.get(market, "")
     reason = f"LEAN's folder {folder}"
     batch.told = read(reason, kind=_TYPES.get(security, "")) | of_exchange(
@@ -169,7 +172,8 @@ def is_lean_actions(path: Path) -> bool:
 def lean_actions(path: Path, batch: ImportBatch) -> Iterator[Told]:
     """Yield the dividends and splits of a factor file, or the delisting in a map file. Raises ArchiveError."""
     *_, market, folder, _ = path.resolve().parts
-    batch.report.format, rows = f"LEAN {folder[:-1].replace('_', ' ')}", _lines(path)
+    batch.report.format = f"LEAN {folder[:-1].replace('_', ' ')}"
+    rows = _lines(path)
     key = instruments({"symbol": pa.chunked_array([[path.stem.upper()]])}, batch, 1)[0][0].as_py()
     try:
         before = np.array([f"{day[:4]}-{day[4:6]}-{day[6:]}" for day, *_ in rows], "datetime64[D]")

@@ -42,7 +42,8 @@ def market_batch(picked: Picked, batch: ImportBatch) -> ImportBatch:
     batch.time_cells = pa.table({name: picked[name] for name in (ROW, "ts", CLOCK, "observed_at") if name in picked})
     picked = with_times(_with_prices(picked, batch), batch)
     picked, written = _oldest_first(picked)
-    kind, rows = batch.kind, len(picked[ROW])
+    kind = batch.kind
+    rows = len(picked[ROW])
     batch.report.rows_read = rows + batch.report.rows_dropped
     keys, is_pair = instruments(picked, batch, rows)
     batch.clues = of_rows(picked, keys, symbol_in(batch.report.source), batch)
@@ -99,7 +100,8 @@ def _with_prices(picked: Picked, batch: ImportBatch) -> Picked:
     """Drop and count the rows without prices, and quotes of one side. MetaTrader leaves out an unchanged side."""
     if batch.kind == "quotes" and batch.vendor.name == "MetaTrader":
         picked = picked | {side: pc.fill_null_forward(picked[side]) for side in ("bid", "ask")}
-    prices, is_quotes = [picked[name] for name in _PRICES if name in picked], batch.kind == "quotes"
+    prices = [picked[name] for name in _PRICES if name in picked]
+    is_quotes = batch.kind == "quotes"
     if not prices or not (any if is_quotes else all)(map(_may_be_blank, prices)):
         return picked
     blank = reduce(

@@ -56,13 +56,15 @@ def _bare(column: pa.ChunkedArray) -> pa.ChunkedArray:
 
 def _fits(column: pa.ChunkedArray, mark: str) -> pa.ChunkedArray:
     """Return which values are numbers with this decimal mark. India groups all but the last three digits in twos."""
-    group, point = re.escape(_GROUPING[mark]), re.escape(mark)
+    group = re.escape(_GROUPING[mark])
+    point = re.escape(mark)
     whole = rf"\d+|[1-9]\d{{0,2}}({group}\d{{2,3}})*{group}\d{{3}}"
     return pc.match_substring_regex(column, rf"^[+-]?({whole})({point}\d*)?([{''.join(_EXPONENTS)}]|[eE][+-]?\d+)?$")
 
 
 def _decimal_mark(values: pa.ChunkedArray) -> str:
-    point, comma = _fits(values, "."), _fits(values, ",")
+    point = _fits(values, ".")
+    comma = _fits(values, ",")
     points, commas = (pc.sum(pc.and_not(*pair)).as_py() or 0 for pair in ((point, comma), (comma, point)))
     unclear = values.filter(pc.and_(pc.and_(point, comma), pc.match_substring(values, ",")))
     if points == commas and len(unclear):

@@ -36,7 +36,8 @@ class PreviousImports:
 
     def __init__(self, root: Path) -> None:
         """Reads nothing until it is needed."""
-        self._root, self._store = root, FolderStore(root)
+        self._root = root
+        self._store = FolderStore(root)
         self._reports: dict[str, dict[str, dict[Path, ImportReport]]] = {}
         self._files: dict[str, dict[str, set[str]]] = {}
 
@@ -80,7 +81,8 @@ class PreviousImports:
             size += table.get_total_buffer_size()
             if size > most_bytes or not _is_shared(report):
                 yield from self._store_together(waiting)
-                waiting, size = [], 0
+                waiting = []
+                size = 0
         yield from self._store_together(waiting)
 
     def _store_together(self, sources: list[Source]) -> list[ImportReport]:
@@ -124,7 +126,8 @@ class PreviousImports:
         self._reports_of(report.kind)[report.path].pop(path, None)
 
     def _delete_files(self, report: ImportReport, retained: Sequence[str]) -> None:
-        files, name = self._files_of(report.kind), _stem(report) + ".parquet"
+        files = self._files_of(report.kind)
+        name = _stem(report) + ".parquet"
         for key in sorted(files[name] - set(retained)):
             self._store.delete(key)
         files[name] = set(retained)

@@ -45,7 +45,8 @@ NO_ROWS = pa.table({ROW: pa.array([], pa.int64())})
 """Table of an empty file."""
 Progress = Callable[[int], None]
 """Called with the number of bytes read since the last call."""
-SAMPLE_BYTES, SAMPLE_LINES = 1 << 16, 30
+SAMPLE_BYTES = 1 << 16
+SAMPLE_LINES = 30
 _BLOCK_BYTES = 1 << 22
 _ROWLESS = b"lines without a row"
 _PACKED: dict[bytes, Callable[[io.BytesIO], Any]] = {
@@ -82,7 +83,8 @@ def members(path: Path, data: bytes) -> Iterator[tuple[str, bytes]]:
 def _unpacked(data: bytes, path: Path) -> bytes:
     for magic, opened in _PACKED.items():
         if data.startswith(magic):
-            stream, content = opened(io.BytesIO(data)), io.BytesIO()
+            stream = opened(io.BytesIO(data))
+            content = io.BytesIO()
             while content.write(stream.read(_BLOCK_BYTES)):
                 check_unpacked(path, content.tell(), len(data))
             return content.getvalue()
@@ -134,10 +136,13 @@ def _parquet(data: bytes, path: Path) -> pa.Table:
 
 
 def _feather(data: bytes, path: Path) -> pa.Table:
-    file, batches, size = pa.ipc.open_file(data), [], 0
+    file = pa.ipc.open_file(data)
+    batches = []
+    size = 0
     for place in range(file.num_record_batches):
         batches.append(file.get_batch(place))
-        check_unpacked(path, size := size + batches[-1].nbytes, len(data))
+        size = size + batches[-1].nbytes
+        check_unpacked(path, size, len(data))
     return pa.Table.from_batches(batches, file.schema)
 
 
@@ -200,12 +205,15 @@ def _layout(sample: list[str]) -> tuple[str, int, list[str]]:
     place = max(range(start), key=lambda n: (_known(split[n]), len(split[n]) == width), default=None)
     if place is None or (width and _known(split[place]) < 2 and len(split[place]) != width):  # noqa: PLR2004
         return separator, start, [""] * width
-    names, end = split[place], place + 1
+    names = split[place]
+    end = place + 1
     for n in range(max(place - 1, 0), min(place + 3, start)):  # pandas writes a line for each level of its columns
         if n != place and len(row := rows[n]) == len(names) and plain(row[0]) in ("ticker", "symbols", "symbol", ""):
-            names, end = ["", *map(" ".join, zip(names[1:], row[1:], strict=True))], max(end, n + 1)
+            names = ["", *map(" ".join, zip(names[1:], row[1:], strict=True))]
+            end = max(end, n + 1)
         elif n == end and len(row) == len(names) and not any(row[1:]):
-            names, end = [row[0], *names[1:]], n + 1
+            names = [row[0], *names[1:]]
+            end = n + 1
     if width == len(names) + 1 and all(len(row) != len(names) for row in rows[start:]):
         names = _with_unnamed(names, rows[start])
     return separator, end, names[:width] if width and not any(names[width:]) else names
@@ -233,7 +241,8 @@ def _csv(data: bytes, report: ImportReport) -> pa.Table:
         separator, start, names = _layout([line.decode(errors="replace").rstrip("\r\n") for line in sample])
         offset = sum(map(len, sample[:start]))
     quote = False if layout and has_stray_quotes(data, separator, len(names)) else '"'
-    names, body = _distinct(names), pa.py_buffer(data)[offset:]
+    names = _distinct(names)
+    body = pa.py_buffer(data)[offset:]
     skipped: list[pa_csv.InvalidRow] = []
 
     def skip(row: pa_csv.InvalidRow) -> str:
@@ -306,7 +315,8 @@ def without_placeholders(table: pa.Table, report: ImportReport) -> pa.Table:
     is_void = table[0].is_valid()
     for column in table.drop_columns(ROW).columns:
         is_void = pc.and_(is_void, pc.match_substring_regex(column, _PLACEHOLDERS).fill_null(fill_value=True))
-    if len(rows := table[ROW].filter(is_void)):
+    rows = table[ROW].filter(is_void)
+    if len(rows):
         report.drop(PLACEHOLDER, len(rows), f"row {rows[0]}")
     return table.filter(pc.invert(is_void))
 
@@ -324,7 +334,8 @@ def _distinct(names: Sequence[str]) -> list[str]:
 
 def _json(data: bytes, path: Path, report: ImportReport) -> pa.Table:
     """Read JSON lines, or the rows in one JSON value."""
-    value, has_texts = _decode(data), names_texts(data[:SAMPLE_BYTES])
+    value = _decode(data)
+    has_texts = names_texts(data[:SAMPLE_BYTES])
     whole = _rows_in(value)
     if (
         has_texts

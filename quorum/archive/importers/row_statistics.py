@@ -39,7 +39,8 @@ SMALL_SPLITS = (5 / 4, 4 / 3, 3 / 2)
 LEAST_REVERSE_SPLIT = 1.75
 OVERNIGHT_MOVE = 0.03
 """How far an open may be from the price that a split implies. A third of that counts for the small splits."""
-USUAL_BARS, CRASH_FACTOR = 20, 3
+USUAL_BARS = 20
+CRASH_FACTOR = 3
 """A crash has this many times the median range or volume of the bars before it."""
 
 
@@ -48,10 +49,12 @@ def measure(batch: ImportBatch) -> None:
 
     The batch must not be empty.
     """
-    report, table = batch.report, batch.table
+    report = batch.report
+    table = batch.table
     report.keys = sorted(key for key, _ in by_value(table.select(["key"]), "key"))
     at = shown_times(batch.kind, table)
-    report.first, report.last = utc(at[0]), utc(at[-1])
+    report.first = utc(at[0])
+    report.last = utc(at[-1])
     if len(at) > 1:
         pause = int(np.argmax(np.diff(at)))
         report.longest_pause_s = round(float(at[pause + 1] - at[pause]) / NS_PER_S, 3)
@@ -69,7 +72,8 @@ def shown_times(kind: str, table: pa.Table) -> Ints:
 
 def _measure_instruments(batch: ImportBatch) -> None:
     """Add up the gaps and outliers of all instruments, with the worst as the example."""
-    report, table = batch.report, batch.table
+    report = batch.report
+    table = batch.table
     if batch.kind == "bars":
         report.interval_ns = table["interval_ns"][0].as_py()
     may_hide_splits = batch.kind == "bars" and {"adjusted_close", "split"}.isdisjoint(table.column_names)
@@ -93,12 +97,11 @@ def kept_below_zero(batch: ImportBatch) -> Mask:
 
     A lone negative price more likely marks a missing value, unless it is the plausible low of a bar with a range.
     """
-    name, kept = (
-        {"bars": "low", "trades": "price", "quotes": "bid"}.get(batch.kind),
-        np.zeros(len(batch.table), np.bool_),
-    )
+    name = {"bars": "low", "trades": "price", "quotes": "bid"}.get(batch.kind)
+    kept = np.zeros(len(batch.table), np.bool_)
     if name and (below := batch.table[name].to_numpy() < 0).any():
-        keys, times = batch.table["key"].to_numpy(), batch.table["observed_at"].to_numpy()
+        keys = batch.table["key"].to_numpy()
+        times = batch.table["observed_at"].to_numpy()
         for key in np.unique(keys[below]).tolist():
             rows = np.flatnonzero(keys == key)
             goes_on = below[rows[1:]] & below[rows[:-1]] & may_be_negative(key)
@@ -106,7 +109,8 @@ def kept_below_zero(batch: ImportBatch) -> Mask:
             if batch.kind == "bars" and may_be_negative(key):
                 low, high = (batch.table[each].to_numpy()[rows] for each in ("low", "high"))
                 kept[rows] |= below[rows] & (low < high) & ~np.isin(low, MISSING_MARKERS)
-            if len(at := times[rows[below[rows] & ~kept[rows]]]):
+            at = times[rows[below[rows] & ~kept[rows]]]
+            if len(at):
                 firsts = np.unique(at // NS_PER_DAY, return_index=True)[1]
                 batch.report.unmodeled.setdefault(key, {})["negative prices"] = at[firsts].tolist()
     if kept.any():
@@ -135,7 +139,8 @@ def _is_crash(bars: pa.Table) -> bool:
     before, close = bars["close"].to_numpy()[-2:]
     if close > (before + bars["open"][-1].as_py()) / 2:
         return True
-    ranges, volumes = bars["high"].to_numpy() / bars["low"].to_numpy() - 1, bars["volume"].to_numpy()
+    ranges = bars["high"].to_numpy() / bars["low"].to_numpy() - 1
+    volumes = bars["volume"].to_numpy()
     usual_range = float(np.median(ranges[:-1]))
     is_wide = ranges[-1] > max(CRASH_FACTOR * usual_range, OVERNIGHT_MOVE)
     is_busy = volumes[-1] > CRASH_FACTOR * np.median(volumes[:-1]) > 0
@@ -150,7 +155,8 @@ def market_measures(kind: str, table: pa.Table) -> tuple[Gaps | None, Outliers |
     Gaps are counted for bars, and for trades whose numbers mostly increase by one.
     """
     columns = {name: table[name].to_numpy() for name in PRICED[kind]}
-    number, at_ns = columns["number"], shown_times(kind, table)
+    number = columns["number"]
+    at_ns = shown_times(kind, table)
     if kind == "bars":
         interval_ns = int(columns["interval_ns"][0])
         places = _places(number, interval_ns)
@@ -192,11 +198,14 @@ def gaps(parts: Iterable[tuple[Ints, Ints]], unit: str) -> Gaps:
     for new, seen_at in parts:
         order = np.argsort(new, kind="stable")
         order = order[new[order] > numbers[-1]] if len(numbers) else order
-        numbers, at_ns = np.append(numbers[-1:], new[order]), np.append(at_ns[-1:], seen_at[order])
+        numbers = np.append(numbers[-1:], new[order])
+        at_ns = np.append(at_ns[-1:], seen_at[order])
         missing = np.maximum(np.diff(numbers) - 1, 0)
-        holes, total = holes + int(np.count_nonzero(missing)), total + int(missing.sum())
+        holes = holes + int(np.count_nonzero(missing))
+        total = total + int(missing.sum())
         if missing.max(initial=0) > longest:
-            longest, longest_at = int(missing.max()), int(at_ns[np.argmax(missing)])
+            longest = int(missing.max())
+            longest_at = int(at_ns[np.argmax(missing)])
     return Gaps(unit, holes, total, longest, utc(longest_at) if holes else "")
 
 

@@ -19,7 +19,8 @@ from quorum.connectors.external_data import utc
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.fields import EARLIEST_NS
 
-MINOR_VOLUME, MINOR_DEVIATION = 0.1, 0.1
+MINOR_VOLUME = 0.1
+MINOR_DEVIATION = 0.1
 """A repeated bar is no loss if it has less than this share of the kept one's volume, and a close this near to it."""
 _NOT_EMPTY = {"tweets": ("id", "key", "text"), "news": ("id", "key", "title")}
 
@@ -69,7 +70,8 @@ def _keep_requested_time(batch: ImportBatch) -> None:
 
 def _drop_undated(batch: ImportBatch) -> None:
     """Drop and count rows without a time, and quote the first as the file has it."""
-    occurred, observed = batch.table["occurred_at"], batch.table["observed_at"]
+    occurred = batch.table["occurred_at"]
+    observed = batch.table["observed_at"]
     if not (occurred.null_count or observed.null_count):
         return
     is_undated = pc.or_(occurred.is_null(), observed.is_null())
@@ -81,7 +83,8 @@ def _drop_undated(batch: ImportBatch) -> None:
 
 def _sort(batch: ImportBatch) -> None:
     """Sort by `observed_at`, keeping the order of equal times. A file that lists one key after another is in order."""
-    if _count_late(table := batch.table):
+    table = batch.table
+    if _count_late(table):
         own = by_value(table.select(["key", "observed_at"]), "key")
         batch.report.out_of_order = sum(_count_late(rows) for _, rows in own)
         batch.table = table.take(np.argsort(table["observed_at"].to_numpy(), kind="stable"))
@@ -98,7 +101,8 @@ def _number(batch: ImportBatch) -> None:
 
     Numbers are unique and increasing, a file always gets the same ones, and files of different days do not collide.
     """
-    at, place = batch.table["observed_at"].to_numpy(), np.arange(batch.table.num_rows)
+    at = batch.table["observed_at"].to_numpy()
+    place = np.arange(batch.table.num_rows)
     batch.table = set_column(batch.table, "number", pa.array(np.maximum.accumulate(at - place) + place))
 
 
@@ -118,7 +122,8 @@ def _drop_duplicates(batch: ImportBatch) -> None:
     Rows that differ only in their time of receipt are exact duplicates. So is a text that was collected again, perhaps
     with more retweets.
     """
-    table, is_market = batch.table, batch.kind in MARKET_KINDS
+    table = batch.table
+    is_market = batch.kind in MARKET_KINDS
     ids = table["number" if is_market else "id"].combine_chunks()
     codes = (ids if is_market else ids.dictionary_encode().indices).to_numpy()
     if (codes[1:] > codes[:-1]).all():
@@ -132,7 +137,8 @@ def _drop_duplicates(batch: ImportBatch) -> None:
         by_volume = np.argsort(-table["volume"].to_numpy(), kind="stable")
         kept = by_volume[np.unique(codes[by_volume], return_index=True)[1]]
     repeats = np.flatnonzero(kept[groups] != np.arange(table.num_rows))
-    one, other = table.take(repeats), table.take(kept[groups[repeats]])
+    one = table.take(repeats)
+    other = table.take(kept[groups[repeats]])
 
     def describe(at: int) -> str:
         staying = kept[groups[at]]

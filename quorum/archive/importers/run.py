@@ -100,11 +100,14 @@ def import_files(
             what = "is a folder; name the files in it" if path.is_dir() else "there is no such file"
             raise ArchiveError(f"{path}: {what}")
     previous = PreviousImports(root)
-    vetting, evidence, room = Vetting(settings, previous), ImportEvidence(settings.define), HELD_BYTES
+    vetting = Vetting(settings, previous)
+    evidence = ImportEvidence(settings.define)
+    room = HELD_BYTES
     held: dict[Path, list[Source]] = {}
     skews_ms: dict[Path, int] = {}
     for path, batches, skew_ms in _with_skews(paths, root, settings, progress):
-        found, skews_ms[path] = _examined(batches, skew_ms), skew_ms
+        found = _examined(batches, skew_ms)
+        skews_ms[path] = skew_ms
         for batch in batches:
             _testify(batch, evidence)
             vetting.add(batch)
@@ -185,13 +188,15 @@ def read_batches(path: Path, root: Path, settings: ImportSettings) -> list[Impor
     whole = _new_report(path, content, root, settings)
     batches: list[ImportBatch] = []
     try:
-        found, size = list(members(path, content)), 0
+        found = list(members(path, content))
+        size = 0
         for name, data in found:
             report = whole.sibling(f"{path.name}/{printable(name)}" if len(found) > 1 else path.name)
             new = list(_batches(path, name, data, ImportBatch(named, report)))
             batches += new
             if len(found) > 1:  # each member may be packed itself, and stay just within the limit
-                check_unpacked(path, size := size + sum(batch.table.nbytes for batch in new), len(content))
+                size = size + sum(batch.table.nbytes for batch in new)
+                check_unpacked(path, size, len(content))
         for batch in batches:
             batch.used.add("clock_skew_ms" if batch.received else "delay_ms")
             if settings.kind not in ("auto", topic := TOPIC_FOLDERS[batch.kind]):
@@ -212,7 +217,8 @@ def _batches(path: Path, member: str, data: bytes, batch: ImportBatch) -> Iterat
     if is_recording(data):
         yield from read_binance(data, batch.settings, batch.report)
         return
-    table, report = read_table(data, path, batch.report, batch.settings.encoding), batch.report
+    table = read_table(data, path, batch.report, batch.settings.encoding)
+    report = batch.report
     batch.rowless_lines = rowless_lines(table, report)
     table = without_placeholders(table, report)
     if not table.num_rows and not report.dropped:

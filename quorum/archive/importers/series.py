@@ -27,7 +27,8 @@ def series_batch(picked: Picked, batch: ImportBatch) -> ImportBatch:
     Raises ArchiveError if no column has numbers.
     """
     picked = with_times(of_symbol(picked, batch), batch)
-    count, is_for_all = len(picked[ROW]), "symbol" not in picked and not batch.settings.instrument
+    count = len(picked[ROW])
+    is_for_all = "symbol" not in picked and not batch.settings.instrument
     keys = pa.repeat(MARKET, count) if is_for_all else instruments(picked, batch, count)[0].dictionary_decode()
     if are_midnights(picked.get("observed_at", picked["ts"])):
         batch.vendor = batch.vendor._replace(zone="UTC")  # dates need no zone
@@ -46,7 +47,8 @@ def series_batch(picked: Picked, batch: ImportBatch) -> ImportBatch:
             parts.append(pa.table(shared | {"name": names, "reading": values}).filter(pc.invert(is_blank(cells[name]))))
     if not parts:
         raise ArchiveError("has no column of numbers; name it with --map value=COLUMN")
-    table, report = pa.concat_tables(parts), batch.report
+    table = pa.concat_tables(parts)
+    report = batch.report
     report.rows_read = len(table) + report.rows_dropped
     if blanks := count * len(parts) - len(table):
         batch.note(f"{blanks:,} cells are blank, so the value before them holds")

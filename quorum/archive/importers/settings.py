@@ -92,7 +92,8 @@ class MissingOptionError(ArchiveError):
     def __init__(self, problem: str, field: str, examples: str) -> None:
         """`field` is that of `ImportSettings`, and `examples` are possible values."""
         super().__init__(f"{problem}; set {_OPTIONAL[field][0]}: {examples}")
-        self.field, self.option = field, _OPTIONAL[field][0]
+        self.field = field
+        self.option = _OPTIONAL[field][0]
 
 
 def check_options(settings: ImportSettings) -> None:

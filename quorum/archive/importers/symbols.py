@@ -29,7 +29,8 @@ def of_symbol(picked: Picked, batch: ImportBatch) -> Picked:
 
     Raises ArchiveError if several symbols would merge into one instrument.
     """
-    settings, is_text = batch.settings, batch.kind in TEXT_KINDS
+    settings = batch.settings
+    is_text = batch.kind in TEXT_KINDS
     name = "key" if is_text and "symbol" not in picked else "symbol"
     if name not in picked or pa.types.is_nested(picked[name].type):
         return {field: column for field, column in picked.items() if field != name}
@@ -60,7 +61,8 @@ def of_symbol(picked: Picked, batch: ImportBatch) -> Picked:
 
 def instruments(picked: Picked, batch: ImportBatch, rows: int) -> tuple[pa.DictionaryArray, bool]:
     """Return each row's instrument, and whether their symbols are pairs of currencies or coins. Raises ArchiveError."""
-    pattern, own = batch.settings.instrument or f"{SYMBOL}@file", symbol_in(batch.report.source)
+    pattern = batch.settings.instrument or f"{SYMBOL}@file"
+    own = symbol_in(batch.report.source)
     batch.used.add("instrument")
     column = picked["symbol"].combine_chunks() if "symbol" in picked else pa.array([own], pa.string())
     if column.null_count and column.null_count < rows and SYMBOL in pattern:
@@ -80,7 +82,8 @@ def instruments(picked: Picked, batch: ImportBatch, rows: int) -> tuple[pa.Dicti
 
 def _written(symbol: str, *, split: bool) -> str:
     """Return a symbol without spaces, and a pair as `BTC/USDT`."""
-    quote, symbol = currency_of(symbol), re.sub(r"[\s@]+", "-", symbol)
+    quote = currency_of(symbol)
+    symbol = re.sub(r"[\s@]+", "-", symbol)
     if split and quote and not listing(symbol)[1] and "/" not in symbol and symbol.endswith(quote):
         return f"{symbol.removesuffix(quote).rstrip('-_.')}/{quote}"
     return symbol

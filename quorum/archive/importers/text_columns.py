@@ -26,7 +26,8 @@ from quorum.schemas.errors import ArchiveError
 
 Named = dict[str, str]
 """The file's column for each of ours."""
-_NEWS, _TWEETS = SYNONYMS["news"], SYNONYMS["tweets"]
+_NEWS = SYNONYMS["news"]
+_TWEETS = SYNONYMS["tweets"]
 _OF_MARKETS = frozenset(
     name
     for kind, fields in (
@@ -82,7 +83,8 @@ def text_columns(table: pa.Table, batch: ImportBatch) -> Named:
 
     Also sets the batch's kind to `news` or `tweets`. Raises ArchiveError if no column has texts or times.
     """
-    told, listed = batch.settings.mapping, printable(", ".join(name for name in table.column_names if name != ROW))
+    told = batch.settings.mapping
+    listed = printable(", ".join(name for name in table.column_names if name != ROW))
     batch.used.add("mapping")
     for field, name in told.items():
         if name not in table.column_names:
@@ -133,7 +135,8 @@ def _with_prose(table: pa.Table) -> list[str]:
 
 def _content(table: pa.Table, told: Named) -> Named:
     """Return the columns of the title and of the text, as far as there are any."""
-    prose, found = _with_prose(table), Named()
+    prose = _with_prose(table)
+    found = Named()
     for field, wanted in (("title", _NEWS["title"]), ("text", (*_TWEETS["text"], *_NEWS["text"]))):
         names = [
             name for name in _called(table, _NEWS[field] if found.get("title") else wanted) if is_text(table[name].type)

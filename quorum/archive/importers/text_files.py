@@ -75,7 +75,8 @@ def _without_blanks(table: pa.Table, named: Named, batch: ImportBatch) -> pa.Tab
     for name in (named[field] for field in ("title", "text") if field in named):
         cells = pc.utf8_trim_whitespace(strings(table[name]).fill_null(""))
         is_blank = pc.and_(is_blank, pc.is_in(cells, pa.array([*_NO_TEXTS, name])))
-    if len(rows := table[ROW].filter(is_blank)):
+    rows = table[ROW].filter(is_blank)
+    if len(rows):
         batch.report.drop(NO_TEXT, len(rows), f"row {rows[0]}")
     return table.filter(pc.invert(is_blank))
 
@@ -87,7 +88,8 @@ def _with_content(picked: Picked, kind: str) -> Picked:
         content = {"text": pc.utf8_trim_whitespace(pc.binary_join_element_wise(*content.values(), "\n"))}
     elif kind == "news":
         content = {field: _without_markup(column) for field, column in content.items()}
-        title, text = content.get("title"), content.get("text")
+        title = content.get("title")
+        text = content.get("text")
         if title is None or (text is not None and (pc.mean(pc.equal(title, "")).as_py() or 0) > MAX_UNTITLED):
             start, rest = (pc.utf8_slice_codeunits(text, *span) for span in ((0, LIMITS["title"]), (LIMITS["title"],)))
             is_untitled = True if title is None else pc.equal(title, "")
@@ -97,7 +99,8 @@ def _with_content(picked: Picked, kind: str) -> Picked:
 
 def _without_markup(column: pa.ChunkedArray) -> pa.ChunkedArray:
     """Return texts in which HTML, escaped or not, is reduced to its words, as feeds do."""
-    if not pc.any(is_html := pc.match_substring_regex(column, _MARKUP)).as_py():
+    is_html = pc.match_substring_regex(column, _MARKUP)
+    if not pc.any(is_html).as_py():
         return column
     texts = [
         plain_text(text if "<" in text else html.unescape(text)) if has_tags else text
@@ -138,7 +141,8 @@ def _ids(picked: Picked, batch: ImportBatch) -> pa.ChunkedArray:
 
 def _authors(picked: Picked, batch: ImportBatch, forum: str) -> pa.ChunkedArray:
     """Return each row's author or publisher. Without one and without `--source`, it is the forum or the address."""
-    field, absent = AUTHOR_AND_CONTENT[batch.kind][0], pa.chunked_array([pa.nulls(len(picked[ROW]))])
+    field = AUTHOR_AND_CONTENT[batch.kind][0]
+    absent = pa.chunked_array([pa.nulls(len(picked[ROW]))])
     authors = pc.replace_substring_regex(strings(picked.get(field, absent)).fill_null(""), _NAME_IN_OBJECT, r"\1\2")
     is_blank = are_blank(authors)
     if batch.settings.source or not (blank := pc.sum(is_blank).as_py()):

@@ -12,7 +12,8 @@ from typing import Any
 from quorum.archive.importers.column_names import CONTENT, plain
 
 Record = dict[str, Any]
-SAMPLE_ROWS, MAX_DEPTH = 50, 6
+SAMPLE_ROWS = 50
+MAX_DEPTH = 6
 _WORDS = re.compile(
     r"[^\W\d]{2}\W? +\S+ +\S+ +\S*[^\W\d]{2}|[\u0e00-\u0e7f\u3040-\u9fff\uac00-\ud7af][^\x00-\x1f!-~]{6}"
 )
@@ -40,7 +41,8 @@ def csv_layout(start: bytes) -> tuple[str, int, list[str]] | None:
     body = start[:4_096].partition(b"\n")[2]
     if not (re.search(rb" [A-Za-z]+ ", body) or (not body.isascii() and re.search(rb"[\x80-\xff]{12}", body))):
         return None
-    lines, found = start.splitlines(keepends=True), []
+    lines = start.splitlines(keepends=True)
+    found = []
     for separator in "\t|;,":
         reader = csv.reader((line.decode(errors="replace") for line in lines), delimiter=separator)
         rows = [(row, reader.line_num) for row in islice(filter(None, reader), SAMPLE_ROWS)]
@@ -49,7 +51,8 @@ def csv_layout(start: bytes) -> tuple[str, int, list[str]] | None:
         fitting = [(row, line) for row, line in rows if len(row) == width]
         found.append(((has_header, width > 1, len(fitting) / len(rows)), separator, fitting))
     _, separator, fitting = max(found, key=lambda each: each[0])
-    (first, line), columns = fitting[0], zip(*(row for row, _ in fitting[1:]), strict=True)
+    first, line = fitting[0]
+    columns = zip(*(row for row, _ in fitting[1:]), strict=True)
     if len(first) == 1 or not any(is_prose([*filter(None, column)]) for column in columns):
         return None
     if any(map(_STAMP.search, first)):

@@ -32,7 +32,8 @@ UNKNOWN = 0
 DEFAULT_ZONE = "America/New_York"
 """The last of the large markets to reach any time of day."""
 TWEET_ADDRESS = r"[/.](?:twitter|x)\.com/(?P<author>\w+)/status/(?P<id>\d+)"
-TWITTER_EPOCH_MS, TWITTER_COUNTER_BITS = 1_288_834_974_657, 22
+TWITTER_EPOCH_MS = 1_288_834_974_657
+TWITTER_COUNTER_BITS = 22
 MAX_MIDNIGHTS = 0.05
 """Share of rows that may really be from midnight. Of times rounded to the hour, 4 % are."""
 NIGHT_HOURS = range(1, 6)
@@ -89,7 +90,8 @@ def _timestamps(at: Ints) -> pa.ChunkedArray:
 
 def _read(picked: Picked, batch: ImportBatch) -> tuple[Ints, Mask, np.ndarray]:
     """Return the times on their own clock in ns, which of them are only dates, and the zones that they name."""
-    column, form = picked["ts"], batch.settings.time_format
+    column = picked["ts"]
+    form = batch.settings.time_format
     if not form and CLOCK not in picked and (is_unix(column) or _is_iso_in_utc(column)):
         at = times(column, "").fill_null(UNKNOWN).to_numpy()
         return at, np.zeros(len(at), np.bool_), np.full(len(at), UTC, object)
@@ -117,7 +119,8 @@ def _is_iso_in_utc(column: pa.ChunkedArray) -> bool:
 
 def _days(dates: list[tuple[str, ...]], batch: ImportBatch) -> dict[tuple[str, ...], int]:
     """Return the start of each valid date in ns. Raises MissingOptionError if the order of day and month is open."""
-    runs, days = [date for date, _ in groupby(filter(None, dates))], dict[tuple[str, ...], int]()
+    runs = [date for date, _ in groupby(filter(None, dates))]
+    days = dict[tuple[str, ...], int]()
     for begins_with_year in (True, False):
         if alike := [date for date in runs if bool(date[0][2:]) == begins_with_year]:
             read = dates_from_parts(tuple(map(pa.array, zip(*alike, strict=True))), "/".join(alike[0]), batch)
@@ -141,12 +144,14 @@ def _date_american_midnights(local: Ints, zones: np.ndarray, has_clock: Mask) ->
 
     Google News, for one, gives older articles the midnight of California, as 07:00 or 08:00 GMT.
     """
-    restored, days = np.zeros(len(local), np.bool_), local - local % NS_PER_DAY
+    restored = np.zeros(len(local), np.bool_)
+    days = local - local % NS_PER_DAY
     may_be_utc = has_clock & ((zones == UTC) | (zones == ""))
     for zone in ("America/Los_Angeles", DEFAULT_ZONE):
         is_date = may_be_utc & (local == _in_utc(days, zone))
         if is_date.sum() > 1 + 2 * MAX_MIDNIGHTS * has_clock.sum():
-            local[is_date], zones[is_date] = days[is_date], zone
+            local[is_date] = days[is_date]
+            zones[is_date] = zone
             restored |= is_date
     return restored
 

@@ -27,7 +27,9 @@ def text_batch(picked: Picked, batch: ImportBatch, first_key: FirstKey | None = 
 
     `first_key` remembers, across the tables of one file, the first key of each id.
     """
-    settings, rows, (author, _) = batch.settings, len(picked[ROW]), AUTHOR_AND_CONTENT[batch.kind]
+    settings = batch.settings
+    rows = len(picked[ROW])
+    author, _ = AUTHOR_AND_CONTENT[batch.kind]
     batch.report.rows_read = rows + batch.report.rows_dropped - batch.report.copies
     batch.used.add("key")
     if not settings.key and "key" not in picked:

@@ -28,8 +28,11 @@ from quorum.schemas.currencies import is_coin
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.zones import transitions
 
-WEEK_NS, MONTH_NS = 7 * NS_PER_DAY, 30.44 * NS_PER_DAY
-FRIDAY, SATURDAY, SUNDAY = 4, 5, 6
+WEEK_NS = 7 * NS_PER_DAY
+MONTH_NS = 30.44 * NS_PER_DAY
+FRIDAY = 4
+SATURDAY = 5
+SUNDAY = 6
 MOST_DAYS_CLOSED = 4
 """Days for which a market may be closed at the start or the end of a month."""
 ROUND_NS = 30 * NS_PER_MIN
@@ -69,7 +72,8 @@ class RowInstruments(NamedTuple):
 def with_times(picked: Picked, batch: ImportBatch) -> Picked:
     """Return the columns with a time of day joined to its date, and with all times in a form that `times` reads."""
     picked = dict(picked)
-    clock, names = picked.pop(CLOCK, None), [name for name in ("ts", "observed_at") if name in picked]
+    clock = picked.pop(CLOCK, None)
+    names = [name for name in ("ts", "observed_at") if name in picked]
     for name in names:
         picked[name] = as_iso(picked[name], clock if name == "ts" else None, batch)
     known = picked[names[-1]]
@@ -87,7 +91,9 @@ def event_times(
 
     For bars, `closed` gives the time of occurrence.
     """
-    settings, batch.received, batch.timed = batch.settings, "observed_at" in picked, "ts" in picked
+    settings = batch.settings
+    batch.received = "observed_at" in picked
+    batch.timed = "ts" in picked
     occurred = _utc(picked["ts" if batch.timed else "observed_at"], batch, subject) if closed is None else closed
     if not batch.timed:
         batch.note("no event time in the source: occurred_at is the receive time")
@@ -128,7 +134,8 @@ def _utc(column: pa.ChunkedArray, batch: ImportBatch, subject: RowInstruments | 
     written = times(column, "")
     if _has_zone(column, batch) or written.null_count == len(written):
         return written
-    zone, reason = batch.settings.tz, ""
+    zone = batch.settings.tz
+    reason = ""
     if not zone:
         zone, reason = _zone_shown(written.drop_null().to_numpy(), batch, subject)
     batch.used.add("tz")
@@ -181,10 +188,12 @@ def _local(at: Ints, zone: str) -> Ints:
 
 def _session(local: Ints, interval_ns: int) -> tuple[str, bool]:
     """Return the zone of the exchange whose hours most days have, or "", and whether bars are dated by their close."""
-    local, step = _distinct(local), max(interval_ns, NS_PER_MIN)
+    local = _distinct(local)
+    step = max(interval_ns, NS_PER_MIN)
     firsts = np.flatnonzero(np.diff(local // NS_PER_DAY, prepend=-1))
     minutes = local % NS_PER_DAY // NS_PER_MIN * NS_PER_MIN
-    first, last = _most_common(minutes[firsts]), _most_common(minutes[firsts - 1])
+    first = _most_common(minutes[firsts])
+    last = _most_common(minutes[firsts - 1])
     has_lunch = bool(((minutes > 12 * NS_PER_HOUR) & (minutes < 13 * NS_PER_HOUR)).any())
     for (*hours, lunch), zone in _SESSIONS.items():
         start, end = (int(each[:2]) * NS_PER_HOUR + int(each[3:]) * NS_PER_MIN for each in hours)
@@ -222,7 +231,8 @@ def bar_times(picked: Picked, written: pa.ChunkedArray, batch: ImportBatch, subj
         raise MissingOptionError(
             f"times such as {printable(texts[0])!r} cannot be read", "time_format", "%m/%d/%Y %H:%M"
         )
-    is_missing, known = written.is_null().to_numpy(), written.drop_null().to_numpy()
+    is_missing = written.is_null().to_numpy()
+    known = written.drop_null().to_numpy()
     interval_ns = batch.report.interval_ns = _interval(known, subject.places[~is_missing], batch)
     opened, closed = np.zeros((2, len(written)), np.int64)
     if interval_ns >= NS_PER_DAY:
@@ -289,7 +299,8 @@ def _end_sessions(at: Ints, batch: ImportBatch) -> bool:
 
     The times are in UTC, so the answer does not depend on the zone in which a file writes them.
     """
-    interval_ns, at = batch.report.interval_ns, _distinct(at)
+    interval_ns = batch.report.interval_ns
+    at = _distinct(at)
     if batch.vendor.dates_close:
         return True
     ends = np.flatnonzero(np.diff(at) > NS_PER_HOUR)
@@ -311,7 +322,8 @@ def _days(picked: Picked, written: Ints, batch: ImportBatch, subject: RowInstrum
     session that is dated by a moment, such as its local midnight or its open. Other bars keep their exact times, as
     do those for which --tz or --time-is is set.
     """
-    column, interval_ns = picked["ts"], batch.report.interval_ns
+    column = picked["ts"]
+    interval_ns = batch.report.interval_ns
     is_told = (batch.settings.tz and not _has_zone(column, batch)) or batch.settings.time_is == "close"
     if not is_told and not subject.is_coin and (written != _midnights(written)).any() and _has_zone(column, batch):
         written = _local_dates(column, written, batch, subject)
@@ -378,7 +390,8 @@ def _periods(dates: Ints, batch: ImportBatch, *, may_begin_friday: bool) -> tupl
 
     Weeks that are all dated Friday may begin then, if they are a coin's or Yahoo's.
     """
-    interval_ns, fridays = batch.report.interval_ns, np.mean(_weekdays(dates) == FRIDAY)
+    interval_ns = batch.report.interval_ns
+    fridays = np.mean(_weekdays(dates) == FRIDAY)
     is_even = np.ptp(dates) > 3 * interval_ns and not (np.diff(dates) % interval_ns).any()  # no calendar is
     months = round(interval_ns / MONTH_NS) if interval_ns >= 4 * WEEK_NS and not is_even else 0
     ends_weeks = interval_ns == WEEK_NS and fridays > 1 / 2 and not (may_begin_friday and fridays == 1)

@@ -99,7 +99,8 @@ def read_time(text: str, form: str = "") -> ParsedTime:
         return ParsedTime()
     if (half := _HALF.search(text)) and hour <= 12:  # noqa: PLR2004
         hour = hour % 12 + (12 if half[1] else 0)
-    before, after = text[: clock.start()], text[clock.end() :]
+    before = text[: clock.start()]
+    after = text[clock.end() :]
     return ParsedTime(
         _date(f"{before} {after}") or (_date(before) if _REMARK.match(after) else ()),
         hour * NS_PER_HOUR + minute * NS_PER_MIN + second * NS_PER_S + int((clock[4] or "").ljust(9, "0")),

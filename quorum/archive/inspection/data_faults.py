@@ -130,7 +130,8 @@ class DataFaults:
 def check_archive(store: Store, progress: Progress = lambda _: None) -> DataFaults:
     """Check all files of an archive or a lake. Raises ArchiveError if it is neither, and StoreError on a failure."""
     found = DataFaults()
-    names, definitions = source_names(store), read_catalog(store).definitions
+    names = source_names(store)
+    definitions = read_catalog(store).definitions
     by_key: dict[tuple[str, str], list[SourceFile]] = defaultdict(list)
     shares: dict[str, int] = {}
     for file in archive_files(store):

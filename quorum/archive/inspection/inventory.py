@@ -32,7 +32,8 @@ class Inventory(NamedTuple):
 def take_inventory(store: Store) -> Inventory:
     """Read the content of an archive or a lake. Raises ArchiveError if it is neither, or if a file cannot be read."""
     excerpts: list[pa.Table] = []
-    texts, counts = set[str](), {kind: Counter[str]() for kind in MARKET_KINDS}
+    texts = set[str]()
+    counts = {kind: Counter[str]() for kind in MARKET_KINDS}
     for newest in _sources(store):
         if (kind := newest[0].kind) in TEXT_KINDS:
             texts |= {key for file in newest for key in read_columns(file, ("key",))["key"].to_pylist()}

@@ -71,7 +71,8 @@ def strongest(*candidates: Mapping[str, InstrumentFact]) -> Facts:
 
     In a tie, the first wins.
     """
-    rank, best = get_args(Origin).index, dict[str, InstrumentFact]()
+    rank = get_args(Origin).index
+    best = dict[str, InstrumentFact]()
     for facts in candidates:
         for name, fact in facts.items():
             if name not in best or rank(fact.origin) > rank(best[name].origin):

@@ -32,7 +32,8 @@ class ImportEvidence:
 
     def __init__(self, define: Mapping[str, str]) -> None:
         """`define` applies to every instrument. An empty value withdraws an earlier statement. Raises ArchiveError."""
-        self._stated, self._restated = stated_facts(define), set(define)
+        self._stated = stated_facts(define)
+        self._restated = set(define)
         self._clues: dict[str, Clues] = {}
         self._excerpts: list[pa.Table] = []
         self._extras: set[tuple[str, str]] = set()

@@ -31,7 +31,8 @@ def of_instrument(key: str, told: Facts) -> Facts:
 
 def of_symbol(symbol: str) -> Facts:
     """Infer facts about an instrument, such as its kind or exchange, from the notation of its symbol."""
-    (ticker, listed), reason = listing(symbol), f"the name {symbol}"
+    ticker, listed = listing(symbol)
+    reason = f"the name {symbol}"
     quote = currency_of(symbol) if "/" in symbol or not listed else ""
     facts = listed | read(reason, currency=quote)
     is_share = (
@@ -69,7 +70,8 @@ def listing(symbol: str) -> tuple[str, Facts]:
         return found[2], of_exchange(found[1], f"the prefix {found[1]}")
     if (found := re.fullmatch(r"(.+)([._-])([A-Z]+)", name)) and found[3] in BY_SUFFIX:
         ticker, mark, suffix = found.groups()
-        code, reason = BY_SUFFIX[suffix].code, f"the suffix {mark}{suffix}"
+        code = BY_SUFFIX[suffix].code
+        reason = f"the suffix {mark}{suffix}"
         if ticker[:3] in NATIONAL | METALS and ticker[3:] in NATIONAL:  # a broker's mark, as in EURUSD.v
             return name, {}
         is_certain = mark == "." or ticker.isdigit()  # IBE-MC is listed in Madrid, but BAC-PL is a preferred share

@@ -59,7 +59,8 @@ def resolve(
         symbol: What the source calls it, if that is not the id's symbol.
         offsets: The offsets that the source writes beside its dates.
     """
-    own, theirs = listing(key)[0], listing(symbol or key)[0]
+    own = listing(key)[0]
+    theirs = listing(symbol or key)[0]
     ticker = theirs if root_of(theirs) or theirs.isdigit() else own
     facts = of_instrument(key, told)
     facts |= _kind(facts, ticker, sample)
@@ -88,7 +89,8 @@ def extended(definition: InstrumentDefinition, sample: DataSample) -> Instrument
 
     Later and coarser bars change the definition only where they contradict it, so earlier results stay the same.
     """
-    facts, calendar = definition.facts, value_of(definition.facts, "calendar")
+    facts = definition.facts
+    calendar = value_of(definition.facts, "calendar")
     if definition.basis is None or sample.rank <= definition.basis:
         return None
     if sample.rank[0] > definition.basis[0]:
@@ -112,7 +114,8 @@ def _is_stated(facts: Facts, name: str) -> bool:
 
 def _is_crypto(facts: Facts) -> bool:
     """Return whether it is a coin or a contract on one. Of futures, only these have an expiry from their source."""
-    kind, has_expiry = facts["kind"].value, "expiry" in facts and not _is_stated(facts, "expiry")
+    kind = facts["kind"].value
+    has_expiry = "expiry" in facts and not _is_stated(facts, "expiry")
     return kind in ("crypto", "perpetual") or has_expiry or value_of(facts, "currency") in DOLLARS - {"USD"}
 
 
@@ -195,7 +198,8 @@ def _whole(currency: str) -> str:
 
 def _of_exchange(facts: Facts, ticker: str) -> Facts:
     """Return the calendar, the currency and the rules that follow from where an instrument trades."""
-    kind, exchange = facts["kind"], BY_NAME.get(value_of(facts, "exchange"))
+    kind = facts["kind"]
+    exchange = BY_NAME.get(value_of(facts, "exchange"))
     if kind.value == "forex":
         return {"calendar": kind.implying("FOREX", "a currency pair")}
     if _is_crypto(facts):

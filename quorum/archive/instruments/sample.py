@@ -98,9 +98,11 @@ def excerpt(kind: str, table: pa.Table) -> pa.Table:
         step = THINNING if kind == "bars" else len(table) // DENSE_ROWS
         table = table.take(np.r_[:FIRST_ROWS, FIRST_ROWS : len(table) : step])
     if kind == "bars":
-        lengths, has_range = table["interval_ns"], pc.greater(table["high"], table["low"])
+        lengths = table["interval_ns"]
+        has_range = pc.greater(table["high"], table["low"])
     else:
-        lengths, has_range = np.zeros(len(table), np.int64), np.ones(len(table), np.bool_)
+        lengths = np.zeros(len(table), np.int64)
+        has_range = np.ones(len(table), np.bool_)
     columns = [table["key"], lengths, *(table[name] for name in COLUMNS[kind][:3]), has_range]
     return pa.table(columns, ["key", "interval_ns", "time", "price", "size", "has_range"])
 

@@ -52,11 +52,14 @@ def bars_between(calendar: str, times: Ints, interval_ns: int) -> Ints:
 
     `times` are the bars' opening times in ns. Bars must be at most a day long.
     """
-    sessions, ends, starts = calendar_of(_hours(calendar)), times[:-1] + interval_ns, times[1:]
+    sessions = calendar_of(_hours(calendar))
+    ends = times[:-1] + interval_ns
+    starts = times[1:]
     if interval_ns == NS_PER_DAY:
         days = sessions.days if _are_dates(times, interval_ns) else (sessions.day_opens + sessions.day_closes) // 2
         return np.maximum(days.searchsorted(starts) - days.searchsorted(ends), 0)
-    lengths, at = sessions.closes - sessions.opens, np.stack([ends, starts])
+    lengths = sessions.closes - sessions.opens
+    at = np.stack([ends, starts])
     session = sessions.closes.searchsorted(at)
     elapsed = (lengths.cumsum() - lengths)[session] + np.maximum(at - sessions.opens[session], 0)
     counts: Ints = np.maximum(elapsed[1] - elapsed[0], 0) // interval_ns
@@ -101,7 +104,8 @@ def with_same_holidays(sample: DataSample, exchanges: Iterable[str]) -> str:
     fewest = min(len(sample.days) / 100, missing / 2)
     for exchange in filter(calendar_at, exchanges):
         if (differing := _differing_days(exchange, sample.days)) < fewest:
-            best, fewest = exchange, differing
+            best = exchange
+            fewest = differing
         if not fewest:  # each further calendar takes time to load
             break
     return best
@@ -118,7 +122,8 @@ def best_fitting(sample: DataSample, exchanges: Iterable[str]) -> list[str]:
 
 def _differing_days(exchange: str, days: Ints) -> int:
     is_open = _is_open(calendar_at(exchange))
-    sessions, shared = np.count_nonzero(is_open[days[0] : days[-1] + 1]), np.count_nonzero(is_open[days])
+    sessions = np.count_nonzero(is_open[days[0] : days[-1] + 1])
+    shared = np.count_nonzero(is_open[days])
     return int(sessions + len(days) - 2 * shared)
 
 

@@ -80,7 +80,8 @@ class Partition:
         segments = dict.fromkeys(self.files.pop(name)[1] for name in replaced if name in self.files)
         self.files[compaction.into.name] = (compaction.into, ", ".join(segments) or self.name)
         self.moved = {name: replaced.get(place, place) for name, place in self.moved.items()} | replaced
-        self.merges, self.merge_sha256 = self.merges + 1, sha256
+        self.merges = self.merges + 1
+        self.merge_sha256 = sha256
 
 
 def segment_of(manifest: SegmentManifest) -> str:

@@ -148,7 +148,8 @@ def _numbered(events: Sequence[Event], marks: Iterable[str]) -> tuple[list[int],
 
     Otherwise a tick's number is a digest of its id. A bar's is its opening time, as calendars expect.
     """
-    numbers, exact = [], []
+    numbers = []
+    exact = []
     for event, mark, is_plain in zip(events, marks, map(_is_plain, events), strict=True):
         id_ = event.id
         try:

@@ -49,7 +49,8 @@ def compact(store: Store, topic: str, partition: int, before_ns: int) -> Merged:
         _clear(store, chain, plan_key, merge)
     for files in _groups({name: file for name, (file, _) in chain.files.items()}, before_ns):
         first = files[0].name.removesuffix(".parquet").split(".", 1)[0]
-        merge, plan_key = Merge(f"{first}.c{chain.merges:08d}.parquet", tuple(files)), _next_key(chain, "plan")
+        merge = Merge(f"{first}.c{chain.merges:08d}.parquet", tuple(files))
+        plan_key = _next_key(chain, "plan")
         if not store.create(plan_key, encode(merge)):
             raise StoreError(
                 f"{store.where}/{plan_key}: another compaction is running; run this again when it has ended"
@@ -95,7 +96,8 @@ def _write(store: Store, chain: Partition, merge: Merge) -> None:
         replaced=merge.replaced,
         previous=chain.merge_sha256,
     )
-    content, key = encode(compaction), _next_key(chain, "json")
+    content = encode(compaction)
+    key = _next_key(chain, "json")
     if not store.create(key, content) and store.get(key) != content:
         raise StoreError(f"{store.where}/{key}: another compaction wrote it; run this again")
     chain.add_merge(compaction, digest_of(content))
@@ -104,7 +106,8 @@ def _write(store: Store, chain: Partition, merge: Merge) -> None:
 def _readable(store: Store, name: str, table: pa.Table) -> bytes:
     """Encode a merged file. A flood of equal records stays uncompressed, or readers would refuse the whole hour."""
     try:
-        read_file(store, name, data := encoded(table))
+        data = encoded(table)
+        read_file(store, name, data)
     except StoreError:
         pq.write_table(
             with_events_as(table, pa.string()),
@@ -113,7 +116,8 @@ def _readable(store: Store, name: str, table: pa.Table) -> bytes:
             compression="none",
             use_dictionary=False,
         )
-        read_file(store, name, data := file.getvalue().to_pybytes())
+        data = file.getvalue().to_pybytes()
+        read_file(store, name, data)
     return data
 
 

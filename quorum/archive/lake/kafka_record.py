@@ -58,7 +58,8 @@ def table_sha256s(table: pa.Table, ends: Sequence[int]) -> list[str]:
     `table` is a `raw_table`, and `ends` has the row before which each part ends. The digest covers every field of each
     record, prefixed with its length.
     """
-    digests, bounds = [sha256() for _ in ends], np.array([0, *ends])
+    digests = [sha256() for _ in ends]
+    bounds = np.array([0, *ends])
     for batch in table.to_batches(_DIGESTED_AT_ONCE):
         if not batch.num_rows:
             continue

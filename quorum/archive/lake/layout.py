@@ -38,7 +38,8 @@ RECORD_COLUMNS = pa.schema(
 """Columns that follow an event's own. `nulls` is 1 if the record's key is null, and 2 if its value is. The last three
 columns are null if they can be derived from the event.
 """
-NULL_KEY, NULL_VALUE = 1, 2
+NULL_KEY = 1
+NULL_VALUE = 2
 _TIMESTAMPS = (EARLIEST_NS // NS_PER_MS, LATEST_NS // NS_PER_MS - 1)
 """Range of timestamps that have a folder. A broker also stores others, which go to the nearest folder."""
 

@@ -27,7 +27,9 @@ class ManifestChain:
 
     def __init__(self, store: Store, topic: str, partition: int) -> None:
         """Reads nothing yet."""
-        self._store, self._topic, self._partition = store, topic, partition
+        self._store = store
+        self._topic = topic
+        self._partition = partition
         self._folder = chain_folder(topic, partition)
         self._newest: SegmentManifest | None = None
         self.previous = ""
@@ -54,7 +56,8 @@ class ManifestChain:
         Completes a commit that was interrupted after its manifest. Raises StoreError if the manifest named by the head
         is missing or different.
         """
-        self._newest, self.previous = None, ""
+        self._newest = None
+        self.previous = ""
         head_key = f"{self._folder}head"
         data = self._store.get(head_key)
         newest = ""
@@ -112,12 +115,14 @@ class ManifestChain:
             files=tuple(file_of(file.name, file.data, file.rows) for file in files),
             previous=self.previous,
         )
-        data, key = encode(manifest), self._key(first, "json")
+        data = encode(manifest)
+        key = self._key(first, "json")
         for file in files:
             self._store.put(file.name, file.data)
         if not self._store.create(key, data) and self._store.get(key) != data:
             raise StoreError(f"{self._store.where}/{key}: contains a different segment; {_RIVAL}")
-        self._newest, self.previous = manifest, digest_of(data)
+        self._newest = manifest
+        self.previous = digest_of(data)
         self._close(key, self._key(first, "plan"))
         return manifest
 
@@ -126,12 +131,14 @@ class ManifestChain:
 
         If this archiver was replaced meanwhile, its write has set the head back, so it moves it on to the end.
         """
-        digest, end = self.previous, self._next or 0
+        digest = self.previous
+        end = self._next or 0
         while True:
             self._store.put(f"{self._folder}head", encode(ChainHead(key, digest)))
             if (data := self._store.get(key := self._key(end, "json"))) is None:
                 break
-            digest, end = digest_of(data), max(end + 1, read_link(self._store, key, data, SegmentManifest).next)
+            digest = digest_of(data)
+            end = max(end + 1, read_link(self._store, key, data, SegmentManifest).next)
         self._store.delete(plan_key)
 
     def _read_manifest(self, key: str, sha256: str = "") -> None:

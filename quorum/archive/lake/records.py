@@ -50,7 +50,8 @@ from quorum.schemas.wire import headers_of, key_of
 _AT_ONCE = 2_048
 """Number of records converted together, so that they stay in the CPU cache. If one of them is irregular, all of them
 are decoded one by one."""
-BATCH_ROWS, BATCH_BYTES = 32_768, 2 << 20
+BATCH_ROWS = 32_768
+BATCH_BYTES = 2 << 20
 """Segments are read together until their records or the size of their files reach either limit."""
 _OF_TOPIC = {topic.name: topic.events for topic in TOPICS}
 _VERSIONS = {kind: version_of(kind) for kind in EVENT_TYPES}
@@ -115,10 +116,13 @@ def _batches(manifests: Iterable[SegmentManifest]) -> Iterator[list[SegmentManif
     rows = size = 0
     for manifest in manifests:
         batch.append(manifest)
-        rows, size = rows + manifest.rows, size + sum(file.bytes for file in manifest.files)
+        rows = rows + manifest.rows
+        size = size + sum(file.bytes for file in manifest.files)
         if rows >= BATCH_ROWS or size >= BATCH_BYTES:
             yield batch
-            batch, rows, size = [], 0, 0
+            batch = []
+            rows = 0
+            size = 0
     if batch:
         yield batch
 
@@ -172,7 +176,8 @@ def _event_files(topic: str, partition: int, first: int, records: pa.Table) -> I
     for kind, table in _tables_by_kind(topic, records):
         tables.setdefault(kind, []).append(table)
     for kind, parts in tables.items():
-        name, table = name_of(kind, partition, first), pa.concat_tables(parts).unify_dictionaries().combine_chunks()
+        name = name_of(kind, partition, first)
+        table = pa.concat_tables(parts).unify_dictionaries().combine_chunks()
         if kind == REFUSED:
             yield from by_timestamp(f"raw/{topic}", name, table)
             continue
@@ -201,7 +206,8 @@ def _decoded(topic: str, records: pa.Table) -> Iterator[tuple[str, pa.Table]]:
         if kind == REFUSED:
             yield kind, selected
         else:
-            events, canonical = list(compress(read.events, is_of_kind)), list(compress(read.canonical, is_of_kind))
+            events = list(compress(read.events, is_of_kind))
+            canonical = list(compress(read.canonical, is_of_kind))
             yield kind, _events(kind, selected, events, canonical)
 
 
@@ -257,10 +263,12 @@ def _events(kind: str, records: pa.Table, events: Sequence[Any], canonical: Sequ
     if form is None:
         lines = values if all(canonical) else [*map(encode, events)]  # SQL needs plain JSON, without a frame
         columns: Mapping[str, Sequence[Any]] = {**envelope(events), "event": lines}
-        schema, exact = EVENTS, list(canonical)
+        schema = EVENTS
+        exact = list(canonical)
     else:
         columns, restorable = form.to_columns(events)
-        schema, exact = form.schema, list(map(and_, canonical, restorable))
+        schema = form.schema
+        exact = list(map(and_, canonical, restorable))
     for row, event in compress(enumerate(events), exact):
         if keys[row] == key_of(event):
             keys[row] = None

@@ -76,7 +76,8 @@ def _parsed(kind: str, example: Event, records: pa.Table) -> tuple[pa.Table, Mas
     """Return the rows of the regular records among those that match the template, and which records they are."""
     texts = _fields(example, records["value"])
     numbered = pc.split_pattern(texts["id"], example.id.removeprefix("KEY")[:-1], max_splits=1, reverse=True)
-    key, texts["number"] = pc.list_element(numbered, 0), pc.list_element(numbered, 1)
+    key = pc.list_element(numbered, 0)
+    texts["number"] = pc.list_element(numbered, 1)
     is_regular = _mask(pc.equal(key, texts["key"])) & _mask(pc.equal(key, records["record_key"]))
     is_regular &= _lengths(key) <= _LONGEST_KEY
 
@@ -104,7 +105,8 @@ def _parsed(kind: str, example: Event, records: pa.Table) -> tuple[pa.Table, Mas
 
 def _fields(example: Event, values: pa.ChunkedArray) -> dict[str, pa.ChunkedArray]:
     """Return the text of each field by name, without quotes."""
-    pairs, texts = pc.split_pattern(values, ","), {}
+    pairs = pc.split_pattern(values, ",")
+    texts = {}
     for n, pair in enumerate(encode(example).decode().split(",")):
         name, value = (each.strip('{"}') for each in pair.split(":"))
         before, _, after = pair.rpartition(value)

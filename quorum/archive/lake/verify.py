@@ -165,7 +165,8 @@ def _check_files(
     faults: list[LakeFault],
 ) -> None:
     files = [each for chain in chains for each in chain.files.values()]
-    total, done = sum(file.bytes for file, _ in files), 0
+    total = sum(file.bytes for file, _ in files)
+    done = 0
     faulty: dict[str, LakeFault] = {}
     reasons = pool.map(lambda each: file_fault(each[0], store.get(each[0].name)), files)
     for (file, segment), reason in zip(files, reasons, strict=True):

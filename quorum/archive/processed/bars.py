@@ -34,7 +34,9 @@ def bars_of(trades: pa.Table, interval_ns: int) -> pa.Table:
     names = pc.unique(trades["key"].cast(pa.string())).sort()
     key = pc.index_in(trades["key"].cast(pa.string()), names).to_numpy()
     columns = {name: trades[name].to_numpy() for name in TRADE_COLUMNS[1:]}
-    number, occurred, observed = columns["number"], columns["occurred_at"], columns["observed_at"]
+    number = columns["number"]
+    occurred = columns["occurred_at"]
+    observed = columns["observed_at"]
     first = np.lexsort((occurred, observed, number, key))
     is_first = np.ones(len(first), bool)
     is_first[1:] = (np.diff(key[first]) != 0) | (np.diff(number[first]) != 0)
@@ -46,7 +48,8 @@ def bars_of(trades: pa.Table, interval_ns: int) -> pa.Table:
         return SCHEMAS["bars"].empty_table()
     starts = np.flatnonzero(np.diff(opened[rows], prepend=-1) | np.diff(key[rows], prepend=-1))
     ends = np.append(starts[1:], len(rows))
-    price, size = columns["price"][rows], columns["size"][rows].tolist()
+    price = columns["price"][rows]
+    size = columns["size"][rows].tolist()
     closed = opened[rows][starts] + interval_ns
     bars = {
         "key": names.take(pa.array(key[rows][starts])).dictionary_encode(),

@@ -70,7 +70,8 @@ def build(
 
 def _bars(raw: _Raw, day: date, late: Counter[str]) -> Iterator[tuple[str, str, pa.Table]]:
     first = _first_hour(day)
-    lo, hi = first * NS_PER_HOUR, first * NS_PER_HOUR + NS_PER_DAY
+    lo = first * NS_PER_HOUR
+    hi = first * NS_PER_HOUR + NS_PER_DAY
     built: dict[str, list[pa.Table]] = {name: [] for name in INTERVALS}
     for hour in range(first - 1, first + HOURS):
         trades = _trades_of(raw, hour)
@@ -88,14 +89,16 @@ def _bars(raw: _Raw, day: date, late: Counter[str]) -> Iterator[tuple[str, str, 
 
 def _trades_of(raw: _Raw, hour: int) -> pa.Table:
     """Return the trades of an hour that were observed before its bars were published."""
-    lo, hi = hour * NS_PER_HOUR, (hour + 1) * NS_PER_HOUR
+    lo = hour * NS_PER_HOUR
+    hi = (hour + 1) * NS_PER_HOUR
     trades = pa.concat_tables([raw.trades(each) for each in (hour - 1, hour, hour + 1)])
     return trades.filter((pc.field("occurred_at") >= lo) & (pc.field("occurred_at") < hi))
 
 
 def _sentiment(raw: _Raw, day: date) -> tuple[str, str, pa.Table]:
     first = _first_hour(day)
-    lo, hi = first * NS_PER_HOUR, first * NS_PER_HOUR + NS_PER_DAY
+    lo = first * NS_PER_HOUR
+    hi = first * NS_PER_HOUR + NS_PER_DAY
     rows = [
         msgspec.structs.asdict(event)
         for hour in range(first - 1, first + HOURS)

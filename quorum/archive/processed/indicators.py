@@ -56,7 +56,8 @@ def build_indicators(store: Store, follower: Callable[[int], Follower], start: d
 
 def _with_indicators(bars: pa.Table, followers: Mapping[str, Follower]) -> pa.Table:
     prices = [bars[name].to_numpy() for name in ("open", "high", "low", "close", "volume")]
-    rows, keys = np.column_stack([*prices, bars["number"].to_numpy() // NS_PER_S]), np.array(bars["key"].to_pylist())
+    rows = np.column_stack([*prices, bars["number"].to_numpy() // NS_PER_S])
+    keys = np.array(bars["key"].to_pylist())
     values = np.empty((len(NAMES), len(rows)))
     for key, follow in followers.items():
         columns = follow(rows[keys == key])

@@ -83,7 +83,8 @@ def open_archive(
     as those in use at the time `named_at`, in ns, or else at the start. Raises ArchiveError if there is no archive, or
     if it has no row of the book's instruments.
     """
-    start, end = start_ns or ALWAYS[0], ALWAYS[1] if end_ns is None else end_ns
+    start = start_ns or ALWAYS[0]
+    end = ALWAYS[1] if end_ns is None else end_ns
     root = ArchiveRoot(path)
     stored = SessionCloses(book).stored_span(start, end)
     refused = read_refused(root, *stored)
@@ -125,7 +126,9 @@ class Archive:
         self._places = None if places == sorted(places) else np.array(places)
         self._book = book = replace(book, instruments=tuple(book.instruments[k] for k in places))
         """The book with its instruments as the rows of one moment come: those that it only reads first, then by id."""
-        self._start_ns, self._end_ns, self._closes = start_ns, end_ns, SessionCloses(book)
+        self._start_ns = start_ns
+        self._end_ns = end_ns
+        self._closes = SessionCloses(book)
         has_actions = not self._root.single_file and "actions" in self._root.folders
         known = find_files(self._root, *ALWAYS) if has_actions else files
         self.files = (*(f for f in files if f.kind != "actions"), *(f for f in known if f.kind == "actions"))
@@ -159,7 +162,8 @@ class Archive:
         with _reading_threads(2 if has_ticks else 1) as pool:
             for merged in map(coarse_bars.apply, dedup.read(lambda: merge(self._streams(pool)))):
                 rows = merged if self._places is None else merged.of(self._places[merged.instrument])
-                self.dropped, self.contradicting = dedup.dropped - dedup.contradicting, dedup.contradicting
+                self.dropped = dedup.dropped - dedup.contradicting
+                self.contradicting = dedup.contradicting
                 for lo in range(0, len(rows), batch_rows):
                     part = rows.at(slice(lo, lo + batch_rows))
                     yield Frame(self.instruments, *Columns(*part.columns), series=self._series, depth=part.depth)
@@ -220,7 +224,8 @@ class Archive:
         """First and last `observed_at` of the market rows, used to measure progress. Raises ArchiveError."""
         if not (files := self._market_files()):
             self.require_instruments()
-        lo, hi = min(file.lo for file in files), max(file.hi for file in files)
+        lo = min(file.lo for file in files)
+        hi = max(file.hi for file in files)
         edges = [extent(file) for file in files if file.lo == lo or file.hi == hi]
         times = [time for edge in edges if edge for time in edge]
         return max(self._start_ns, min(times)), min(self._end_ns, max(times))
@@ -244,11 +249,14 @@ class Archive:
 
     def unused(self) -> dict[str, list[str]]:
         """Return the traded instruments with imported data that the book does not read, by the kind of that data."""
-        root, book = self._root, self._book
+        root = self._root
+        book = self._book
         if root.single_file or catalog.FOLDER not in root.folders:
             return {}
-        held, found = catalog.read_catalog(root.opened[0]), dict[str, list[str]]()
-        extras, has_series = held.extras, may_read_series(book)
+        held = catalog.read_catalog(root.opened[0])
+        found = dict[str, list[str]]()
+        extras = held.extras
+        has_series = may_read_series(book)
         funded = {key for key, kinds in extras.items() if "funding" in kinds}
         if funded.isdisjoint(self.instruments) and (stray := sorted(funded - held.definitions.keys())):
             found["funding without prices"] = stray
@@ -305,7 +313,8 @@ class Archive:
         found = file_sequences(self._market_files())
         most = min(READ_ROWS, ROWS_PER_INSTRUMENT * len(self.instruments))
         read_rows = min(most, BUFFERED_ROWS // min(len(found) or 1, MOST_SHARES) + 1)
-        closes, span = self._closes, (self._start_ns, self._end_ns)
+        closes = self._closes
+        span = (self._start_ns, self._end_ns)
         return [
             RowStream(files[0].lo - closes.reach_ns, closes.apply(self._read_ahead(files, read_rows, pool), *span))
             for files in found

@@ -35,7 +35,8 @@ SAME_ACTION_NS = 4 * NS_PER_DAY
 """Two sources may date one action this far apart: LEAN names the last day before it, and holidays may follow."""
 AROUND_NS = 35 * NS_PER_DAY
 """How far from a split the prices are searched that show it."""
-SILENCE_NS, SILENT_BARS = 7 * NS_PER_DAY, 3
+SILENCE_NS = 7 * NS_PER_DAY
+SILENT_BARS = 3
 """Time, and number of missing bars, after which an instrument whose prices never resume is taken as delisted."""
 EAST_NS = 14 * NS_PER_HOUR
 """Most by which a day begins earlier at an exchange than in UTC."""
@@ -79,8 +80,12 @@ class ArchivedActions:
         `files` may go beyond `span`: earlier renames and later splits tell what the prices in it are.
         Raises ArchiveError if two instruments would become one.
         """
-        self._book, self._reports, self._closes = book, reports, SessionCloses(book)
-        self._span, self._named_at, self._calendars = span, named_at, calendars(book)
+        self._book = book
+        self._reports = reports
+        self._closes = SessionCloses(book)
+        self._span = span
+        self._named_at = named_at
+        self._calendars = calendars(book)
         self._prices = [file for file in files if file.kind in MARKET_KINDS]
         self._are_daily = all(file.name.endswith(shared_file("bars")) for file in self._files(*span))
         silence = max(SILENCE_NS, SILENT_BARS * book.features.bar_s * NS_PER_S)
@@ -140,7 +145,8 @@ class ArchivedActions:
                         f"{event.key} became {event.symbol} on {_day(event)}, and the book lists both;"
                         " keep only the first, which a replay follows"
                     )
-                name, rest = name._replace(until=at), [e for e in events if at <= e.occurred_at < at + EAST_NS]
+                name = name._replace(until=at)
+                rest = [e for e in events if at <= e.occurred_at < at + EAST_NS]
                 if all(each.symbol != name.key for each in rest):  # or else they are those of the id's next owner
                     yield from (replace(e, key=event.symbol) for e in rest if e.action in ("split", "dividend"))
                 if not is_listed:
@@ -183,7 +189,8 @@ class ArchivedActions:
 
     def _chosen(self, place: int) -> list[CorporateActionTaken]:
         """Return one instrument's actions in the span, with dividends per share of its prices."""
-        key, kept = self._book.instruments[place].id, list[CorporateActionTaken]()
+        key = self._book.instruments[place].id
+        kept = list[CorporateActionTaken]()
         told = [each for each in self._found[place] if self._span[0] <= each.observed_at < self._span[1]]
         included, unchecked = self._judge_splits(place) if told else ([], [])
         for event in sorted(told, key=lambda each: not self._is_beside(each)):
@@ -210,7 +217,8 @@ class ArchivedActions:
 
     def _judge_splits(self, place: int) -> tuple[list[CorporateActionTaken], list[CorporateActionTaken]]:
         """Return the splits that an instrument's prices are adjusted for, and those of which they do not tell."""
-        told, splits = self._found[place], list[CorporateActionTaken]()
+        told = self._found[place]
+        splits = list[CorporateActionTaken]()
         for event in sorted((e for e in told if e.action == "split"), key=lambda each: not self._is_beside(each)):
             splits += [] if any(_is_same(each, event) for each in splits) else [event]
         shown, included, unclear, unchecked = (list[CorporateActionTaken]() for _ in range(4))
@@ -229,7 +237,8 @@ class ArchivedActions:
                 )
             (shown if is_shown else included).append(split)
         for split in unclear:
-            gap, prices = self._gaps[split.id], {each.prices for each in self._price_sources(split)}
+            gap = self._gaps[split.id]
+            prices = {each.prices for each in self._price_sources(split)}
             if gap.open and not shown and (included or "unadjusted" in prices):  # such a file tells its own actions
                 included.append(split)
             elif (gap.before or not gap.open) and (included or not shown):
@@ -267,7 +276,8 @@ class ArchivedActions:
         for event in self.events:
             if event.action == "dividend":
                 payers.setdefault(_source_of(event), set()).add(event.key)
-        listed, keys = max(payers.values(), key=len, default=set()), [each.id for each in self._book.instruments]
+        listed = max(payers.values(), key=len, default=set())
+        keys = [each.id for each in self._book.instruments]
         if 2 * len(listed) > len(keys):  # a list with the dividends of most of a book shows that the rest pay none
             for key in sorted(set(keys) - listed):
                 self._noted.setdefault(key, {}).setdefault("dividends", [])
@@ -287,7 +297,8 @@ class ArchivedActions:
 
     def _price_sources(self, event: CorporateActionTaken) -> list[ImportReport]:
         """Return the imports of the bars around a split or a dividend, which may show whether they are adjusted."""
-        reports, at = self._sources.get(event.key, ()), utc(event.observed_at)
+        reports = self._sources.get(event.key, ())
+        at = utc(event.observed_at)
         return [each for each in reports if each.first <= at < each.last and event.action in ("split", "dividend")]
 
     def _is_beside(self, event: CorporateActionTaken) -> bool:
@@ -327,7 +338,8 @@ class ArchivedActions:
             return PriceGap(before)
         is_inside = bool(first.kind[0] == BAR and first.values[0, 5] > NS_PER_DAY)
         if is_inside and not self._is_beside(event):  # a column beside such bars tells no date
-            calendar, length = self._calendars[first.instrument[0]], first.values[:, 5].astype(np.int64)
+            calendar = self._calendars[first.instrument[0]]
+            length = first.values[:, 5].astype(np.int64)
             opens = (
                 calendar.trading_span(first.number, first.occurred_at, length)[0]
                 if calendar
@@ -343,7 +355,8 @@ class ArchivedActions:
         files = {file: None for at in times.tolist() for file in self._files(at, at + NS_PER_DAY)}
         known_at: dict[tuple[str, int], int] = {}
         for rows in (each for file in files if file.kind == "bars" for each in self._rows(file, *ALWAYS)):
-            first, end = times.searchsorted(rows.occurred_at), times.searchsorted(rows.observed_at)
+            first = times.searchsorted(rows.occurred_at)
+            end = times.searchsorted(rows.observed_at)
             is_newest = rows.observed_at - rows.occurred_at < rows.values[:, 5]
             for row in np.flatnonzero((first < end) & is_newest).tolist():
                 for at in times[first[row] : end[row]].tolist():
@@ -359,7 +372,9 @@ class ArchivedActions:
     @cached_property
     def _ends(self) -> tuple[int, dict[int, int]]:
         """The time of the last price and, if all are daily bars, when each instrument has been silent for too long."""
-        end, silent_at, span = 0, dict[int, int](), (self._silences_from, self._span[1])
+        end = 0
+        silent_at = dict[int, int]()
+        span = (self._silences_from, self._span[1])
         for file in self._files(*span)[::-1]:
             if file.hi > end or (self._are_daily and len(silent_at) < len(self._book.instruments)):
                 for rows in list(self._rows(file, *span))[::-1]:
@@ -370,11 +385,13 @@ class ArchivedActions:
 
     def _assumed(self, kept: list[CorporateActionTaken]) -> Iterator[CorporateActionTaken]:
         """Yield a delisting for each instrument whose imported daily bars end while those of the others go on."""
-        instruments, start = self._book.instruments, self._span[0]
+        instruments = self._book.instruments
+        start = self._span[0]
         end, silent_at = self._ends if self._are_daily and len(instruments) > 1 else (0, {})
         ended = {each.key for each in kept if each.action in DELISTINGS}
         for k, own in self._found.items():
-            key, at = instruments[k].id, max(silent_at.get(k, end), start)
+            key = instruments[k].id
+            at = max(silent_at.get(k, end), start)
             has_ended = key in ended or any(
                 e.action in DELISTINGS and self._silences_from <= e.observed_at < start for e in own
             )

@@ -71,7 +71,8 @@ def _ranked(sequence: Sequence[SourceFile], keys: frozenset[str] | None) -> Iter
 
 
 def _events(file: SourceFile, keys: frozenset[str] | None) -> Iterator[Event]:
-    last_at, row = file.lo, 0
+    last_at = file.lo
+    row = 0
     for table in tables(file):
         for record in table.to_pylist():
             row += 1

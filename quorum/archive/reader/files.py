@@ -113,7 +113,10 @@ class SourceFile:
             ranges = [(0, self.size)]
             if self.form == "parquet" and self.size > SMALL_BYTES:
                 found = spans(footer(opened, self.size), with_depth(COLUMNS[self.kind]).names, row_filter)
-                ranges = [] if not found else found[0] if self.size > WHOLE_BYTES else ranges
+                if not found:
+                    ranges = []
+                elif self.size > WHOLE_BYTES:
+                    ranges = found[0]
             opened.fetch(ranges)
 
 
@@ -334,7 +337,8 @@ def _conforming(file: SourceFile, table: pa.Table, row: int) -> pa.Table:
 
 
 def _column(file: SourceFile, table: pa.Table, field: pa.Field, row: int) -> pa.ChunkedArray | pa.Array:
-    name, kind = field.name, _plain(field.type)
+    name = field.name
+    kind = _plain(field.type)
     if name not in table.column_names:
         if name in OPTIONAL:
             return pa.array([OPTIONAL[name]] * table.num_rows, kind)

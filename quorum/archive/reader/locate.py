@@ -143,7 +143,8 @@ def _single_file(root: Place) -> list[SourceFile]:
 
 def _of_store(root: ArchiveRoot, period: Times, only: Collection[str]) -> list[SourceFile]:
     """List the files of all topics in an archive. Topics of a bucket are listed in parallel."""
-    (store, files), names = root.opened, root.folders
+    store, files = root.opened
+    names = root.folders
     base = f"{LAKE}/" if LAKE in names else ""
     topics = sorted(set(TOPIC_FOLDERS.values()))
     held = set(store.level(base)[0]) if base else set(names)
@@ -175,7 +176,8 @@ def _source(
 ) -> SourceFile:
     """Describe a listed file; `name` is its path relative to the archive."""
     path, mirror = (files / listed.key, None) if isinstance(files, Path) else (Path(name), files.object(listed))
-    form, of_lake = _form(f"{store.where}/{listed.key}"), name != listed.key
+    form = _form(f"{store.where}/{listed.key}")
+    of_lake = name != listed.key
     return SourceFile(path, name, kind, form, *bounds, mirror, of_lake)
 
 

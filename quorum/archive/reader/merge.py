@@ -103,7 +103,8 @@ class Deduplicator:
     """
 
     def __init__(self, instruments: tuple[str, ...], *, of_lake: bool = False) -> None:
-        self.instruments, self._of_lake = instruments, of_lake
+        self.instruments = instruments
+        self._of_lake = of_lake
         self.dropped = self.contradicting = 0
         self._distance = min(NEIGHBOURHOOD_ROWS, REMEMBERED_ROWS // len(instruments))
         self._recent: dict[int, _Recent] = defaultdict(_Recent)
@@ -115,7 +116,8 @@ class Deduplicator:
         with many instruments, no ids are remembered until that order breaks; the earlier batches are then read once
         more.
         """
-        remaining, last = batches(), (-1, -1)
+        remaining = batches()
+        last = (-1, -1)
         for passed, rows in enumerate(remaining if len(self.instruments) >= MANY_INSTRUMENTS else ()):
             steps = np.diff(rows.number, prepend=last[0])
             if not ((steps > 0) | ((steps == 0) & (np.diff(rows.instrument, prepend=last[1]) > 0))).all():
@@ -131,7 +133,8 @@ class Deduplicator:
         """Return the rows without duplicates. Raises ArchiveError if two rows with the same id differ."""
         duplicates = []
         for code, which in _by_series(rows):
-            numbers, recent = rows.number if rows.run >= 0 else rows.number[which], self._recent[code]
+            numbers = rows.number if rows.run >= 0 else rows.number[which]
+            recent = self._recent[code]
             is_rising = rows.run >= 0 or (numbers[1:] > numbers[:-1]).all()
             if not is_rising or numbers[0] <= recent.highest:
                 duplicates += self._compare(rows, which, concat(recent.parts) if recent.parts else None).tolist()
@@ -148,10 +151,12 @@ class Deduplicator:
         past = 0 if recent is None else len(recent)
         both = here if recent is None else concat([recent, here])
         order = np.argsort(both.number, kind="stable")
-        earlier, later = order[:-1], order[1:]
+        earlier = order[:-1]
+        later = order[1:]
         same = both.number[earlier] == both.number[later]
         same &= (later - earlier <= self._distance) & (later >= past)
-        earlier, later = earlier[same], later[same]
+        earlier = earlier[same]
+        later = later[same]
         differ = (both.values[earlier] != both.values[later]).any(axis=1)
         differ |= both.occurred_at[earlier] != both.occurred_at[later]
         if both.depth is not None:

@@ -71,7 +71,8 @@ def counted(refused: Collection[Refused], instruments: Collection[str]) -> dict[
 
 
 def _offsets(file: SourceFile, refused: Collection[Refused]) -> frozenset[int]:
-    topic, partition = TOPIC_FOLDERS.get(file.kind), file.name.rpartition("/")[2].split("-")[1:2]
+    topic = TOPIC_FOLDERS.get(file.kind)
+    partition = file.name.rpartition("/")[2].split("-")[1:2]
     return frozenset(
         each.offset
         for each in refused
@@ -91,7 +92,8 @@ def _events(files: Sequence[SourceFile]) -> Iterator[Event]:
 
 def _refused(letter: RecordRefused) -> Refused | None:
     """Parse a dead letter. Return None if it does not refer to a record of a topic, or if that record is valid."""
-    reason, place = reason_class(letter.reason), letter.position.split("/")
+    reason = reason_class(letter.reason)
+    place = letter.position.split("/")
     if reason == UNKNOWN_KEY or len(place) != 3 or not (place[1] + place[2]).isdecimal():  # noqa: PLR2004
         return None
     try:

@@ -82,7 +82,8 @@ def groups(metadata: pq.FileMetaData, row_filter: RowFilter) -> list[RowGroup]:
     found = []
     after = 0
     for place, (rows, keys, times) in enumerate(bounds):
-        row, after = after, after + rows
+        row = after
+        after = after + rows
         wanted = row_filter.keys
         if keys and wanted and keys[0] not in wanted and not any(keys[0] <= key <= keys[1] for key in wanted):
             continue
@@ -146,7 +147,9 @@ def read(
         if opened:
             opened.prefetch([piece for group in after for piece in ranges[group]])
             opened.fetch([piece for group in step for piece in ranges[group]])
-        key, row, places = step[0].key, step[0].row, [group.place for group in step]
+        key = step[0].key
+        row = step[0].row
+        places = [group.place for group in step]
         options = {"columns": [name for name in names if key is None or name != "key"], "use_threads": False}
         if sum(group.rows for group in step) <= rows:
             tables: Iterable[pa.Table] = [source.read_row_groups(places, **options)]
@@ -164,13 +167,15 @@ def as_tables(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.Table]:
 
 def in_batches(items: Iterable[T], size_of: Callable[[T], int], size: int) -> Iterator[list[T]]:
     """Split items into lists, each of which ends with the item that brings it to `size`."""
-    batch, filled = [], 0
+    batch = []
+    filled = 0
     for item in items:
         batch.append(item)
         filled += size_of(item)
         if filled >= size:
             yield batch
-            batch, filled = [], 0
+            batch = []
+            filled = 0
     if batch:
         yield batch
 

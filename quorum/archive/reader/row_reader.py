@@ -69,7 +69,8 @@ class RowReader:
         Small files are converted and checked together, because a call costs far more than a row. Raises ArchiveError at
         the first invalid row.
         """
-        last_at, (_, start_ns, end_ns) = 0, self.row_filter
+        last_at = 0
+        _, start_ns, end_ns = self.row_filter
         for pieces in in_batches((piece for file in files for piece in self._pieces(file, read_rows)), len, read_rows):
             rows = _checked(pieces, last_at, self.instruments)
             last_at = rows.observed_at.item(-1)
@@ -130,7 +131,8 @@ def _checked(pieces: Sequence[_Piece], last_at: int, instruments: Sequence[str])
         columns[DEPTH.name] = np.array([b"" if each is None else each.tobytes() for each in depths], object)
     times = columns["observed_at"]
     starts = np.cumsum([0, *(len(piece) for piece in pieces)])
-    first, last = times[starts[:-1]], times[starts[1:] - 1]
+    first = times[starts[:-1]]
+    last = times[starts[1:] - 1]
     is_early = first < [piece.file.lo for piece in pieces]
     is_late = last >= [piece.file.hi for piece in pieces]
     if (is_early | is_late).any():
@@ -157,17 +159,23 @@ def _to_numpy(column: pa.ChunkedArray) -> Numbers:
 
 def _rows(kind: str, pieces: Sequence[_Piece], columns: Columns) -> Rows:
     """Arrange validated columns in the layout of a frame, and note whether they are a run; see `Rows.run`."""
-    number, code, one, run = columns["number"], _KINDS[kind], pieces[0].instrument, -1
+    number = columns["number"]
+    code = _KINDS[kind]
+    one = pieces[0].instrument
+    run = -1
     # Arrow's allocator reuses memory pages. New pages would be zeroed first, which takes longer than filling them.
     values = np.frombuffer(pa.allocate_buffer(len(number) * WIDTH * 8)).reshape(-1, WIDTH)
     _interleave(values, [columns[name] for name in _VALUES[kind]])
     if isinstance(one, int) and all(isinstance(each.instrument, int) and each.instrument == one for each in pieces):
-        instrument, interval_ns = constant(one, len(number)), int(values[0, 5])
+        instrument = constant(one, len(number))
+        interval_ns = int(values[0, 5])
         if (code != BAR or (values[:, 5] == interval_ns).all()) and (number[1:] > number[:-1]).all():
             run = series_code(code, one, interval_ns)
     else:
         instrument = np.concatenate([np.broadcast_to(each.instrument, len(each)) for each in pieces])
-    occurred_at, observed_at, depth = columns["occurred_at"], columns["observed_at"], columns.get(DEPTH.name)
+    occurred_at = columns["occurred_at"]
+    observed_at = columns["observed_at"]
+    depth = columns.get(DEPTH.name)
     return Rows(constant(code, len(number)), instrument, number, occurred_at, observed_at, values, run, depth)
 
 

@@ -29,7 +29,8 @@ def may_read_series(book: Book) -> bool:
     names_one = any(slot.is_expression and "series" in slot.name for slot in book.slots)
     if book.has_tools or names_one or book.shows("fundamentals"):
         return True
-    return not isinstance(rule := book.strategy.rule, str) and ("columns" in rule.source or "series" in rule.source)
+    rule = book.strategy.rule
+    return not isinstance(rule, str) and ("columns" in rule.source or "series" in rule.source)
 
 
 def read_series(files: Iterable[SourceFile], instruments: tuple[str, ...], end_ns: int) -> dict[str, Published]:

@@ -53,11 +53,13 @@ class SessionCloses:
         yield from held
 
     def _moved(self, bars: Rows) -> Rows:
-        shifts, is_new = np.zeros(len(bars), np.int64), np.arange(len(bars)) == 0
+        shifts = np.zeros(len(bars), np.int64)
+        is_new = np.arange(len(bars)) == 0
         times = bars.number, bars.occurred_at, bars.values[:, 5].astype(np.int64)
         for column in times:  # the bars of a universe share their times, which are looked up once
             is_new[1:] |= column[1:] != column[:-1]
-        (starts, ends, lengths), places = (column[is_new] for column in times), is_new.cumsum() - 1
+        starts, ends, lengths = (column[is_new] for column in times)
+        places = is_new.cumsum() - 1
         for calendar, is_member in self._members.items():
             opens, closes = calendar.trading_span(starts, ends, lengths)
             moves = np.where((opens < closes) & (np.abs(closes - ends) <= self.reach_ns), closes - ends, 0)

@@ -188,7 +188,8 @@ def dataset(store: Store, table: SqlTable) -> ds.Dataset:
     schema = scanned_schema(table)
     if not listed:
         return ds.dataset(schema.empty_table())
-    parquet, files = ds.ParquetFileFormat(), None
+    parquet = ds.ParquetFileFormat()
+    files = None
     if isinstance(store, FolderStore):
         files = fs.SubTreeFileSystem(str(Path(store.where).resolve()), fs.LocalFileSystem())
     fragments = [

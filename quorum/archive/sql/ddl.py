@@ -14,7 +14,8 @@ from quorum.archive.sql.tables import FOLDER_TYPES, SqlTable, folder_tables, sql
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.errors import StoreError
 
-FIRST_YEAR, LAST_YEAR = 2009, 2040
+FIRST_YEAR = 2009
+LAST_YEAR = 2040
 """Years in which Athena looks for partitions, from bitcoin's first year on."""
 _TYPES = {
     pa.string(): "string",

@@ -124,7 +124,8 @@ def _fields(record: type[msgspec.Struct]) -> tuple[inspect.Field, ...]:
 
 def _value(field: inspect.Field, parent: str = "$") -> str:
     """Return a field as an SQL expression over the event's JSON."""
-    kind, path = _bare(field.type), f"{parent}.{field.name}"
+    kind = _bare(field.type)
+    path = f"{parent}.{field.name}"
     if isinstance(kind, inspect.StructType):
         parts = ", ".join(f'"{part.name}" := {_value(part, path)}' for part in kind.fields)
         return f"CASE WHEN json_type(event, '{path}') = 'OBJECT' THEN struct_pack({parts}) END"

@@ -124,7 +124,9 @@ def print_comparison(compared: RunComparison) -> None:
     rows = []
     for pair in compared.metrics:
         metric = SHOWN_METRICS[pair.metric]
-        label, unit, change = metric.label, metric.unit, pair.difference or 0
+        label = metric.label
+        unit = metric.unit
+        change = pair.difference or 0
         size = f"{number(abs(change))} points" if unit == "%" else measured(abs(change), unit)
         difference = ("+" if change > 0 else MINUS) + size if change else ""
         rows.append((label, measured(pair.a, unit), measured(pair.b, unit), difference))

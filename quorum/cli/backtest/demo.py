@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 OUT = Path("out") / "demo"
 NEWS_PER_DAY = 4
 """Half the usual number if bars are long, because reading texts then takes most of the time."""
-DAYS, DAYS_WITH_MODEL = 91, 20
+DAYS = 91
+DAYS_WITH_MODEL = 20
 
 
 def demo(
@@ -106,11 +107,13 @@ def _introduce(book: Book, archive: Path, cassette: Path, *, yes: bool) -> None:
     from quorum.reports.measures.answer_coverage import in_words
     from quorum.schemas.events.verdicts import VerdictGiven
 
-    (name,), known = book.asked, load_asked(cassette)
+    (name,) = book.asked
+    known = load_asked(cassette)
     left = missing(book, ArchiveSpan(archive, None, None), known.recorded, known, lambda _: None, threading.Event())
     if not left:
         return
-    cost, endpoint = estimate_of(book, name, left, known.recorded), book.models[name].endpoint
+    cost = estimate_of(book, name, left, known.recorded)
+    endpoint = book.models[name].endpoint
     with interruptible(), Recording(book, cassette, "demo") as recording:
         if cost.worst_usd:
             likely = f"${cost.likely_usd:,.2f}"

@@ -246,7 +246,8 @@ def _print_orders(run: Path, voter: str, silent: list[str], archive: str | None,
     from quorum.reports.pages.voter_earnings import ORDER_HEADINGS
     from quorum.research.earnings.shares import step_of
 
-    finished, replays = Finished.read(run), 2 + bool(silent)
+    finished = Finished.read(run)
+    replays = 2 + bool(silent)
     with fetch_progress(f"{replays} replays", replays) as advance:
         step = step_of(finished, voter, silent, place_of(archive) if archive else None, advance)
     if as_json:

@@ -34,7 +34,8 @@ def run_matrix(
     Exits with code 1 if a backtest failed.
     """
     plan = load_plan(matrix, overrides)
-    folds, folder = folds_of(plan), out or Path("runs") / f"{matrix.stem}-experiment"
+    folds = folds_of(plan)
+    folder = out or Path("runs") / f"{matrix.stem}-experiment"
     cassette = matrix.parent / plan.matrix.cassette if plan.matrix.cassette else folder / "cassette"
     if (rows := count_rows(plan, folds)) > MAX_ROWS:
         raise BookError(f"{matrix}: {rows:,} rows exceed the limit of {MAX_ROWS:,}; use fewer values, or a search")
@@ -80,7 +81,8 @@ def _estimate(plan: ExperimentPlan, folds: Folds, cassette: Path) -> None:
 
 def _print(summary: ExperimentSummary) -> None:
 
-    metrics, best = shown_metrics(summary), summary.ranking[:SHOWN]
+    metrics = shown_metrics(summary)
+    best = summary.ranking[:SHOWN]
     rows = []
     for rank, one in enumerate(best, start=1):
         figures = (measured(one.metrics.get(metric.name), metric.unit) for metric in metrics)

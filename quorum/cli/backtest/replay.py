@@ -121,8 +121,10 @@ def replay(
         from quorum.replay.settings import BacktestOptions
         from quorum.storage.book.files import cassette_of, load_book, run_folder
 
-        span, read = parse_span(start, end), load_book(book, overrides, archive)
-        folder, pace = out or run_folder(read, book, overrides), parse_speed(speed)
+        span = parse_span(start, end)
+        read = load_book(book, overrides, archive)
+        folder = out or run_folder(read, book, overrides)
+        pace = parse_speed(speed)
         own = None if cassette or verdicts or engine != "local" else cassette_of(read, book)
         output = {"out": folder, "speed": pace, "report": report, "log": log}
         settings = BacktestOptions.of(read, book, archive, span, verdicts, cassette=cassette or own, **output)

@@ -88,7 +88,8 @@ def _print_summary(book: Book, summary: Summary | Unlogged, folder: Path) -> Non
         remarks = result.remarks
     print_caveats(remarks.caveats)
     say(*remarks.other_caveats, *remarks.assumptions)
-    timing, digest = summary.timing, summary.log_sha256 and f", log_sha256 {summary.log_sha256}"
+    timing = summary.timing
+    digest = summary.log_sha256 and f", log_sha256 {summary.log_sha256}"
     speed = f"{timing['replayed_s']} s ({timing['events_per_s']:,} events/s)"
     say(f"{summary.run['journal_entries']:,} events in {speed}{digest}")
     if summary.log != "full":

@@ -58,7 +58,8 @@ def open_original(source: str, book: str, archive: str | None) -> Iterator[Origi
                 f"{source}: the lake of an embedded log cannot be backtested; name market data with --archive"
             )
         *_, newest = (run := RunDir(folder)).events(BOOKS, BookChanged)
-        settings, place = book_of(newest.settings), place_of(archive or source)
+        settings = book_of(newest.settings)
+        place = place_of(archive or source)
         require_checked(settings, folder)
         settings = changed_book(settings, WhatIfChange())  # the lake may be a stranger's
         check_code(settings)
@@ -101,7 +102,8 @@ def what_if(
         if not force:
             inputs.check_replaceable(book)
         completed(book, replace(inputs, report=out is not None))
-        compared, answers = compare_runs(run, inputs.out, PAGE), answers_of(Finished.read(inputs.out))
+        compared = compare_runs(run, inputs.out, PAGE)
+        answers = answers_of(Finished.read(inputs.out))
     if as_json:
         print_json({"answers": answers, "comparison": compared})
         return

@@ -37,11 +37,13 @@ def answer(
         timeline = _followed(book.removeprefix("live:"), since or (at or time.time_ns()) - NS_PER_DAY)
     else:
         timeline = _replayed(path, archive, overrides, at) if is_file else read_timeline(open_run(path).root)
-    begin, end = timeline.time_at(timeline.first_seq), timeline.now
+    begin = timeline.time_at(timeline.first_seq)
+    end = timeline.now
     if (at is not None and not begin <= at <= end) or (since or 0) > end:
         raise QuorumError(f"the log of {book} covers {moment(begin)} to {moment(end)} UTC; choose a time in between")
     if at is None and not is_live:  # a replay's clock runs on after its data, where every price is stale
-        since, at = since or begin, max((prices.times.item(-1) for prices in timeline.market.values()), default=end)
+        since = since or begin
+        at = max((prices.times.item(-1) for prices in timeline.market.values()), default=end)
     return why_not(timeline, timeline.last_seq if at is None else timeline.seq_at(at), since, each=each)
 
 
@@ -71,7 +73,8 @@ def _followed(name: str, since: int) -> Timeline:
     if name not in follower.timelines:
         known = f"live books: {', '.join(follower.timelines) or 'none'}"
         raise QuorumError(follower.unreadable.get(name, f"{name!r} is neither a run nor a live book; {known}"))
-    timeline, state = follower.timelines[name], follower.overview.books[name].state(now)
+    timeline = follower.timelines[name]
+    state = follower.overview.books[name].state(now)
     if state in ("behind", "no worker", "no venue"):
         timeline.caveats.insert(0, f"The book cannot trade now, because its state is “{state}”; see `quorum status`.")
     timeline.caveats[:0] = [f"{reason}." for reason in follower.overview.books[name].held_back]

@@ -15,11 +15,13 @@ def write_bundled(folder: Path) -> None:
 
     Existing files are kept, with a remark if they differ from the originals.
     """
-    files, written = bundled_files(folder.name), 0
+    files = bundled_files(folder.name)
+    written = 0
     if links := sorted({x for name in files for part in name.parents[:-1] if (x := folder.parent / part).is_symlink()}):
         raise QuorumError(f"{links[0]}: is a link, so the files would land elsewhere; remove it, or use another folder")
     for name, original in files.items():
-        target, content = folder.parent / name, original.read_bytes()
+        target = folder.parent / name
+        content = original.read_bytes()
         target.parent.mkdir(parents=True, exist_ok=True)
         try:
             with target.open("xb") as file:  # also refuses a symbolic link

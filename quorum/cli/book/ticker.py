@@ -55,7 +55,8 @@ def write_ticker_book(file: Path, name: str, request: TickerOptions, *, force: b
     Raises QuorumError, and then writes no book.
     """
     check_new_book(file, force=force)
-    ticker, span = parse_ticker(request.ticker), _span(request.start, request.end, DEFAULT_NS)
+    ticker = parse_ticker(request.ticker)
+    span = _span(request.start, request.end, DEFAULT_NS)
     settings: dict[str, Any] = {
         "name": name,
         "archive": f"archives/{name}",
@@ -85,7 +86,8 @@ def write_ticker_book(file: Path, name: str, request: TickerOptions, *, force: b
 def download_only_prices(file: Path, name: str, request: TickerOptions, *, force: bool) -> tuple[str, list[str]]:
     """Download daily prices into archives/NAME beside the file, and return that archive and its instruments."""
     check_new_book(file, force=force)
-    ticker, span = parse_ticker(request.ticker), _span(request.start, request.end, PRICES_ONLY_NS)
+    ticker = parse_ticker(request.ticker)
+    span = _span(request.start, request.end, PRICES_ONLY_NS)
     archive = file.parent / "archives" / name
     with interruptible("repeat the command to resume"):
         found = download_prices(ticker, span, archive)
@@ -134,7 +136,9 @@ class _Download:
     """The downloads of one book, and the report on them."""
 
     def __init__(self, ticker: Ticker, span: Span, archive: Path) -> None:
-        self._ticker, self._span, self.archive = ticker, span, archive
+        self._ticker = ticker
+        self._span = span
+        self.archive = archive
         self.report: list[Line] = []
 
     def prices(self, ticker: Ticker) -> tuple[str, str]:
@@ -162,7 +166,9 @@ class _Download:
 
     def news(self, sources: Sequence[str], instrument: str, called: str) -> None:
         """Download the news. Raises ArchiveError if no source has any."""
-        subject, (since, until), count = NewsSubject(self._ticker.base, called, self._ticker.is_coin), self._span, 0
+        subject = NewsSubject(self._ticker.base, called, self._ticker.is_coin)
+        since, until = self._span
+        count = 0
         for source in sources:
             with fetch_progress(f"news from {source}", until - since) as progress:
                 found = download_news(source, subject, self.archive, instrument, self._span, progress)

@@ -27,7 +27,8 @@ def import_documents(paths: list[Path], into: Path, stated: tuple[str, ...], mod
     documents = [kept for each in read if (kept := screened(each, tell)).passages]
     if not documents:
         raise ArchiveError(f"{paths[0]}: has no usable document; nothing was written")
-    times, passages = sorted(each.known_at for each in documents), sum(len(each.passages) for each in documents)
+    times = sorted(each.known_at for each in documents)
+    passages = sum(len(each.passages) for each in documents)
     span = " to ".join(dict.fromkeys(map(moment, (times[0], times[-1]))))
     say(f"documents: {len(documents):,}, passages: {passages:,}, known from {span} UTC")
     used = model or (Library(into / LIBRARY).model if (into / LIBRARY).is_file() else "")

@@ -105,7 +105,8 @@ def download(
     from quorum.schemas.base import NS_PER_MIN
 
     now_ns = time.time_ns()
-    since_ns, until_ns = parse_time(since), parse_time(until)
+    since_ns = parse_time(since)
+    until_ns = parse_time(until)
     settled_ns = (now_ns // NS_PER_MIN - SETTLED_MIN) * NS_PER_MIN
     exchange = _source(what, exchange)
     for option, is_unused in {

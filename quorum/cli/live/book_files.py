@@ -47,5 +47,6 @@ def load_live_book(path: Path, overrides: Sequence[str] | None, *, is_simulated:
 
 def _sections(settings: dict[str, Any], additions: dict[str, float]) -> str:
     """Return the YAML of the sections that get additions, with all that they already state."""
-    completed, names = with_values(settings, additions), (path.partition(".")[0] for path in additions)
+    completed = with_values(settings, additions)
+    names = (path.partition(".")[0] for path in additions)
     return yaml.safe_dump(msgspec.to_builtins({name: completed[name] for name in names}), sort_keys=False)

@@ -94,7 +94,8 @@ def apply(
 
 def _send_all(requests: Sequence[Command], wait_s: float) -> None:
     """Send requests in turn. One that is slow only sets the exit code; after any other failure, name those left."""
-    code, left = 0, list(requests)
+    code = 0
+    left = list(requests)
     try:
         while left:
             try:
@@ -150,7 +151,8 @@ def _write_code(book: str, out: Path) -> None:
     if not files:
         raise QuorumError(f"no book {book!r} has run a Python file; `quorum status` shows the running books")
     for code in files:
-        path, source = out / _path_of(code), code.source.encode()
+        path = out / _path_of(code)
+        source = code.source.encode()
         if path.exists() and path.read_bytes() != source:
             raise QuorumError(f"{path}: already exists with different content; choose another folder with --code")
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -295,7 +297,8 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
     running = {book.name: book for book in registry.books}
     changed = []
     for book in books:
-        before, is_embedded = running.get(book.name), isinstance(event_log, EmbeddedLog)
+        before = running.get(book.name)
+        is_embedded = isinstance(event_log, EmbeddedLog)
         files = f" with {', '.join(map(str, book.code))}" if book.code else ""
         lines = [f"  new book; it will start{files}"] if before is None else list(effects(event_log, before, book))
         if book.name in lost:

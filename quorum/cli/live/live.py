@@ -187,7 +187,8 @@ def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> N
     from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.ops.command_signing import signed
 
-    event_log, registry = service.event_log, service.registry
+    event_log = service.event_log
+    registry = service.registry
     running = {book.name for book in registry.books}
     changed = edits_of(event_log, registry, starts)
     confirm_changes([book for book in changed if book.name in running], yes=yes)

@@ -58,7 +58,8 @@ class Terminal:
         """Print the events after journal record `seq`. `on_status` gets each status before anything is printed."""
         self._console = Console(highlight=False)
         self._live = Live(console=self._console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
-        self._seq, self._on_status = seq, on_status
+        self._seq = seq
+        self._on_status = on_status
         self._stages: dict[str, list[Stage]] = {}
         self._state = ""
         self._stops: dict[str, str] = {}
@@ -107,7 +108,8 @@ class Terminal:
                         [event.observed_at, *(each.until for each in timeline.up_to(event.seq, 1, (BacklogFound,)))]
                     )
                     self._print(f"{moment(at)}  Canceling the entry in {event.key}: {event.reason}")
-            self._seq, state = max(seq, self._seq), timeline.state_at(seq)
+            self._seq = max(seq, self._seq)
+            state = timeline.state_at(seq)
             waits = why_not(timeline, seq, state.at + 1).instruments
             if self._console.is_terminal:
                 panel = Group(Text(), *_heading(status), *_panel(timeline, state, status, waits))
@@ -124,7 +126,9 @@ class Terminal:
             self._print(f"  {name}: {_sentences(waits[name])}")
         for name, text in sorted(stops.items() - self._stops.items()):
             self._print(f"  {name}: {text}")
-        self._state, self._stages, self._stops = status.state, stages, stops
+        self._state = status.state
+        self._stages = stages
+        self._stops = stops
 
     def _print(self, line: str) -> None:
         if self._console.is_terminal:

@@ -164,15 +164,18 @@ def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -
     """
     kinds = [kind] if kind else list(APPROVALS)
     if is_run:
-        trades, texts = [], _undecided_texts(Path(book)) if "text" in kinds else []
+        trades = []
+        texts = _undecided_texts(Path(book)) if "text" in kinds else []
     else:
         view = _view(book, kinds)
-        trades, texts = view.waiting(time.time_ns()), view.to_review(time.time_ns())
+        trades = view.waiting(time.time_ns())
+        texts = view.to_review(time.time_ns())
     if not as_json:  # before the lessons, which take longer and may be unreadable
         say(*(f"trade  {trade_line(each, time.time_ns())}" for each in trades))
         say(*(f"text   {text_line(each)}" for each in texts))
         sys.stdout.flush()
-    history, only_lessons = None, kind == "lesson"
+    history = None
+    only_lessons = kind == "lesson"
     if "lesson" in kinds:
         history = (
             _run_history(Path(book), is_required=only_lessons)

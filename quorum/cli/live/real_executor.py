@@ -41,7 +41,9 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
     credentials = confirmed_keys(book, options)
     secret = signing_secret(book.accounts[name], credentials)
     service = Service(worker, f"{book.name}@{name}", port, host, credentials.secrets)
-    kafka, health, clock = service.kafka, service.health, SteadyClock()
+    kafka = service.kafka
+    health = service.health
+    clock = SteadyClock()
     with closing(open_venue(book, name, credentials, options.url, clock)) as venue, service.serving() as stopping:
         # Before the fencing, so that an executor with a wrong key or no network does not end one that works.
         if not await_venue(partial(require_safe, venue, cannot_withdraw=options.cannot_withdraw), health, stopping):
@@ -58,7 +60,8 @@ def confirmed_keys(book: Book, options: AccountOptions) -> Credentials:
     """
     from quorum.connectors.venues.credentials import credentials_of
 
-    typed, account = options.confirm, book.accounts[options.venue]
+    typed = options.confirm
+    account = book.accounts[options.venue]
     keys = credentials_of(account)
     if account.testnet:
         return keys

@@ -38,7 +38,8 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
         return Text(
             "No book is running. Start one with `quorum paper` or `quorum live`, or check QUORUM_KAFKA_NAMESPACE."
         )
-    table, below = _table(COLUMNS, "book", "money"), list[RenderableType]()
+    table = _table(COLUMNS, "book", "money")
+    below = list[RenderableType]()
     for view in views:
         status = status_of(view, now)
         table.add_row(*_row(status), str(view.working_orders))
@@ -103,7 +104,8 @@ def _positions(status: BookStatus, *, has_settings: bool) -> Iterator[Renderable
 
 def _notes(overview: Overview, view: BookView, status: BookStatus) -> Iterator[Text]:
     """Yield the notes on a book that are printed below the table."""
-    name, now = printable(view.book), status.now
+    name = printable(view.book)
+    now = status.now
     if status.reason:
         yield Text(f"{name}: {printable(status.reason)}", style=style_of(status))
     yield from (Text(f"{name}: {loss}", style="bold red") for loss in _losses(view))

@@ -138,7 +138,8 @@ def _print(board: Leaderboard, page: Path) -> None:
         found = each.finding
         emphasize("", each.sentence)
         say(*each.cautions)
-        before, after = _column(found.before, found.closed_before), _column(found.after, found.closed_after)
+        before = _column(found.before, found.closed_before)
+        after = _column(found.after, found.closed_after)
         edges = ((row, before.get(row, "too few"), after.get(row, "too few")) for row in before | after)
         print_table(("edge, bps", f"before {found.cutoff.removesuffix(' 00:00 UTC')}", "after"), edges)
         say("These intervals are 99 %, and 99.7 % for the wrong date and the closed book.")

@@ -48,7 +48,8 @@ def calibration(
                 f"{run.root}: {NOT_AUDITABLE[run.log_mode()].split(',')[0]}, so there are no outcomes; replay it"
             )
     outcomes = Outcomes(outcome for run in read for outcome in run.events("portfolio", OutcomeMeasured))
-    found, card = outcomes.calibrations(), outcomes.scorecard([one_of(SPLITS, split, "split") for split in by or ()])
+    found = outcomes.calibrations()
+    card = outcomes.scorecard([one_of(SPLITS, split, "split") for split in by or ()])
     if as_json:
         print_json(card if by else found)
     elif found:
@@ -64,7 +65,8 @@ def _print(found: dict[str, Calibration], card: list[PredictionScore]) -> None:
     print_table(("model", *card[0].group, *HEADINGS), (score.cells() for score in card))
     say(CAUTION)
     shown = {"the vote" if name == VOTE_NAME else name: one for name, one in found.items()}
-    scores, curve = [], []
+    scores = []
+    curve = []
     for name, one in shown.items():
         parts = [f"{value:.4f}" for value in (one.brier, one.reliability, one.resolution, one.uncertainty)]
         right = f"{one.hits / one.predictions:.1%}"

@@ -85,10 +85,8 @@ def _print_models(book: Book) -> None:
         return
     rows = [("model", "kind", "model id", "price in/out", "caps", "parameters")]
     for name, model in book.models.items():
-        caps, digest = (
-            caps_of(book.budget.models.get(name)),
-            parameters_in(book, name)[:12] if model.is_outside else "-",
-        )
+        caps = caps_of(book.budget.models.get(name))
+        digest = parameters_in(book, name)[:12] if model.is_outside else "-"
         rows.append((name, model.kind, str(model.file or model.model_id or "-"), _price(model), caps or "-", digest))
     print_columns(rows)
     if together := caps_of(book.budget):
@@ -156,7 +154,8 @@ def _test_model(name: str, voter: Voter, question: VerdictRequested, within_s: f
         answer = voter.answer(replace(question, model=name, id=f"{question.id}/{name}"), within_s)
     except QuorumError as error:
         return name, f"{_FAILED}{error}", "", "", "", ""
-    elapsed, reply = f"{(time.monotonic() - begun) * 1000:,.0f} ms", answer.said
+    elapsed = f"{(time.monotonic() - begun) * 1000:,.0f} ms"
+    reply = answer.said
     if isinstance(reply, Opinion):
         result = f"answers ({reply.action}, confidence {reply.confidence:g})"
     else:

@@ -67,7 +67,8 @@ def record(
     stopping = threading.Event()
     with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked, gc_paused():
         asked = record_span(read, span, cassette, RecordedVerdicts(), on_progress, on_asked, stopping, opened=source)
-    calls, cost = sum(asked.calls.values()), sum(asked.cost_usd.values())
+    calls = sum(asked.calls.values())
+    cost = sum(asked.cost_usd.values())
     failures = len(asked.failed) + asked.unusable
     say(
         f"{len(asked.requests) - asked.unusable:,} questions answered{f' and {failures:,} failed' if failures else ''}"

@@ -275,7 +275,9 @@ def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] |
     from quorum.research.learning.evaluation.scores import objection
     from quorum.research.learning.lora.settings import settings_of
 
-    old, most, digest = versions.version(registry, name), parse_takes(take), read_manifest(data).digest
+    old = versions.version(registry, name)
+    most = parse_takes(take)
+    digest = read_manifest(data).digest
     if digest == old.card.data_sha256:
         raise ArchiveError(
             f"{data}: {name} was trained on these examples; make new ones with `quorum models train data`"
@@ -383,11 +385,13 @@ def boost(
     from quorum.schemas.base import NS_PER_S
     from quorum.storage.book.files import archive_of, build_book, read_settings
 
-    untrained, (start_ns, end_ns) = untrained_rule(out), parse_span(start, end)
+    untrained = untrained_rule(out)
+    start_ns, end_ns = parse_span(start, end)
     settings = read_settings(book, overrides, archive)
     plain = build_book(without_votes(settings, untrained), book)
     source = archive_of(plain, book, archive)
-    data, features = open_archive(source, plain, start_ns, end_ns), FeatureRows(plain, untrained)
+    data = open_archive(source, plain, start_ns, end_ns)
+    features = FeatureRows(plain, untrained)
     examples = train.examples_of(features, data, horizon)
     with ProgressBar() as bar:
         periods = list(bar.track(train.walk_forward(examples, folds, seed), folds + 1, description="training"))
@@ -407,7 +411,8 @@ def _print_periods(examples: Examples, periods: Sequence[WalkForwardPeriod]) -> 
     from quorum.research.learning.boost.folder import hit_rates
     from quorum.schemas.base import NS_PER_S
 
-    rows, tests = [], [(day(int(each.since) * NS_PER_S), f"{each.trained:,}", [each]) for each in periods]
+    rows = []
+    tests = [(day(int(each.since) * NS_PER_S), f"{each.trained:,}", [each]) for each in periods]
     for label, trained, tested in [*tests, ("all", "", periods)]:
         right, up = hit_rates(examples, tested)
         interval = f"{right.low:.1%} to {right.high:.1%}"

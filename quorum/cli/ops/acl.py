@@ -60,7 +60,8 @@ def acl(
     from quorum.streams.transports.kafka.cluster import Cluster
     from quorum.streams.transports.kafka.topic_rules import all_planned, creation_commands
 
-    users, kafka = users_of(user or []), cluster()
+    users = users_of(user or [])
+    kafka = cluster()
     if print_topics:
         refuse_options(ctx, "--print-topics", "apply", "yes", "user", "table", "as_commands")
         if as_json:

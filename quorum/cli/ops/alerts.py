@@ -71,7 +71,9 @@ def _pair(path: Path) -> None:
 
     if path.exists():
         raise QuorumError(f"{path} exists; name a new file, and copy its channel and routes from there")
-    bot, code, until = TelegramBot(TELEGRAM_ENV), secrets.token_hex(5), time.monotonic() + PAIR_S
+    bot = TelegramBot(TELEGRAM_ENV)
+    code = secrets.token_hex(5)
+    until = time.monotonic() + PAIR_S
     say(f"Open https://t.me/{bot.username()}?start={code} and press Start, or send your bot: /start {code}")
     while not (users := [x.user for x in bot.receive() if x.text == f"/start {code}" and x.chat == x.user]):
         if time.monotonic() > until:
@@ -89,7 +91,8 @@ def _show_routes(path: Path, book: str) -> None:
     from quorum.schemas.events.notices import NoticeKind, Severity
     from quorum.streams.workers.alerts.outbox import notice_of
 
-    routes, now = load_routes(path), time.time_ns()
+    routes = load_routes(path)
+    now = time.time_ns()
     rows = []
     for kind in get_args(NoticeKind):
         cells = []
@@ -107,7 +110,9 @@ def _send_test(path: Path, channel: str) -> None:
     from quorum.connectors.alerts.transports import in_time
     from quorum.streams.workers.alerts.outbox import notice_of
 
-    routes, now, failed = load_routes(path), time.time_ns(), False
+    routes = load_routes(path)
+    now = time.time_ns()
+    failed = False
     notice = notice_of(f"test/{now}", "other", "warning", "This is a test of the channel. Nothing is wrong.", at=now)
     for name in [one_of(routes.channels, channel, "channel")] if channel else routes.channels:
         try:

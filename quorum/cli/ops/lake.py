@@ -140,7 +140,8 @@ def compact(
     with interruptible("finished merges are complete"), counted_progress("compacting") as progress:
         for done, (topic, partition) in enumerate(places, 1):
             merged = merge(store, topic, partition, until)
-            merges, files = merges + merged.merges, files + merged.files
+            merges = merges + merged.merges
+            files = files + merged.files
             progress(done, len(places))
     say(f"{lake}: {files:,} files merged into {merges:,}")
 
@@ -283,7 +284,8 @@ def _restore_topics(kafka: Kafka, lake: str, topics: Sequence[str]) -> None:
         done = write(kafka, open_store(lake), topics, progress)
     for topic in dict.fromkeys(each.topic for each in done):
         parts = [each for each in done if each.topic == topic]
-        records, there = sum(each.records for each in parts), sum(each.there for each in parts)
+        records = sum(each.records for each in parts)
+        there = sum(each.there for each in parts)
         before = f" in addition to {there:,} already there" if there else ""
         until = f", up to {moment(at)} UTC" if (at := max(each.ends_at for each in parts)) else ""
         say(f"{kafka.name(topic)}: {records:,} records in {len(parts)} partitions{before}{until}")
@@ -381,6 +383,7 @@ def _row(topic: str, chains: Sequence[Partition]) -> tuple[str, ...]:
     manifests = [link.manifest for chain in chains for link in chain.links]
     files = [file for chain in chains for file, _ in chain.files.values()]
     times = [at for each in manifests for at in (each.observed_from, each.observed_to) if at]
-    records, offsets = sum(each.rows for each in manifests), sum(each.next - each.first for each in manifests)
+    records = sum(each.rows for each in manifests)
+    offsets = sum(each.next - each.first for each in manifests)
     counts = len(chains), len(manifests), records, len(files), sum(file.bytes for file in files), offsets
     return topic, *(f"{count:,}" for count in counts), *(moment(end(times)) if times else "-" for end in (min, max))

@@ -94,7 +94,8 @@ def key(operator: Operator = "") -> None:
 def _issue(name: str, scope: list[str], days: int, sign_as: str) -> None:
     from quorum.api.security.credentials import SCOPES, CredentialFolder
 
-    asked, credentials = {one_of(sorted(SCOPES), each, "scope") for each in scope}, CredentialFolder()
+    asked = {one_of(sorted(SCOPES), each, "scope") for each in scope}
+    credentials = CredentialFolder()
     _check_names(name, sign_as)
     if any(each.name == name and each.kind == "token" for each in credentials.all()):
         raise QuorumError(f"the token {name} exists; choose another name, or run `quorum ops token {name} --revoke`")
@@ -108,7 +109,12 @@ def _link(name: str, url: str, sign_as: str, *, read_only: bool, may_spend: bool
     holder = name or getpass.getuser()
     _check_names(holder, sign_as)
     signer = sign_as or ("" if name else holder)
-    scopes = READ_ONLY if read_only else PERSONAL if may_spend else USUAL
+    if read_only:
+        scopes = READ_ONLY
+    elif may_spend:
+        scopes = PERSONAL
+    else:
+        scopes = USUAL
     say(CredentialFolder().link(origin_of(url), holder, scopes, signer))
 
 

@@ -143,7 +143,8 @@ def check_options(ctx: typer.Context) -> None:
     from quorum.schemas.topics import TOPICS
 
     given = ctx.params
-    role, subject = given["role"], given["subject"]
+    role = given["role"]
+    subject = given["subject"]
     refuse_options(ctx, f"the role {role}", *(name for name, roles in _ONLY_FOR.items() if role not in roles))
     if subject and role in ("archiver", "bars", "sentiment"):
         raise QuorumError(f"unexpected argument {subject} for {role}; `quorum books apply BOOK.yaml` starts a book")

@@ -64,8 +64,10 @@ def certify(
     from quorum.testkit.certify import Checklist, Recorded
 
     book = inspect_book(path, overrides)
-    name, verdicts = chosen(book, venue), set()
-    account, first = book.accounts[name], tuple(instruments_at(book, name)[:1])
+    name = chosen(book, venue)
+    verdicts = set()
+    account = book.accounts[name]
+    first = tuple(instruments_at(book, name)[:1])
     if not account.testnet:
         fail(f"accounts.{name} is a real account; set `testnet: true` there, and use the testnet's keys")
     if out.exists():

@@ -79,7 +79,8 @@ def check(
         _reconcile(ctx, which, venue, url, overrides)
         return
     book = inspect_book(Path(which), overrides)
-    name, verdicts = chosen(book, venue), set()
+    name = chosen(book, venue)
+    verdicts = set()
     with closing(open_venue(book, name, credentials_of(book.accounts[name]), url)) as opened:
         for subject, verdict, text in check_account(book, name, opened, cannot_withdraw=cannot_withdraw):
             say(f"{verdict:8}{subject}: {text}")
@@ -114,7 +115,9 @@ def _book_missed(book: Book, name: str, url: str, event_log: EventLog, statement
     from quorum.schemas.events.execution import OrderFilled
     from quorum.streams.workers.executor.missed_trades import read_statement, records_of
 
-    trades, account, is_confirmed = read_statement(statement), book.accounts[name], confirm == book.name
+    trades = read_statement(statement)
+    account = book.accounts[name]
+    is_confirmed = confirm == book.name
     with closing(open_venue(book, name, credentials_of(account), url)) as opened:
         lacking = partial(records_of, trades, book.name, account, opened, time.time_ns)
         records = lacking(event_log.executions(book.name)[0])  # first, so that a wrong file disturbs no executor
@@ -147,7 +150,8 @@ def _as_executor(book: Book, name: str, event_log: EventLog) -> Iterator[Executo
         return
     from quorum.streams.workers.executor.topics import FencedLog, require_current_secret
 
-    kafka, secret = cluster(), signing_secret(book.accounts[name], credentials_of(book.accounts[name]))
+    kafka = cluster()
+    secret = signing_secret(book.accounts[name], credentials_of(book.accounts[name]))
     require_current_secret(kafka, book.name, name, secret)
     yield FencedLog(kafka, book.name, name, secret)
 

@@ -220,9 +220,11 @@ _MEASURED: dict[str, type[Event]] = {
 
 def _prices(timeline: Timeline, event: Event) -> Iterator[Event]:
     """Yield the bars or ticks that a strategy saw, that tripped a breaker, or at which a decision was made."""
-    names, seq = list[str](), event.seq
+    names = list[str]()
+    seq = event.seq
     if isinstance(event, TargetsStated):
-        names, seq = [each.instrument for each in event.targets], event.saw or seq
+        names = [each.instrument for each in event.targets]
+        seq = event.saw or seq
     elif isinstance(event, decisions.BreakerTripped):
         if event.rule in _ON_PRICES:
             names = sorted(timeline.held_at(seq)) if event.key == event.book else [event.key]

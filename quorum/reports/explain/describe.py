@@ -116,13 +116,23 @@ def _verdict(e: verdicts.VerdictGiven) -> str:
 
 
 def _proposal(e: decisions.TradeProposed) -> str:
-    what = f"for {_with_article(_words(e.exit_kind))}" if e.exit_kind else "to add" if e.adds else f"to go {e.target}"
+    if e.exit_kind:
+        what = f"for {_with_article(_words(e.exit_kind))}"
+    elif e.adds:
+        what = "to add"
+    else:
+        what = f"to go {e.target}"
     return f"Proposal {what} in {e.instrument} at {price(e.price)}: {e.reason}"
 
 
 def _approval(e: decisions.TradeApproved) -> str:
     cuts = ", ".join(f"{each.limit} cut {number(each.before)} to {number(each.after)}" for each in e.clamps)
-    what = "an exit" if e.reduce_only else f"a {_words(e.style)} entry" if e.style else "an entry"
+    if e.reduce_only:
+        what = "an exit"
+    elif e.style:
+        what = f"a {_words(e.style)} entry"
+    else:
+        what = "an entry"
     venues = f", the best after fees ({'; '.join(map(describe_route, e.routes))})" if e.routes else ""
     return _with(f"Risk approved {what} to {e.side} {e.quantity:f} {e.instrument}{venues}", cuts)
 
@@ -156,7 +166,12 @@ def _order(e: execution.OrderRequested) -> str:
     level = e.trigger_price or e.limit_price
     distance = f"{e.trigger_pct:f} %" if e.trigger_pct else e.trigger_distance and price(e.trigger_distance)
     away = f"{distance} from the entry price" if distance else "the market"
-    role = "Post-only entry" if e.post_only else "Stop entry" if e.is_stop_entry else e.purpose.capitalize()
+    if e.post_only:
+        role = "Post-only entry"
+    elif e.is_stop_entry:
+        role = "Stop entry"
+    else:
+        role = e.purpose.capitalize()
     limit = f", with a limit of {price(e.limit_price)}" if e.trigger_price and e.limit_price else ""
     when = f", for the {e.auction}" if e.auction else ""
     return f"{role} order to {e.side} {e.quantity:f} {e.instrument} at {price(level) if level else away}{limit}{when}"
@@ -189,7 +204,12 @@ def describe_neighbour(e: trades.Neighbour) -> str:
 
 
 def _wanted(e: decisions.PositionWanted) -> str:
-    side = "long" if e.position > 0 else "short" if e.position else "flat"
+    if e.position > 0:
+        side = "long"
+    elif e.position:
+        side = "short"
+    else:
+        side = "flat"
     return _with(f"The rule wants {e.instrument} {side}", e.reason)
 
 
@@ -216,7 +236,8 @@ def _stated(e: targets.TargetsStated) -> str:
 def describe_weights(weights: dict[str, float], keeps: tuple[str, ...] = (), most: int = 5) -> str:
     """Describe a portfolio's `most` largest weights in words. `keeps` names the positions that it leaves unchanged."""
     largest = sorted(filter(weights.get, weights), key=lambda name: -abs(weights[name]))
-    listed, more = ", ".join(f"{100 * weights[x]:.4g} % in {x}" for x in largest[:most]), len(largest[most:])
+    listed = ", ".join(f"{100 * weights[x]:.4g} % in {x}" for x in largest[:most])
+    more = len(largest[most:])
     kept = f", apart from {len(keeps):,} left as they are" if keeps else ""
     return f"{listed or 'only cash'}{f', and {more:,} more' if more else ''}{kept}"
 

@@ -75,10 +75,8 @@ def explain(run_dir: Path, order_id: str) -> OrderEvidence:
     trail = EventTrail.read(run, [order_id])
     if not trail.orders:
         raise ArchiveError(f"{run_dir}: no order {order_id}; order ids are in log/orders.jsonl and trades.csv")
-    entries, requests = (
-        {each.proposal for each in trail.approvals if not each.reduce_only},
-        requests_of(trail.questions),
-    )
+    entries = {each.proposal for each in trail.approvals if not each.reduce_only}
+    requests = requests_of(trail.questions)
     return OrderEvidence(
         order=trail.orders[0],
         venue=tuple(each for each in run.events(JOURNAL, *get_args(OrderAnswer)) if each.order == order_id),
@@ -113,7 +111,8 @@ class EventTrail(NamedTuple):
         """Read the events behind these orders, back to the questions, with one pass over each topic."""
 
         def picked(topic: str, ids: Iterable[str]) -> list[Any]:
-            found = run.pick(topic, wanted := dict.fromkeys(filter(None, ids)), *LINKS[topic])
+            wanted = dict.fromkeys(filter(None, ids))
+            found = run.pick(topic, wanted, *LINKS[topic])
             return [found[id] for id in wanted if id in found]
 
         orders = picked("orders", order_ids)

@@ -183,7 +183,8 @@ def _prompt(why: Why) -> Iterator[str]:
 
 
 def _call_lines(call: ExplainedCall) -> list[str]:
-    started, ended = call.started, call.ended
+    started = call.started
+    ended = call.ended
     is_own = (started.session or started.sent) and started.sent != WITH_RESULTS
     what = "for the question above" if is_own else started.sent or "the prompt above"
     head = [
@@ -251,7 +252,8 @@ def _fields(event: msgspec.Struct) -> list[str]:
 
 def _named_values(record: msgspec.Struct) -> Iterator[tuple[str, str]]:
     for field in msgspec.structs.fields(record):
-        name, value = field.encode_name, getattr(record, field.name)
+        name = field.encode_name
+        value = getattr(record, field.name)
         if field.name in _LEFT_OUT or value in (None, "", field.default):
             continue
         if field.type in (Time, TimeOrZero):

@@ -44,7 +44,8 @@ from quorum.schemas.events.verdicts import (
 
 LISTED = 5
 """Maximum number of ids in a message."""
-BEFORE_NS, AFTER_NS = NS_PER_DAY, 9 * NS_PER_DAY
+BEFORE_NS = NS_PER_DAY
+AFTER_NS = 9 * NS_PER_DAY
 """A question is at most a day older than its verdict; the outcome is measured within about a week after it."""
 
 
@@ -239,7 +240,8 @@ def _cited(
 def _held(archive: Path | str, book: Book, parts: Collection[CitingPart]) -> Iterator[Event]:
     """Yield an archive's events at the times that the parts of a question name."""
     times = {part.observed_at for part in parts if isinstance(part, PricePart | TextPart)}
-    lo, hi = min(times), max(times) + 1
+    lo = min(times)
+    hi = max(times) + 1
     yield from Archive(archive, find_files(archive, lo, hi), book, lo, hi).texts()
     for at in sorted({part.observed_at for part in parts if isinstance(part, PricePart)}):
         files = find_files(archive, *SessionCloses(book).stored_span(at, at + 1))

@@ -76,7 +76,8 @@ def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: boo
     whichever is longer. `each` lists them all, and not just the nearest miss for each reason. `only` limits the
     obstacles to one instrument.
     """
-    state, book = timeline.state_at(seq), timeline.book_at(seq)
+    state = timeline.state_at(seq)
+    book = timeline.book_at(seq)
     found = {}
     for instrument, held, listings in zip(book.instruments, state.instruments, book.listings, strict=True):
         if only and instrument.id != only:
@@ -203,7 +204,9 @@ def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: Instr
     if not timeline.has_votes:
         yield Obstacle("vote", "This run did not log its signals; replay it with --log full.")
         return
-    strategy, signal, wanted = book.strategy, held.signal, held.wanted
+    strategy = book.strategy
+    signal = held.signal
+    wanted = held.wanted
     voted = SIDES[signal.action] if signal else 0
     ruled = (wanted.position > 0) - (wanted.position < 0) if wanted else 0
     if strategy.mode != "advisory" and not voted:
@@ -229,7 +232,8 @@ def _weights(timeline: Timeline, book: Book, state: BookState, held: InstrumentS
     if not calls:
         yield Obstacle("rule", "The portfolio has returned no weights yet, or is warming up.", setting="strategy.rule")
         return
-    call, weight = calls[0], calls[0].weights.get(held.instrument, 0.0)
+    call = calls[0]
+    weight = calls[0].weights.get(held.instrument, 0.0)
     sentence = (
         f"The portfolio gave it {100 * weight:.4g} % of equity at {moment(call.observed_at)} UTC, and the book holds"
         f" {held.quantity:f}. It trades towards a weight once, in whole lots, and not within its tolerance."
@@ -325,7 +329,8 @@ def _waiting_for_rule(book: Book, instrument: Instrument, held: InstrumentStatus
     signal = held.signal
     if book.strategy.rule != "ema_cross":
         return Obstacle("rule", "Nothing in the log blocks an entry. The book decides again when the next bar closes.")
-    fast, slow = f"EMA {book.features.ema_fast}", f"EMA {book.features.ema_slow}"
+    fast = f"EMA {book.features.ema_fast}"
+    slow = f"EMA {book.features.ema_slow}"
     if signal and signal.action != "HOLD":
         needs = (
             f"The book enters at the next bar that closes with {fast} {'above' if signal.action == 'BUY' else 'below'}"
@@ -486,7 +491,8 @@ def _compared(check: Checked) -> Shortfall:
     """Return a failed check with its distance from the limit, and the limit that it would have passed."""
     lack = _as_logged(check)
     try:
-        limit, value = float(check.limit_value), float(check.value) + (check.limit in _COUNTED_BEFORE)
+        limit = float(check.limit_value)
+        value = float(check.value) + (check.limit in _COUNTED_BEFORE)
     except ValueError:
         return lack
     if not setting_of(check.limit).startswith(("risk.", "rag.")):  # the others are facts, not choices
@@ -503,7 +509,8 @@ def _of_breaker(timeline: Timeline, event: TradeRejected, check: Checked) -> Sho
     measured = [float(each.value) for each in event.checks if each.value and setting_of(each.limit) == lack.limit]
     for trip in reversed(timeline.up_to(event.seq, _RECENT_TRIPS, (BreakerTripped,))):
         if setting_of(trip.rule) == lack.limit and trip.key in (event.book, event.instrument) and not trip.reason:
-            reset, value = lack.needed if trip.until else NEEDS["paused"], max([trip.value, *measured])
+            reset = lack.needed if trip.until else NEEDS["paused"]
+            value = max([trip.value, *measured])
             needed = f"{reset}, or a limit above {value:g}, which may have tripped later"
             return _short_of(needed, lack.limit, trip.limit, value)
     return lack
@@ -511,7 +518,8 @@ def _of_breaker(timeline: Timeline, event: TradeRejected, check: Checked) -> Sho
 
 def _of_vote(timeline: Timeline, book: Book, event: ConsensusFailed | ConsensusReached) -> list[Shortfall]:
     """Return what the side with the most support lacked; nothing if no model wanted a trade that the book may make."""
-    agree, least = book.consensus.agree, book.consensus.min_confidence
+    agree = book.consensus.agree
+    least = book.consensus.min_confidence
     may_short = any(each.shortable for each in book.instruments if each.id == event.instrument)
     backers: dict[str, list[float]] = {"BUY": [], "SELL": []} if may_short else {"BUY": []}
     for vote in event.votes:

@@ -43,14 +43,16 @@ def superior_predictive_ability(gains: Floats) -> float:
     Trials that are clearly worse keep their negative mean in the bootstrap, so they cannot hide a good one.
     """
     rows = len(gains)
-    observed, simulated = 0.0, np.zeros(SAMPLES)
+    observed = 0.0
+    simulated = np.zeros(SAMPLES)
     for columns in _varying(gains):
         is_single = gains.shape[1] == 1
         errors = resampled_means(columns[:, 0] - columns.mean())[:, None] if is_single else _resampling(rows) @ columns
         scale = errors.std(axis=0)
         t = columns.mean(axis=0) / scale
         kept = np.where(t < -sqrt(2 * log(log(rows))), t, 0)
-        observed, simulated = max(observed, t.max()), np.maximum(simulated, (errors / scale + kept).max(axis=1))
+        observed = max(observed, t.max())
+        simulated = np.maximum(simulated, (errors / scale + kept).max(axis=1))
     return float((1 + np.sum(simulated >= observed)) / (1 + SAMPLES))
 
 

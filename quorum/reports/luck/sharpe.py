@@ -46,7 +46,8 @@ def expected_maximum(trials: float) -> float:
     """Return the expected maximum of so many independent standard normal values."""
     if trials <= 1:
         return 0.0
-    low, high = NORMAL.inv_cdf(1 - 1 / trials), NORMAL.inv_cdf(1 - 1 / (trials * e))
+    low = NORMAL.inv_cdf(1 - 1 / trials)
+    high = NORMAL.inv_cdf(1 - 1 / (trials * e))
     return max((1 - np.euler_gamma) * low + np.euler_gamma * high, 0.0)  # the approximation is negative below 1.3
 
 
@@ -73,7 +74,8 @@ def independent_periods(returns: Floats) -> float:
     Autocorrelation inflates the variance of a mean. Newey and West's estimate of that is too low if the dependence is
     strong, and that of an AR(1) misses longer lags, so the larger one counts.
     """
-    centred, count = returns - returns.mean(), len(returns)
+    centred = returns - returns.mean()
+    count = len(returns)
     lags = np.arange(1, round(count ** (1 / 3)) + 1)
     correlations = np.array([centred[lag:] @ centred[:-lag] for lag in lags]) / (centred @ centred)
     newey_west = 1 + 2 * float(correlations @ (1 - lags / (len(lags) + 1)))

@@ -118,7 +118,8 @@ def judge(
     if cash is not None:
         returns = above_cash(returns, cash)
         benchmark = None if benchmark is None else above_cash(benchmark, cash[:, chosen])
-    own, days = returns[:, chosen], len(returns)
+    own = returns[:, chosen]
+    days = len(returns)
     distinct = list({column.tobytes(): n for n, column in enumerate(returns.T) if column.any()}.values())
     trials = max(trials, len(distinct), 1)
     subject = "this run" if returns.shape[1] == 1 else f"the best of these {returns.shape[1]:,} runs"
@@ -165,7 +166,8 @@ def _record(returns: Floats) -> ReturnStatistics:
 
 
 def _figures(own: Floats, edge: Floats, edges: Floats, other_trials: int, periods_per_year: int) -> Figures:
-    record, annual = _record(edge), sqrt(periods_per_year)
+    record = _record(edge)
+    annual = sqrt(periods_per_year)
     trials = selection.independent_trials(edges) + other_trials
     variance = 1 / (record.periods - 1)  # of a Sharpe ratio without skill
     days_per_period = len(edge) / record.periods

@@ -13,7 +13,8 @@ from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.costs import Fees
 
-MAX_NAMED, MAX_GROUPS = 3, 4
+MAX_NAMED = 3
+MAX_GROUPS = 4
 FEW_DAYS = 30
 """Number of daily returns below which annual ratios say little."""
 Unused = Mapping[str, Sequence[str]]
@@ -70,7 +71,8 @@ def of_figures(book: Book, trading: RoundTripBuilder, curve: Curve) -> Iterator[
         text += f" Other costs: {', '.join(others)}."
     yield text + " venue.fees sets other costs for some instruments." * bool(venue.fees)
     if kinds := trading.stop_fills:
-        cost, slippage = float(trading.stop_cost), float(trading.stop_slippage)
+        cost = float(trading.stop_cost)
+        slippage = float(trading.stop_slippage)
         fills = "1 stop fill" if kinds.total() == 1 else f"{kinds.total():,} stop fills"
         if kinds.keys() != {"stop"}:
             fills += f" ({', '.join(f'{kind}: {count:,}' for kind, count in kinds.most_common())})"

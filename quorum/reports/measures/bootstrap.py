@@ -37,7 +37,8 @@ def stationary_indices(rows: int, samples: int = SAMPLES, *, block: float | None
 
 def _blocks(rows: int, samples: int, block: float | None, seed: int) -> Iterator[tuple[Ints, Ints, Ints]]:
     """Yield the blocks of a few resamples at a time: where each begins in them, its first row, and its length."""
-    random, length = np.random.default_rng(seed), block or rows ** (1 / 3)
+    random = np.random.default_rng(seed)
+    length = block or rows ** (1 / 3)
     shapes = [(min(SAMPLES_AT_ONCE, samples - done), rows) for done in range(0, samples, SAMPLES_AT_ONCE)]
     for is_start in [random.random(shape) * length < 1 for shape in shapes]:
         is_start[:, :1] = True

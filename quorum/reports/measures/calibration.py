@@ -57,14 +57,21 @@ class Calibration(msgspec.Struct, kw_only=True):
 def calibration_of(predictions: Sequence[tuple[float, bool]] | Floats) -> Calibration:
     """Measure one or more predictions, each given as its confidence and whether it came true."""
     confidence, correct = np.asarray(predictions, dtype=np.float64).T
-    total, hits = len(correct), int(correct.sum())
+    total = len(correct)
+    hits = int(correct.sum())
     base = hits / total
     binned = np.minimum((confidence * BINS).astype(np.int8), BINS - 1)  # `bin_of`, for a whole column
-    bins, off, apart = [Bin(confidence_from=k / BINS) for k in range(BINS)], [], []
+    bins = [Bin(confidence_from=k / BINS) for k in range(BINS)]
+    off = []
+    apart = []
     for k in np.unique(binned).tolist():
         rows = binned == k
-        count, mean, rate = int(rows.sum()), fmean(confidence[rows].data), fmean(correct[rows].data)
-        bins[k].predictions, bins[k].mean_confidence, bins[k].hit_rate = count, round(mean, DIGITS), round(rate, DIGITS)
+        count = int(rows.sum())
+        mean = fmean(confidence[rows].data)
+        rate = fmean(correct[rows].data)
+        bins[k].predictions = count
+        bins[k].mean_confidence = round(mean, DIGITS)
+        bins[k].hit_rate = round(rate, DIGITS)
         off.append(count * (mean - rate) ** 2)
         apart.append(count * (rate - base) ** 2)
     return Calibration(

@@ -31,8 +31,11 @@ class CandleSampler:
     """Merges the bars, trades and quotes of a book's instruments into candles."""
 
     def __init__(self, book: Book) -> None:
-        self._count, self._bar_s = len(book.instruments), book.features.bar_s
-        self._rows, self._first_s, self._span_s = Column[float]("d"), 0, 0
+        self._count = len(book.instruments)
+        self._bar_s = book.features.bar_s
+        self._rows = Column[float]("d")
+        self._first_s = 0
+        self._span_s = 0
         self.most = max(1, MAX_CANDLES // self._count)
         """Maximum number of candles of one instrument."""
 
@@ -46,7 +49,8 @@ class CandleSampler:
         """Add the next market events. There must be at least one."""
         self._first_s = self._first_s or frame.observed_at.item(0) // NS_PER_S
         self._span_s = max(self._span_s, int(frame.observed_at.max()) // NS_PER_S - self._first_s)
-        values, is_bar = frame.values.T, frame.kind == BAR
+        values = frame.values.T
+        is_bar = frame.kind == BAR
         price = np.where(frame.kind == QUOTE, 0.5 * (values[0] + values[1]), values[0])
         volume = np.where(is_bar, values[4], np.where(frame.kind == TRADE, values[1], 0.0))
         columns = (
@@ -116,5 +120,6 @@ def _rounded(values: Floats, digits: int) -> Floats:
     """Round to this many significant digits, which keeps the numbers short in JSON."""
     powers = np.array([float(10**n) for n in range(23)])  # all that are exact
     decimals = digits + 12 - powers.searchsorted(np.abs(values) * powers[12], "right")
-    up, down = powers[decimals.clip(min=0)], powers[(-decimals).clip(min=0)]
+    up = powers[decimals.clip(min=0)]
+    down = powers[(-decimals).clip(min=0)]
     return np.asarray(np.rint(values * up / down) * down / up)

@@ -48,7 +48,8 @@ def of_trading(
 ) -> Iterator[str]:
     """Yield why a run traded nothing, stopped early, or did not follow its rule. `span` is in ns."""
     start, end = span
-    stop, at = watch.stop(start, end), watch.stopped_at(start, end)
+    stop = watch.stop(start, end)
+    at = watch.stopped_at(start, end)
     if not watch.has_traded:
         yield why_untraded(book, watch, orders, questions, span)
     elif stop is not None and at is not None:
@@ -75,7 +76,8 @@ def of_trading(
 
 def of_intervals(book: Book) -> Iterator[str]:
     """Yield warnings if `analysts.deadline_s` causes skipped questions, or `mark_every_min` does not divide a day."""
-    every_min, deadline_s = book.analysts.every_min, book.analysts.deadline_s
+    every_min = book.analysts.every_min
+    deadline_s = book.analysts.deadline_s
     if book.asked and deadline_s > 60 * every_min:
         yield (
             f"analysts.deadline_s {deadline_s} is longer than every_min, and a question waits for the last one's"
@@ -153,7 +155,8 @@ def _of_trained(book: Book, start: int) -> Iterator[str]:
 
 def of_cutoffs(book: Book, asked: Iterable[str], start: int) -> Iterator[str]:
     """Yield a caveat if language models among those `asked` may have been trained on days from `start` (ns) on."""
-    first_day, names = formats.moment(start)[:10], []
+    first_day = formats.moment(start)[:10]
+    names = []
     for name in sorted(book.models.keys() & asked):
         model = book.models[name]
         is_language_model = model.is_hosted or model.uses or model.kind == "local"
@@ -397,7 +400,8 @@ def of_lake(facts: Mapping[str, object]) -> Iterator[str]:
             "The lake contains this book's live session, which read its inputs as they arrived and by its own clock, so"
             " some decisions differ; `quorum compare LAKE --archive LAKE` shows which, and why."
         )
-    if isinstance(origin := facts.get("session"), str):
+    origin = facts.get("session")
+    if isinstance(origin, str):
         yield origin
     counts = facts.get("refused")
     if isinstance(counts, dict):
@@ -413,8 +417,10 @@ def final_debt(equity: float, currency: str) -> Iterator[str]:
 
 def debt_caveats(marks: Marks, days: TradingDays, currency: str, *, has_margin: bool = False) -> Iterator[str]:
     """Yield what the account owes at the end, or owed during the run. Contracts on margin are no loan."""
-    lowest, least = int(marks.equity.argmin()), int(marks.cash.argmin())
-    owed, lent = -float(marks.equity[lowest]), -float(marks.cash[least])
+    lowest = int(marks.equity.argmin())
+    least = int(marks.cash.argmin())
+    owed = -float(marks.equity[lowest])
+    lent = -float(marks.cash[least])
     if marks.equity[-1] < 0:
         yield from final_debt(float(marks.equity[-1]), currency)
     elif owed > 0:
@@ -465,7 +471,8 @@ def _remedy(limits: Iterable[str]) -> str:
 
 def _why_unasked(book: Book, questions: QuestionRecord | None, span_ns: int) -> str:
     """Return why the strategy never proposed a position."""
-    features, strategy = book.features, book.strategy
+    features = book.features
+    strategy = book.strategy
     bars = span_ns // (features.bar_s * NS_PER_S)
     if strategy.rule == "ema_cross" and bars < features.ema_slow:
         return (
@@ -542,7 +549,9 @@ def decided_by(book: Book, questions: QuestionRecord | None) -> str:
 
     It is empty if the book has no voters. `questions` is None without a full log, and the counts are then left out.
     """
-    voters, agree, rule = book.analysts.models, book.consensus.agree, book.strategy.rule
+    voters = book.analysts.models
+    agree = book.consensus.agree
+    rule = book.strategy.rule
     if not voters:
         return ""
     vote = f"the vote of {agree} of {len(voters)} voters"
@@ -569,7 +578,8 @@ def of_failures(
 ) -> Iterator[str]:
     """Yield a caveat for each model that failed, was late, changed or lacked data, and one if the fallback decided."""
     covered = msgspec.convert(facts.get("coverage") or {}, dict[str, AnswerCoverage])
-    counts, late = _counts(models, covered), {name: count for name, count in covered.items() if count.late}
+    counts = _counts(models, covered)
+    late = {name: count for name, count in covered.items() if count.late}
     failing = {name: count for name, count in counts.items() if count.failed}
     for name, count in failing.items():
         reasons = ", ".join(f"{number:,} {in_words(reason)}" for reason, number in sorted(count.failed.items()))
@@ -644,7 +654,8 @@ def cautions(book: Book, archive: Archive, *, has_record: bool, has_past: bool =
 
 def _too_few_votes(book: Book, archive: Archive) -> Iterator[str]:
     """Yield why no vote can succeed: its models are not asked, or have nothing to read."""
-    asked, needed = book.analysts.models, book.consensus.agree
+    asked = book.analysts.models
+    needed = book.consensus.agree
     if book.on_unrecorded == "hold":
         yield "on_unrecorded is hold, but there are no recorded verdicts; pass --verdicts, or set it to ask"
         return
@@ -667,14 +678,16 @@ def _shows_texts(book: Book, archive: Archive) -> bool:
 def _too_few_bars(book: Book, archive: Archive) -> Iterator[str]:
     """Yield a caution if the slow average needs more bars than the replay has."""
     first, last = archive.span
-    bars, needed = (last - first) // (book.features.bar_s * NS_PER_S) + 1, book.features.ema_slow
+    bars = (last - first) // (book.features.bar_s * NS_PER_S) + 1
+    needed = book.features.ema_slow
     if book.strategy.rule == "ema_cross" and book.strategy.mode != "override" and bars < needed:
         yield f"there are at most {bars:,} bars, but features.ema_slow needs {needed:,}; replay more, or lower it"
 
 
 def _too_small(book: Book) -> Iterator[str]:
     """Yield a caution if the limits keep every order below the smallest size that an instrument accepts."""
-    risk, cash = book.risk, float(book.cash)
+    risk = book.risk
+    cash = float(book.cash)
     if risk.order_quantity is not None:
         return
     size_pct = 100.0 if book.has_portfolio else risk.order_pct or 100.0

@@ -77,16 +77,19 @@ def total_return(
     """
     values = dict(prices)
     for name in actions.keys() & prices.keys():
-        at, value = prices[name][0], prices[name][1].copy()
+        at = prices[name][0]
+        value = prices[name][1].copy()
         for action in actions[name]:
             before = int(at.searchsorted(action.observed_at, "right"))
             if action.action != "delisting":
                 value[before:] /= action.factor
             elif before:
                 paid = value[before - 1] * action.factor
-                at, value = np.append(at[:before], action.observed_at), np.append(value[:before], paid)
+                at = np.append(at[:before], action.observed_at)
+                value = np.append(value[:before], paid)
             else:
-                at, value = at[:0], value[:0]
+                at = at[:0]
+                value = value[:0]
         values[name] = at, value
     return values
 
@@ -118,18 +121,22 @@ def spread_times(book: Book, future: Instrument) -> set[int]:
 def _rolled(first: Instrument, prices: Mapping[str, tuple[Ints, Floats]], book: Book) -> tuple[Ints, Floats]:
     """Return an instrument's prices, continued by those of the futures that it rolls to, adjusted by their ratio."""
     none = np.empty(0, np.int64), np.empty(0)
-    held, (at, value) = first, prices.get(first.id, none)
+    held = first
+    at, value = prices.get(first.id, none)
     while held.roll_to:
-        at, value = at[is_held := at <= held.closes_at], value[is_held]
+        at = at[is_held := at <= held.closes_at]
+        value = value[is_held]
         next_at, price = prices.get(held.roll_to, none)
         bought = max(int(next_at.searchsorted(held.closes_at, "right")) - 1, 0)
         if len(at) == 0:
-            at, value = next_at[bought:], price[bought:]
+            at = next_at[bought:]
+            value = price[bought:]
         elif len(price):
             old, new = _nearest_in_time(at, next_at[: bought + 1], min(spread_times(book, held)))
             taken = max(bought, int(next_at.searchsorted(at[-1], "right")))
             if price[new] > 0:
-                at, value = np.append(at, next_at[taken:]), np.append(value, price[taken:] * value[old] / price[new])
+                at = np.append(at, next_at[taken:])
+                value = np.append(value, price[taken:] * value[old] / price[new])
         held = next(each for each in book.instruments if each.id == held.roll_to)
     return at, value
 
@@ -151,18 +158,21 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
     successors = {each.roll_to for _, each in members}
     series = ((k, each, _rolled(each, prices, book)) for k, each in members if each.id not in successors)
     bought = [(k, each, own) for k, each, own in series if len(own[0])]
-    share, rates = cash / max(len(bought), 1), Rates(book)
+    share = cash / max(len(bought), 1)
+    rates = Rates(book)
     worth = np.full(len(times), 0.0 if bought else cash)
     searched = index = times[:0]
     for k, instrument, own in bought:
         at, price = own
         first = at.searchsorted(instrument.member_times[0] * NS_PER_S)
-        at, price = at[first:], price[first:]
+        at = at[first:]
+        price = price[first:]
         if len(at) == 0 or price[0] <= 0:
             worth += share
             continue
         if not np.array_equal(at, searched):  # the instruments of a universe mostly share their times
-            searched, index = at, np.searchsorted(at, times, side="right") - 1
+            searched = at
+            index = np.searchsorted(at, times, side="right") - 1
         fee = book.venue.at(instrument.id).in_bps(instrument, price[0], 1) / 1e4
         held = share / (1 + fee) * price[np.maximum(index, 0)] / price[0]
         if k in rates.foreign:

@@ -123,7 +123,9 @@ class Decisions:
 
     def __init__(self) -> None:
         self.models: dict[str, ModelRecord] = defaultdict(ModelRecord)
-        self.texts, self.questions, self.risk = TextRecord(), QuestionRecord(), RiskRecord()
+        self.texts = TextRecord()
+        self.questions = QuestionRecord()
+        self.risk = RiskRecord()
         self.kept_out: list[decisions.NewsDiscarded | decisions.NewsFlagged] = []
         self.refusals: list[decisions.TradeRejected] = []
         self.breakers: list[decisions.BreakerTripped | decisions.BreakerReset] = []
@@ -132,15 +134,18 @@ class Decisions:
 
     def complete(self, measured: Mapping[str, Calibration]) -> Decisions:
         """Fill in the means after the last event, and return itself. `measured` has the calibrations, by model."""
-        models, questions = dict(sorted(self.models.items())), self.questions
+        models = dict(sorted(self.models.items()))
+        questions = self.questions
         for name, one in models.items():
             if one.verdicts:
                 one.mean_confidence = round(fmean(self._confidences[name]), 6)
                 one.mean_latency_ms = round(self._latency_ms[name] / one.verdicts, 3)
             found = one.calibration = measured.get(name)
             if found is not None:
-                one.predictions, one.correct_pct = found.predictions, round(100 * found.hits / found.predictions, 6)
-        self.models, questions.calibration = models, measured.get(VOTE_NAME)
+                one.correct_pct = round(100 * found.hits / found.predictions, 6)
+                one.predictions = found.predictions
+        self.models = models
+        questions.calibration = measured.get(VOTE_NAME)
         asked = {name: one.verdicts + sum(one.failed.values()) for name, one in models.items()}
         if questions.screened and all(asked.get(name) for name in questions.calls_saved):
             saved = [models[name].cost_usd * calls / asked[name] for name, calls in questions.calls_saved.items()]

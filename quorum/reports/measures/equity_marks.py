@@ -53,7 +53,8 @@ class Priced(NamedTuple):
     @classmethod
     def at(cls, times: Sequence[Ints]) -> Priced:
         """Return the earliest and the latest time in several arrays of price times; 0 if there are no arrays."""
-        first, last = min((int(at.min()) for at in times), default=0), max((int(at.max()) for at in times), default=0)
+        first = min((int(at.min()) for at in times), default=0)
+        last = max((int(at.max()) for at in times), default=0)
         return cls(first, last)
 
     @classmethod
@@ -214,7 +215,8 @@ def _valued(
     book: Book, last: PositionChanged, positions: Mapping[str, PositionChanged], closes: Mapping[str, float]
 ) -> Iterator[Decimal]:
     """Yield the cash after the last booking, then each position's notional. One without a price is valued at cost."""
-    rates, prices = Rates(book), [closes.get(each.id, 0.0) for each in book.instruments]
+    rates = Rates(book)
+    prices = [closes.get(each.id, 0.0) for each in book.instruments]
     yield rates.worth(last.balances, prices) if last.balances else last.cash
     for k, instrument in enumerate(book.instruments):
         if held := positions.get(instrument.id):
@@ -225,7 +227,8 @@ def _valued(
 def _closing(mark: Sequence[Decimal], last: PositionChanged, cash: Decimal, *notionals: Decimal) -> tuple[Decimal, ...]:
     """Return the amounts of `Marks` after the last booking. `mark` is the row before it."""
     marked, _, unrealised, realised, fees, _ = mark
-    equity, gross = total((cash, *notionals)), total(map(magnitude, notionals))
+    equity = total((cash, *notionals))
+    gross = total(map(magnitude, notionals))
     booked = subtract(subtract(last.total_realised_pnl, realised), subtract(last.total_fees, fees))
     unrealised = add(unrealised, subtract(subtract(equity, marked), booked))
     return equity, cash, unrealised, last.total_realised_pnl, last.total_fees, gross
@@ -236,11 +239,13 @@ def curve_of(book: Book, days: TradingDays, times: Ints, values: Floats, held: F
 
     `held` is the value of buy and hold at the same times, and `end` is when trading stopped early, in ns.
     """
-    yearly, none = returns_per_year(days.counted, book.periods_per_year), values[:0]
+    yearly = returns_per_year(days.counted, book.periods_per_year)
+    none = values[:0]
     if end is not None:
         count = int(np.searchsorted(times, end)) + 1  # the book is flat then, so the next mark has its equity
         return Curve(np.minimum(times[:count], end), values[:count], none, none, none, yearly, is_stopped=True)
     if (values[days.bounds(times)[:-1]] <= 0).any():  # later returns are undefined
         return Curve(times, values, none, none, none, yearly)
-    daily, market = days.returns(times, values), days.returns(times, held)
+    daily = days.returns(times, values)
+    market = days.returns(times, held)
     return Curve(times, values, daily, days.cash_returns(times, book), market, yearly)

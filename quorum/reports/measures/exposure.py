@@ -32,9 +32,11 @@ class PositionChanges:
     """Collects the changes of a run's positions, in temporary files."""
 
     def __init__(self, book: Book) -> None:
-        self._book, self._rates = book, Rates(book)
+        self._book = book
+        self._rates = Rates(book)
         self._places = {each.id: k for k, each in enumerate(book.instruments)}
-        self._keys, self._amounts = Column[int]("q"), Column[float]("d")
+        self._keys = Column[int]("q")
+        self._amounts = Column[float]("d")
 
     def add(self, booked: Booked) -> None:
         """Record the position after the log's next fill, adjustment or corporate action. Payments are ignored."""
@@ -67,11 +69,13 @@ class PositionChanges:
         return fsum(parts) / float(elapsed[-1])
 
     def _changes(self) -> Iterator[_Changes]:
-        keys, amounts = np.asarray(self._keys.whole()).reshape(-1, 3), np.asarray(self._amounts.whole()).reshape(-1, 2)
+        keys = np.asarray(self._keys.whole()).reshape(-1, 3)
+        amounts = np.asarray(self._amounts.whole()).reshape(-1, 2)
         order = keys[:, 0].argsort(kind="stable")
         for k, (lo, hi) in enumerate(pairwise(keys[order, 0].searchsorted(np.arange(len(self._places) + 1)))):
             if lo < hi:
-                (_, at, known_at), (quantity, price) = keys[order[lo:hi]].T, amounts[order[lo:hi]].T
+                _, at, known_at = keys[order[lo:hi]].T
+                quantity, price = amounts[order[lo:hi]].T
                 yield _Changes(k, np.maximum.accumulate(at), known_at, quantity, price)
 
     def _samples(self, own: _Changes, prices: Prices) -> tuple[Ints, Floats]:

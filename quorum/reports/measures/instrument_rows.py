@@ -26,7 +26,8 @@ class ByInstrument:
         An instrument's first row gets its value in `carried`, which is then updated to its last value in this batch.
         """
         previous = np.roll(column, 1)
-        previous[self.firsts], carried[self.present] = carried[self.present], column[self.lasts]
+        previous[self.firsts] = carried[self.present]
+        carried[self.present] = column[self.lasts]
         return previous
 
     def running_max(self, column: Ints, carried: Ints) -> Ints:

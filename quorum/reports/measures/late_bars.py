@@ -29,7 +29,8 @@ class LateBars:
     """Finds the bars that a backtest ignored because their period had already closed. Batches must come in order."""
 
     def __init__(self, book: Book) -> None:
-        self._bar_s, periods = book.features.bar_s, bar_periods(book)
+        self._bar_s = book.features.bar_s
+        periods = bar_periods(book)
         spans = [(lo, hi) for lo, hi in periods.rows.tolist()]
         self._calendars = [
             ((periods.rows == (lo, hi)).all(axis=1), periods.sessions[lo:hi])
@@ -71,12 +72,15 @@ class LateBars:
         if (ends - self._bar_s < rows.shift(ends, np.array([each.closed_until for each in markets]))).any():
             return False
         for k, end in zip(rows.present.tolist(), ends[rows.lasts].tolist(), strict=True):
-            markets[k].source, markets[k].forming, markets[k].closed_until = FROM_BARS, None, end
+            markets[k].source = FROM_BARS
+            markets[k].forming = None
+            markets[k].closed_until = end
         return True
 
     def _without_repeats(self, instruments: Ints, kinds: Ints, times: Ints) -> NDArray[np.bool_]:
         """Select all bars, and of successive ticks between them the first in each span in which no bar can close."""
-        matters, spans = np.asarray(kinds == BAR), times // gcd(self._bar_s, LATE_BAR_S, 60)
+        matters = np.asarray(kinds == BAR)
+        spans = times // gcd(self._bar_s, LATE_BAR_S, 60)
         bars_before = matters.cumsum()
         for ticks in (np.flatnonzero(kinds == TRADE), np.flatnonzero(kinds == QUOTE)):
             matters[ticks[run_starts(instruments[ticks], spans[ticks], bars_before[ticks])]] = True

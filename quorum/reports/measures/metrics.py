@@ -29,7 +29,9 @@ value."""
 NEGLIGIBLE = 1e-12
 """Deviations below this share of the largest return are float rounding, not variance."""
 LOG = "the log"
-NO_TRADES, NO_WIN, NO_LOSS = "no round trip was closed", "no round trip made a profit", "no round trip made a loss"
+NO_TRADES = "no round trip was closed"
+NO_WIN = "no round trip made a profit"
+NO_LOSS = "no round trip made a loss"
 NO_VARIANCE = f"there are fewer than {MIN_RETURNS} daily returns or no variance, or trading stopped early"
 
 

@@ -8,7 +8,8 @@ from quorum.display.formats import number
 from quorum.reports.measures.metrics import PESSIMISTIC
 from quorum.schemas.book.book import Book
 
-DOUBTFUL_SHARE, DOUBTFUL_PCT = 0.25, 1.0
+DOUBTFUL_SHARE = 0.25
+DOUBTFUL_PCT = 1.0
 """Pessimistic fills get a caveat if they take both this share of the return and this many percentage points."""
 TOTAL_LOSS_PCT = -100
 

@@ -55,27 +55,33 @@ class PriceSampler:
         self.candles = CandleSampler(book) if report else None
         self._instruments = [instrument.id for instrument in book.instruments]
         cuts = {at for each in book.instruments if each.roll_to for at in spread_times(book, each)}
-        self._every_ns, self._cuts = book.mark_every_min * NS_PER_MIN, np.array([*sorted(cuts), NEVER], np.int64)
+        self._every_ns = book.mark_every_min * NS_PER_MIN
+        self._cuts = np.array([*sorted(cuts), NEVER], np.int64)
         self._late_bars = LateBars(book)
         self._samples = [Column[Any](typecode) for typecode in "hqd"]
         """Instrument, time and price."""
         self._rows = 0
         count = len(self._instruments)
-        self._ends, self._times, self._prices = np.zeros(count, np.int64), np.zeros(count, np.int64), np.zeros(count)
+        self._ends = np.zeros(count, np.int64)
+        self._times = np.zeros(count, np.int64)
+        self._prices = np.zeros(count)
         """By instrument: end of the current interval (0 before the first row), last time, and last price."""
 
     def process(self, frame: Frame, total_rows: int) -> None:
         """Sample a frame as far as the desk has processed it. `total_rows` counts the rows of all frames so far."""
-        count, self._rows = total_rows - self._rows, total_rows
+        count = total_rows - self._rows
+        self._rows = total_rows
         for lo in range(0, count, BATCH_ROWS):
-            self._sample(batch := frame.cut(lo, min(lo + BATCH_ROWS, count)))
+            batch = frame.cut(lo, min(lo + BATCH_ROWS, count))
+            self._sample(batch)
             if self.candles:
                 self.candles.add(batch)
 
     def _sample(self, frame: Frame) -> None:
         """As for the agents, a mark sees the prices of its moment, and a late bar sets none."""
         rows = ByInstrument(frame.instrument)
-        times, prices = rows.running_max(price_times(frame)[rows.order], self._times), _prices_of(frame)[rows.order]
+        times = rows.running_max(price_times(frame)[rows.order], self._times)
+        prices = _prices_of(frame)[rows.order]
         for row in self._late_bars.find(frame, rows):
             k = rows.instrument[row]
             prices[row] = prices[row - 1] if row and rows.instrument[row - 1] == k else self._prices[k]
@@ -93,18 +99,22 @@ class PriceSampler:
 
     def prices(self) -> Prices:
         """Return each instrument's sampled times, in ns, and prices. The first price is not listed twice."""
-        seen, size = np.flatnonzero(self._ends), len(self._instruments)
+        seen = np.flatnonzero(self._ends)
+        size = len(self._instruments)
         parts = zip(*(map(np.asarray, column.batches()) for column in self._samples), strict=True)
         counts = np.bincount(seen, minlength=size) + sum(
             np.bincount(k, minlength=size) for k in self._samples[0].batches()
         )
-        starts, times, prices = counts.cumsum() - counts, np.empty(counts.sum(), np.int64), np.empty(counts.sum())
+        starts = counts.cumsum() - counts
+        times = np.empty(counts.sum(), np.int64)
+        prices = np.empty(counts.sum())
         stops = starts.copy()
         for k, at, price in chain(parts, [(seen, self._times[seen], self._prices[seen])]):
             rows = ByInstrument(k)
             added = rows.lasts + 1 - rows.firsts
             places = np.arange(len(k)) + (stops[rows.present] - rows.firsts).repeat(added)
-            times[places], prices[places] = at[rows.order], price[rows.order]
+            times[places] = at[rows.order]
+            prices[places] = price[rows.order]
             stops[rows.present] += added
         first = starts[seen]
         starts[seen] += (times[first] == times[first + 1]) & (prices[first] == prices[first + 1])

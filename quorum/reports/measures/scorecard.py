@@ -102,7 +102,8 @@ class Outcomes:
 
     def __init__(self, events: Iterable[OutcomeMeasured] = ()) -> None:
         self._symbols, self._models = (defaultdict[str, int](count().__next__) for _ in range(2))
-        self._rows, self._packed = list[tuple[Any, ...]](), Column[int]("B")
+        self._rows = list[tuple[Any, ...]]()
+        self._packed = Column[int]("B")
         for event in events:
             self.on_outcome_measured(event)
 
@@ -119,9 +120,8 @@ class Outcomes:
 
     def _by_model(self) -> Iterator[tuple[str, NDArray[Any]]]:
         for name in sorted(self._models, key=lambda name: (name == VOTE_NAME, name)):
-            if len(
-                own := np.concatenate([x[(x["model"] == self._models[name]) & ~x["hold"]] for x in self._batches()])
-            ):
+            own = np.concatenate([x[(x["model"] == self._models[name]) & ~x["hold"]] for x in self._batches()])
+            if len(own):
                 yield name, own
 
     def calibrations(self) -> dict[str, Calibration]:
@@ -131,7 +131,8 @@ class Outcomes:
     def scorecard(self, by: Collection[str]) -> list[PredictionScore]:
         """Score each model, the vote last. `by` may contain `instrument`, `timeframe` and `regime`."""
         names = {"instrument": sorted(self._symbols), "timeframe": TIMEFRAMES, "regime": REGIME_NAMES}
-        ranks, scores = np.argsort([self._symbols[each] for each in names["instrument"]]), []
+        ranks = np.argsort([self._symbols[each] for each in names["instrument"]])
+        scores = []
         for model, own in self._by_model():
             codes = {"instrument": ranks[own["symbol"]], "timeframe": own["timeframe"], "regime": own["regime"]}
             keys = np.ravel_multi_index([codes[name] * (name in by) for name in names], [*map(len, names.values())])
@@ -183,7 +184,8 @@ def table_of(rows: list[tuple[object, ...]], types: dict[str, str]) -> Table:
 
 def hit_rate(outcomes: Table) -> HitRate | None:
     """Return how often the predictions in a table came true, or None if it is empty."""
-    total, move = len(outcomes["at"]), outcomes["move"]
+    total = len(outcomes["at"])
+    move = outcomes["move"]
     if not total:
         return None
     hits, buys, rose, fell = (

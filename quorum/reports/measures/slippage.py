@@ -19,7 +19,8 @@ class Slippage:
     """Adds up what a run's fills paid beyond the market's price, in the book's currency. A cost is positive."""
 
     def __init__(self, book: Book) -> None:
-        self._book, self._stated = book, exact(book.venue.slippage_bps) / BPS
+        self._book = book
+        self._stated = exact(book.venue.slippage_bps) / BPS
         self._instruments = {each.id: each for each in book.instruments}
         self.paid = ZERO
         self.rounding = ZERO
@@ -34,7 +35,8 @@ class Slippage:
         not report the market's price, so its fills are compared with the `intended` one.
         """
         market = intended if fill.market_price is None else fill.market_price
-        paid, notional = (fill.price - market) * (size if fill.side == "buy" else -size), abs(market) * size
+        paid = (fill.price - market) * (size if fill.side == "buy" else -size)
+        notional = abs(market) * size
         self.paid += paid
         self.notional += notional
         if fill.market_price is not None and self._instruments[fill.key].at(fill.occurred_at).tick_size:

@@ -9,7 +9,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.zones import DAY_S
 
-NEAR_PCT, FAR_PCT = 0.3, 90.0
+NEAR_PCT = 0.3
+FAR_PCT = 90.0
 """Distances of a level that suggest a wrong unit. The first is for daily bars, and shrinks with shorter ones."""
 TINY_BPS = 0.1
 

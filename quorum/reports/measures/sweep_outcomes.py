@@ -43,7 +43,8 @@ class VoteDay(NamedTuple):
     @classmethod
     def of(cls, stake: float, move: float) -> VoteDay:
         """Return what one vote and the price move after it add to the day's totals."""
-        size, earned = abs(stake), stake * move
+        size = abs(stake)
+        earned = stake * move
         return cls(1, stake, move, earned, size * (move != 0), size * (earned > 0), move != 0, move > 0)
 
 

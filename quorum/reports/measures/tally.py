@@ -53,9 +53,15 @@ class Tally:
     """Accumulates all of a run's statistics in one pass over its events. Raises ArchiveError if the log is damaged."""
 
     def __init__(self, run: RunDir, book: Book) -> None:
-        self.book, self._run = book, run
-        self.watch, self.decisions, self.marking, self.outcomes = TradingWatch(), Decisions(), Marking(), Outcomes()
-        self.trading, self.bookings, self.exposure = RoundTripBuilder(book), Bookings(book), PositionChanges(book)
+        self.book = book
+        self._run = run
+        self.watch = TradingWatch()
+        self.decisions = Decisions()
+        self.marking = Marking()
+        self.outcomes = Outcomes()
+        self.trading = RoundTripBuilder(book)
+        self.bookings = Bookings(book)
+        self.exposure = PositionChanges(book)
         self.orders = 0
         self._handlers: dict[type[Event], list[Callable[[Any], None]]] = defaultdict(list)
         for fold in (self.watch, self.decisions, self.marking, self.outcomes, self):
@@ -88,7 +94,8 @@ class Tally:
         self._apply(sorted(chain.from_iterable(written.get(topic, ()) for topic in TOPICS), key=_SEQ))
 
     def _apply(self, events: Iterable[Event]) -> None:
-        handlers, known_as = self._handlers, self._known_as
+        handlers = self._handlers
+        known_as = self._known_as
         with localcontext(CONTEXT):
             for event in events:
                 if (kind := type(event)) in known_as:

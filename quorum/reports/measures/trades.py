@@ -37,7 +37,8 @@ from quorum.storage.spool import Column, Spool
 EQUITY_STEP = Decimal("0.00000001")
 TRADES_EXPLAINED = 75
 """Number of first, of last and of largest round trips whose votes and orders a report contains."""
-NO_VOTE, NOT_LOGGED = "no vote", "not logged"
+NO_VOTE = "no vote"
+NOT_LOGGED = "not logged"
 _BY_OPENING = attrgetter("opened_at", "instrument", "rank")
 
 
@@ -96,34 +97,46 @@ class Bookings(Spool[Booked]):
 
     def __init__(self, book: Book) -> None:
         super().__init__(Booked, attrgetter("at", "number"))
-        self._home, self._count = Rates(book).home, 0
-        self._cash, self._reached = {self._home: book.cash}, defaultdict[str, int](int)
+        self._home = Rates(book).home
+        self._count = 0
+        self._cash = {self._home: book.cash}
+        self._reached = defaultdict[str, int](int)
 
     def add(self, event: Booking | CorporateActionApplied, position: PositionChanged, reason: OrderReason) -> Booked:
         """Add the log's next fill, payment, adjustment or corporate action, and return its record.
 
         `position` is the position after it, and `reason` has the decisions that led to its order.
         """
-        name, at, after = position.instrument, event.occurred_at, position.balances or {self._home: position.cash}
+        name = position.instrument
+        at = event.occurred_at
+        after = position.balances or {self._home: position.cash}
         cash = after.copy()
         for currency, before in self._cash.items():
             cash[currency] = after.get(currency, ZERO) - before
-        self._cash, self._count, reached, quantity = after, self._count + 1, max(at, self._reached[name]), None
+        self._cash = after
+        self._count = self._count + 1
+        reached = max(at, self._reached[name])
+        quantity = None
         if type(event) is not FundingPaid:
-            self._reached[name], quantity = reached, position.quantity
+            self._reached[name] = reached
+            quantity = position.quantity
         elif event.reason == "interest":  # it is the account's, whichever instrument it names
             reached = max(at, *self._reached.values())
         change = reached, self._count, event.id, name, position.observed_at, quantity, "", ""
         amounts = position.fee, position.realised_pnl, position.rate, cash, position.average_price
         booked = Booked(*change, at, position.reason, *amounts)
         if isinstance(event, OrderFilled):
-            booked.price, booked.is_priced, booked.order, booked.side = event.price, True, event.order, event.side
+            booked.price = event.price
+            booked.is_priced = True
+            booked.order = event.order
+            booked.side = event.side
             booked.bought = event.quantity if event.side == "buy" else event.quantity.copy_negate()
             booked.reasoning = reason.why_and_who()
             if reason.votes:
                 booked.verdict_ids = " ".join(vote.verdict for vote, _ in reason.votes if vote.verdict)
         elif isinstance(event, CorporateActionApplied):
-            booked.price, booked.is_priced = event.price, True
+            booked.price = event.price
+            booked.is_priced = True
             booked.bought = event.quantity - in_new_shares(event.held, event)
             booked.reasoning = DELISTED if event.action == "delisting" else "a split paid cash in lieu of a fraction"
         self.append(booked)
@@ -191,7 +204,8 @@ class RoundTrip(msgspec.Struct, array_like=True, gc=False):
         if proposal := reason.proposal:
             self.proposed = proposal.id, proposal.instrument, proposal.observed_at
             if reason.votes is not None:
-                (action, side), key = ("BUY", 1) if self.side == "long" else ("SELL", -1), proposal.instrument
+                action, side = ("BUY", 1) if self.side == "long" else ("SELL", -1)
+                key = proposal.instrument
                 votes = (x for x, _ in reason.votes if x.action == action or side * (x.weights or {}).get(key, 0) > 0)
                 self.backers = tuple(vote.model for vote in votes) or (NO_VOTE,)
             elif proposal.consensus:
@@ -295,14 +309,16 @@ class RoundTripBuilder:
         self._notable: list[RoundTrip] = []
         """The first and the largest of the earlier ones."""
         self._earlier = Spool(RoundTrip, _BY_OPENING)
-        self._nets, self._spans = Column[float]("d"), Column[int]("q")
+        self._nets = Column[float]("d")
+        self._spans = Column[int]("q")
         """Of each closed round trip: its result once it is final; its opening, closing and instrument."""
         self._places = {name: k for k, name in enumerate(sorted(each.id for each in book.instruments))}
         self.positions: dict[str, PositionChanged] = {}
         """The latest position, by instrument."""
         self.multiplier = {instrument.id: instrument.multiplier for instrument in book.instruments}
         self._instruments = {instrument.id: instrument for instrument in book.instruments}
-        self._rates, self._names = Rates(book), list(self.multiplier)
+        self._rates = Rates(book)
+        self._names = list(self.multiplier)
         self._currency = {self._names[k]: currency for k, currency in self._rates.foreign.items()}
         self._earned: dict[str, Decimal] = defaultdict(Decimal)
         """Realized PnL less fees in each foreign currency, and in the book's the negative of what that counted as."""
@@ -336,7 +352,8 @@ class RoundTripBuilder:
         self._intended = {id: price for id, price in self._intended.items() if id in needed}
         needed.update(*(trip.entries.orders for trip in self._open.values()))
         self._entered = {id: fill for id, fill in self._entered.items() if id in needed}
-        earlier, self.closed = self.closed[:-count], self.closed[-count:]
+        earlier = self.closed[:-count]
+        self.closed = self.closed[-count:]
         for trip in earlier:
             self._earlier.append(trip)
             self._nets.append(float(trip.net))
@@ -356,10 +373,16 @@ class RoundTripBuilder:
 
     def valued(self, bookings: Bookings, prices: Prices) -> Iterator[Fill]:
         """Yield each fill, and each cash payout for shares at a split or a delisting, with the equity after it."""
-        cash, held, priced = defaultdict(Decimal, self._cash), dict[str, Decimal](), dict[str, Booked]()
-        values, worth, valued_at, home = dict[str, Decimal](), ZERO, 0, self._rates.home
+        cash = defaultdict(Decimal, self._cash)
+        held = dict[str, Decimal]()
+        priced = dict[str, Booked]()
+        values = dict[str, Decimal]()
+        worth = ZERO
+        valued_at = 0
+        home = self._rates.home
         for booked in bookings:
-            name, at = booked.instrument, booked.at
+            name = booked.instrument
+            at = booked.at
             for currency, change in booked.cash.items():
                 cash[currency] += change
             if booked.quantity is not None:
@@ -368,11 +391,13 @@ class RoundTripBuilder:
                     priced[name] = booked
             if at == valued_at and name in held:  # a rebalance has thousands of fills at one time
                 value = self._value(name, at, held[name], priced[name], prices)
-                worth, values[name] = worth - values.get(name, ZERO) + value, value
+                worth = worth - values.get(name, ZERO) + value
+                values[name] = value
             if booked.bought:
                 if at != valued_at:
                     values = {each: self._value(each, at, x, priced[each], prices) for each, x in held.items() if x}
-                    worth, valued_at = sum(values.values(), ZERO), at
+                    worth = sum(values.values(), ZERO)
+                    valued_at = at
                 money = self._rates.worth(cash, self._pairs_at(prices, at)) if len(cash) > 1 else cash[home]
                 yield Fill(booked, (money + worth).quantize(EQUITY_STEP))
 
@@ -397,9 +422,12 @@ class RoundTripBuilder:
         self, event: Booking | CorporateActionApplied, position: PositionChanged, reason: OrderReason
     ) -> None:
         """The fee of a fill that reverses a position belongs to the round trip that it ends."""
-        name, held, at = position.instrument, position.quantity, event.occurred_at
+        name = position.instrument
+        held = position.quantity
+        at = event.occurred_at
         self.positions[name] = position
-        trip, has_ended = self._open.get(name), self._trades[name].book(position) is not None
+        trip = self._open.get(name)
+        has_ended = self._trades[name].book(position) is not None
         if type(event) is FundingPaid:
             self.funding -= position.realised_pnl
             is_tonight = event.reason and event.observed_at - at < NS_PER_MS  # a night's payments are nanoseconds apart
@@ -413,7 +441,8 @@ class RoundTripBuilder:
                 trip.follow(event, self.multiplier[name])
         if has_ended:
             ended = self._open.pop(name)
-            ended.closed_at, ended.rank = at, len(self._nets) + len(self.closed)
+            ended.closed_at = at
+            ended.rank = len(self._nets) + len(self.closed)
             self.closed.append(ended)
             self._spans.extend((ended.opened_at, at, self._places[name]))
         if held and name not in self._open:
@@ -437,7 +466,8 @@ class RoundTripBuilder:
                 trip.explain_exit(reason)
         if closing < fill.quantity:
             trip = self._open[trip.instrument]
-            trip.fills, trip.quantity = trip.fills + 1, max(trip.quantity, abs(position.quantity))
+            trip.fills = trip.fills + 1
+            trip.quantity = max(trip.quantity, abs(position.quantity))
             if not trip.entries.orders:
                 trip.entries.intended = intended
                 trip.explain_entry(reason)
@@ -450,7 +480,10 @@ class RoundTripBuilder:
 
         A maker gets its own price.
         """
-        order, approval, price, is_buy = reason.order, reason.approval, fill.price, fill.side == "buy"
+        order = reason.order
+        approval = reason.approval
+        price = fill.price
+        is_buy = fill.side == "buy"
         size = fill.quantity * self.point_value(position)
         bought = size if is_buy else -size
         self.fills += 1
@@ -509,7 +542,8 @@ class RoundTripBuilder:
 
     def unrealised(self, instrument: str, prices: Prices) -> Decimal:
         """Return the result of an open position at the last price, in the book's currency."""
-        price, rate = self.last_price(instrument, prices), self.rate(instrument, prices, NEVER)
+        price = self.last_price(instrument, prices)
+        rate = self.rate(instrument, prices, NEVER)
         return unrealised_pnl(self.positions[instrument], self.multiplier[instrument], price, rate)
 
     def open_pnl(self, trip: RoundTrip, prices: Prices) -> Decimal:
@@ -533,7 +567,8 @@ class RoundTripBuilder:
 
     def _value(self, name: str, at: int, quantity: Decimal, priced: Booked, prices: Prices) -> Decimal:
         """`priced` is the instrument's last booking with a price, which counts until the next sample."""
-        since, price = priced.at if priced.is_priced else 0, priced.price
+        since = priced.at if priced.is_priced else 0
+        price = priced.price
         if since < at and name in prices:
             times, sampled = prices[name]
             since -= bool(priced.order) and priced.observed_at == since  # a fill inside a bar has the time of its close

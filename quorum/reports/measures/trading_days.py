@@ -20,8 +20,10 @@ from quorum.schemas.currencies import money_of
 from quorum.schemas.zones import DAY_S
 from quorum.storage.rundir import Prices
 
-MONDAY, FRIDAY = 0, 4
-WORKING_WEEK, WORKING_YEAR = 5, 252
+MONDAY = 0
+FRIDAY = 4
+WORKING_WEEK = 5
+WORKING_YEAR = 252
 LONGEST_WEEKEND_DAYS = 4
 HOUR_NS = 60 * NS_PER_MIN
 
@@ -41,7 +43,8 @@ class TradingDays(NamedTuple):
         markets: dict[Calendar | None, list[Ints]] = {}
         for each, calendar in zip(book.instruments, calendars(book), strict=True):
             if (each.id == instrument if instrument else each.traded) and each.id in prices:
-                at, seen = prices[each.id][0], markets.setdefault(calendar, [])
+                at = prices[each.id][0]
+                seen = markets.setdefault(calendar, [])
                 if not (seen and np.array_equal(at, seen[-1])):  # the members of a universe mostly share their times
                     seen.append(at)
         last: dict[int, int] = {}
@@ -94,7 +97,8 @@ def changes(values: Floats) -> Floats:
     A fall to zero or below is -1, and all later changes are 0.
     """
     values = np.where(np.minimum.accumulate(values) > 0, values, 0.0)
-    before, after = values[:-1], values[1:]
+    before = values[:-1]
+    after = values[1:]
     growth: Floats = np.divide(after, before, out=np.ones(len(after)), where=before != 0)
     return growth - 1
 
@@ -123,7 +127,8 @@ def _session_dates(at: Ints, calendar: Calendar, book: Book) -> Ints:
 
     A sampled price stands for the interval between two marks, so it belongs to the day that has most of that interval.
     """
-    closes, interval = calendar.day_closes[:-1], min(book.mark_every_min * NS_PER_MIN, NS_PER_DAY)
+    closes = calendar.day_closes[:-1]
+    interval = min(book.mark_every_min * NS_PER_MIN, NS_PER_DAY)
     turns = closes + np.maximum(calendar.day_opens[1:] - closes, interval) // 2
     dates: Ints = calendar.days[turns.searchsorted(at, "right")]
     return dates // NS_PER_DAY

@@ -96,11 +96,15 @@ class PositionHistory:
 
     def __init__(self, file: Scratch) -> None:
         times = partial(Column[int], "q", file)
-        self.since, self.cost, self.until = times(), Column[float]("d", file), times()
+        self.since = times()
+        self.cost = Column[float]("d", file)
+        self.until = times()
         """The columns of `held`. An open position has no `until`."""
         self.turns = times()
         """Times at which it stopped being flat and was flat again at the venue, alternately."""
-        self.approved_at, self.expired_at, self.funded_at = times(), times(), times()
+        self.approved_at = times()
+        self.expired_at = times()
+        self.funded_at = times()
         self.unapplied_at: list[int] = []
         """Times of the corporate actions that the book could not apply."""
         self.refused = Counter[str]()
@@ -126,7 +130,8 @@ class PositionHistory:
         if not trade.reduce_only:
             self._size_after_entry = (trade.adds_to or 0) + trade.quantity
         if trade.reduce_only and self._size and not trade.limit_price:
-            self.exit_at, self._size_after_exit = self.exit_at or trade.observed_at, self._size - trade.quantity
+            self.exit_at = self.exit_at or trade.observed_at
+            self._size_after_exit = self._size - trade.quantity
 
     def book(self, change: PositionChanged, traded_at: int) -> None:
         """Record a change of the position's size. `traded_at` is when the trade occurred, in ns."""
@@ -154,7 +159,8 @@ class PositionHistory:
 
 IDLE_SHARE = 0.1
 """Share of a run, at its end, that refusals must last for the book to count as stopped by them."""
-SCALED_BELOW, CUT_BELOW = 0.99, Decimal("0.9")
+SCALED_BELOW = 0.99
+CUT_BELOW = Decimal("0.9")
 """Shares of a portfolio's weights, and of an increase, below which a limit's effect is reported."""
 REASONS_NAMED = 3
 """Maximum number of refusal reasons in a sentence, most frequent first."""
@@ -211,7 +217,8 @@ class TradingWatch:
         """The instrument and time of the first of what is counted above, by a name for the count."""
         self.surprises = Surprises()
         self._weights: dict[str, float] = {}
-        self._has_waited, self._cut_by = False, set[str]()
+        self._has_waited = False
+        self._cut_by = set[str]()
         """What has been counted for the present rebalance."""
         self.holdings: dict[str, PositionHistory] = defaultdict(partial(PositionHistory, Scratch()))
         self.actions: dict[str, list[CorporateActionApplied]] = {}
@@ -258,7 +265,8 @@ class TradingWatch:
             self.holdings[event.instrument].book(event, self._occurred_at.pop(event.cause, at))
             if not self._projection.positions and self._last_fill:
                 self._longest_pause = max(self._longest_pause, at - self._last_fill)
-            self._last_fill, before = at, self._projection.positions.get(event.instrument)
+            before = self._projection.positions.get(event.instrument)
+            self._last_fill = at
             if before is None or abs(event.quantity) > abs(before.quantity):
                 self._filling[event.instrument] = event.order
         self._projection.on_position_changed(event)
@@ -296,7 +304,9 @@ class TradingWatch:
     def on_weights_wanted(self, event: WeightsWanted) -> None:
         self.answered_at = self.answered_at or event.observed_at
         self.unheld += len(self._weights.keys() - event.held.keys())
-        self._weights, self._has_waited, self._cut_by = event.weights, False, set()
+        self._weights = event.weights
+        self._has_waited = False
+        self._cut_by = set()
 
     def on_portfolio_scaled(self, event: PortfolioScaled) -> None:
         if event.scale < SCALED_BELOW:
@@ -330,7 +340,8 @@ class TradingWatch:
             self.denied[why] += 1
             self.first.setdefault(f"refused because {why}", (event.instrument, event.observed_at))
         if when is When.EXIT and self._weights:
-            self.waited, self._has_waited = self.waited + (not self._has_waited), True
+            self.waited = self.waited + (not self._has_waited)
+            self._has_waited = True
             return
         if when is When.NOT_REFUSED:
             return
@@ -388,7 +399,8 @@ class TradingWatch:
 
     def stop(self, start: int, end: int) -> Stop | None:
         """Return what stopped the book before `end`, or None if it could trade to the end or never traded."""
-        halt, at = self._halt(start, end), self.stopped_at(start, end)
+        halt = self._halt(start, end)
+        at = self.stopped_at(start, end)
         if halt is None or at is None:
             return None
         return Stop(at=iso(halt.at), why=halt.why, idle_days=round((end - at) / NS_PER_DAY, 6))

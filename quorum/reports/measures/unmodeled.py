@@ -49,7 +49,8 @@ LARGEST_USUAL_MOVE = 1.75
 """Ratio of prices up to which the move of a week or a month is no sign of a split."""
 LARGEST_CRASH = 4.5
 """Ratio of prices beyond which a move is more often bad data, such as pounds among pence, than real."""
-MAX_NAMED, MAX_LISTED = 3, 20
+MAX_NAMED = 3
+MAX_LISTED = 20
 _DAYS_OR_WEEKS = re.compile(r"""["']\d+[dw]["']""")
 _NO_PRICES = np.empty(0, np.int64), np.empty(0)
 
@@ -277,7 +278,8 @@ def _of_currencies(
     book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], end: int
 ) -> Iterator[tuple[str, str, str]]:
     """Yield the pairs whose prices pause, begin late or end early, and the purchases in a borrowed currency."""
-    rates, start = Rates(book), min(int(at[0]) for at, _ in prices.values() if len(at))
+    rates = Rates(book)
+    start = min(int(at[0]) for at, _ in prices.values() if len(at))
     longest = MAX_RATE_AGE_NS + max(book.features.bar_s * NS_PER_S, book.mark_every_min * NS_PER_MIN)
     for name in (book.instruments[k].id for k in rates.converted_by):
         at = np.concatenate(([start], prices.get(name, _NO_PRICES)[0], [end]))
@@ -332,7 +334,9 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
         if times := market.holdings.unapplied_at if kind == "unapplied" else market.noted.get(kind, []):
             yield kind, _days([at + 1 for at in times])
     is_listed = all(each.action != "delisting" for each in market.actions)
-    pauses, last, holdings = np.diff(market.at), int(market.at[-1]), market.holdings
+    pauses = np.diff(market.at)
+    last = int(market.at[-1])
+    holdings = market.holdings
     usual = max(2 * market.step_ns, min(int(pauses.max(initial=0)), LONGEST_CLOSE_NS // 2))
     is_open = holdings.was_held(last + NS_PER_MIN)  # the last bar's fills may come a little after it
     if is_listed and market.end - last > usual and (is_open or not market.instrument.expiry):
@@ -358,7 +362,8 @@ def _holes(market: _Market) -> list[int]:
     """Return the times after which prices pause for long, and not just for the calendar's holidays."""
     longest_ns = LONGEST_CLOSE_NS if market.calendar else LONGEST_HOLIDAY_NS
     is_long = np.diff(market.at) > max(longest_ns, 3 * market.step_ns)
-    starts, ends = market.at[:-1][is_long], market.at[1:][is_long]
+    starts = market.at[:-1][is_long]
+    ends = market.at[1:][is_long]
     if market.calendar:
         opens = market.calendar.day_opens
         starts = starts[opens.searchsorted(ends) - opens.searchsorted(starts) > LONG_HOLE_DAYS]
@@ -411,7 +416,8 @@ def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
 def _of_splits(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
     """Yield the moves that look like splits. Where the splits are known, a fall by half is just a crash."""
     moves = market.prices[1:] / market.prices[:-1]
-    ratios, are_known = np.maximum(moves, 1 / moves), "jumps" in market.noted
+    ratios = np.maximum(moves, 1 / moves)
+    are_known = "jumps" in market.noted
     if are_known:
         is_odd = ratios > LARGEST_CRASH
     else:
@@ -455,7 +461,9 @@ def _of_calendar(market: _Market, calendar: Calendar) -> Iterator[tuple[str, str
 
 def _of_sessions(market: _Market) -> Iterator[tuple[str, str]]:
     """Yield where the book ignored that the market closes, or when."""
-    at, hours, rule = market.at, market.hours, market.book.strategy.rule
+    at = market.at
+    hours = market.hours
+    rule = market.book.strategy.rule
     expired = np.array([each for each in market.holdings.expired_at if at[0] < each < at[-1]], np.int64)
     following = at.searchsorted(expired)
     if closed := expired[at[following] - at[following - 1] > 1.5 * market.step_ns].tolist():

@@ -18,7 +18,8 @@ from quorum.reports.pages.run_report import write_page
 from quorum.storage.atomic_folder import NewFolder
 from quorum.storage.study import STUDY_FILES, Ending, Study, StudyRow, publish_study
 
-RESULT, PAGE = "arena.json", "arena.html"
+RESULT = "arena.json"
+PAGE = "arena.html"
 HEADINGS = (
     "entrant",
     "rank",

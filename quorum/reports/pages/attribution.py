@@ -107,8 +107,11 @@ class Parts:
     """Adds up a run's round trips by their groups, one at a time."""
 
     def __init__(self, results: Results) -> None:
-        self._results, self._regimes, self._sources = results, _Regimes(results), _Sources(results)
-        self._pnls, self._counts = defaultdict[Groups, Decimal](Decimal), defaultdict[Groups, int](int)
+        self._results = results
+        self._regimes = _Regimes(results)
+        self._sources = _Sources(results)
+        self._pnls = defaultdict[Groups, Decimal](Decimal)
+        self._counts = defaultdict[Groups, int](int)
 
     def count(self, trip: RoundTrip) -> RoundTrip:
         """Add a round trip, and return it."""
@@ -128,7 +131,8 @@ class Parts:
         cash = results.trading.cash_results(results.prices)
         by = {"source": _rounded(self._sources.split(total(self._pnls.values())) | cash, {}, profit)}
         for place, table in enumerate([*TITLES][1:]):
-            sums, trades = defaultdict[str, Decimal](Decimal), Counter[str]()
+            sums = defaultdict[str, Decimal](Decimal)
+            trades = Counter[str]()
             for groups, pnl in self._pnls.items():
                 names = [own] if isinstance(own := groups[place], str) else own
                 for name in names:
@@ -214,7 +218,10 @@ class _Sources:
     """
 
     def __init__(self, results: Results) -> None:
-        self._results, self._count, self._sizes, self._returned = results, 0, ZERO, ZERO
+        self._results = results
+        self._count = 0
+        self._sizes = ZERO
+        self._returned = ZERO
         self._held: dict[str, dict[int, int]] = defaultdict(lambda: defaultdict(int))
         """Number of long round trips less that of short ones, by instrument and by holding time in ns."""
 
@@ -224,9 +231,11 @@ class _Sources:
             last = self._results.trading.last_price(trip.instrument, self._results.prices)
             until = int(self._results.marks.times[-1])
         elif trip.is_delisted:
-            last, until = trip.exit_price or ZERO, trip.closed_at
+            last = trip.exit_price or ZERO
+            until = trip.closed_at
         else:
-            last, until = trip.exits.intended if trip.exits.orders else first, trip.closed_at
+            last = trip.exits.intended if trip.exits.orders else first
+            until = trip.closed_at
         sign = 1 if trip.side == "long" else -1
         self._count += 1
         self._sizes += trip.quantity * first * trip.multiplier
@@ -234,12 +243,14 @@ class _Sources:
         self._returned += sign * ((last + trip.dividends / trip.shares) / first - 1) if first else ZERO
 
     def split(self, profit: Decimal) -> dict[str, Decimal]:
-        trading, expected = self._results.trading, ZERO
+        trading = self._results.trading
+        expected = ZERO
         for name, (times, values) in total_return(self._results.prices, trading.actions).items():
             if name in self._held and len(times) and values.min() > 0:
                 drift = _Drift(times, values)
                 expected += total(count * drift.over(held_ns) for held_ns, count in self._held[name].items())
-        size, slippage = self._sizes / max(self._count, 1), trading.slippage
+        size = self._sizes / max(self._count, 1)
+        slippage = trading.slippage
         costs = {
             "fees": -trading.fees,
             "slippage": slippage.rounding - slippage.paid,
@@ -269,7 +280,8 @@ class _Drift:
     """
 
     def __init__(self, times: Ints, prices: Floats) -> None:
-        self._span_ns, self._steps = int(times[-1] - times[0]), len(prices) - 1
+        self._span_ns = int(times[-1] - times[0])
+        self._steps = len(prices) - 1
         self._twice = np.append(prices, prices[1:] * (prices[-1] / prices[0]))
         self._means = {0: 0.0}
 
@@ -278,11 +290,13 @@ class _Drift:
         if not self._span_ns or held_ns <= 0:
             return ZERO
         steps = min(held_ns / self._span_ns, 1) * self._steps
-        shorter, longer = self._mean(floor(steps)), self._mean(ceil(steps))
+        shorter = self._mean(floor(steps))
+        longer = self._mean(ceil(steps))
         return exact(shorter + (longer - shorter) * (steps % 1))
 
     def _mean(self, steps: int) -> float:
         if steps not in self._means:
-            starts, ends = self._twice[: self._steps], self._twice[steps : steps + self._steps]
+            starts = self._twice[: self._steps]
+            ends = self._twice[steps : steps + self._steps]
             self._means[steps] = float((ends / starts - 1).sum()) / self._steps
         return self._means[steps]

@@ -147,9 +147,12 @@ def markers_of(events: Iterable[Event], timeframe: Timeframe, view: tuple[float,
     """Return a marker for each kind of event in each candle."""
     markers: dict[tuple[int, str], Marker] = {}
     for event in events:
-        time_s, kind, order = timeframe.candle_of(event.observed_at), type(event).__name__, ""
+        time_s = timeframe.candle_of(event.observed_at)
+        kind = type(event).__name__
+        order = ""
         if isinstance(event, OrderFilled):
-            kind, order = event.side, event.order
+            kind = event.side
+            order = event.order
         elif isinstance(event, CorporateActionApplied | ConsensusReached):
             kind = event.action
         if marker := markers.get((time_s, kind)):
@@ -163,7 +166,8 @@ def markers_of(events: Iterable[Event], timeframe: Timeframe, view: tuple[float,
 def _sentence(event: Event) -> str:
     if not isinstance(event, CorporateActionApplied) or event.action == "delisting":
         return describe(event)
-    split, paid = f"{event.new_shares} for {event.old_shares}", f"{100 * (1 - event.factor):.2f} % of the price"
+    split = f"{event.new_shares} for {event.old_shares}"
+    paid = f"{100 * (1 - event.factor):.2f} % of the price"
     own = f" {describe(event)}." if event.held else ""
     return f"{event.action.capitalize()}: {split if event.action == 'split' else paid}.{own}"
 
@@ -199,7 +203,8 @@ def equity_of(
         return Equity([], [], [], [], [])
     grid = grid[np.append(True, grid[1:] > grid[:-1])]
     earned = equity / capital
-    ends, peak = timeframe.end_of(grid) * NS_PER_S, np.maximum.accumulate(earned)
+    ends = timeframe.end_of(grid) * NS_PER_S
+    peak = np.maximum.accumulate(earned)
     fall = 100.0 * np.divide(peak - earned, peak, out=np.zeros_like(peak), where=peak > 0.0)
     lasts = _rows_by(times, ends)
     deepest = extremes(np.maximum, fall, int(times.searchsorted(span[0])) - 1, lasts)
@@ -218,13 +223,15 @@ class WeightHistory:
         prices: Prices,
         marks: Curve,
     ) -> None:
-        changes, actions = defaultdict[str, dict[int, float]](lambda: {0: 0.0}), defaultdict(list)
+        changes = defaultdict[str, dict[int, float]](lambda: {0: 0.0})
+        actions = defaultdict(list)
         for event in events:
             if isinstance(event, CorporateActionApplied):
                 actions[event.key].append(event)
             elif event.quantity is not None:
                 changes[event.instrument][event.observed_at] = float(event.quantity)
-        self._values, (self._times, self._equity) = partial(_values, book, changes, actions, prices), marks
+        self._values = partial(_values, book, changes, actions, prices)
+        self._times, self._equity = marks
         self._size = len(book.instruments) * len(self._times)
         self._all: tuple[list[str], Floats] | None = None
 
@@ -236,7 +243,8 @@ class WeightHistory:
     def _at(self, marks: Ints) -> tuple[list[str], Floats]:
         if self._all:
             return self._all[0], self._all[1][:, marks]
-        values, equity = dict(self._values(self._times[marks])), np.abs(self._equity[marks])
+        values = dict(self._values(self._times[marks]))
+        equity = np.abs(self._equity[marks])
         table = np.array([values[name] for name in sorted(values)]).reshape(len(values), len(marks))
         return sorted(values), table / np.where(equity == 0.0, np.inf, equity)
 
@@ -245,7 +253,8 @@ class WeightHistory:
         time_s = equity.time_s[:: -(1 + len(equity.time_s) // MAX_WEIGHTS)][::-1]
         names, table = self._at(_rows_by(self._times, timeframe.end_of(np.array(time_s, np.int64)) * NS_PER_S))
         ranked = np.argsort(-np.abs(table).sum(axis=1), kind="stable")
-        held, rest = [(names[n], table[n]) for n in sorted(ranked[:NAMED_WEIGHTS])], table[ranked[NAMED_WEIGHTS:]]
+        held = [(names[n], table[n]) for n in sorted(ranked[:NAMED_WEIGHTS])]
+        rest = table[ranked[NAMED_WEIGHTS:]]
         held += [("Others", rest.clip(min=0).sum(axis=0)), ("Others, short", rest.clip(max=0).sum(axis=0))]
         return HeldWeights(time_s, [(name, column.round(4).tolist()) for name, column in held if column.any()])
 
@@ -262,8 +271,10 @@ def _values(
     for k, each in enumerate(book.instruments):
         pairs = [(book.instruments[n].id, is_inverse) for n, is_inverse in rates.legs.get(rates.currency(k), ())]
         if each.id in changes and all(name in prices for name in (each.id, *dict(pairs))):
-            (priced_at, price), shares = prices[each.id], Shares.of(actions[each.id], each.id, 0)
-            changed_at, rows = np.array(list(changes[each.id])), _rows_by(priced_at, at)
+            priced_at, price = prices[each.id]
+            shares = Shares.of(actions[each.id], each.id, 0)
+            changed_at = np.array(list(changes[each.id]))
+            rows = _rows_by(priced_at, at)
             units = np.array(list(changes[each.id].values())) * float(each.multiplier) / shares.factor(changed_at + 1)
             value = units[_rows_by(changed_at, at)] * price[rows] * shares.factor(priced_at[rows])
             for name, is_inverse in pairs:

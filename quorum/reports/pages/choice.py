@@ -30,7 +30,8 @@ from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.storage.rundir import BOOK, RunDir
 from quorum.storage.trial_log import LoggedTrial, count_trials
 
-RETURNS, CHOSEN = "daily_returns.parquet", "chosen.json"
+RETURNS = "daily_returns.parquet"
+CHOSEN = "chosen.json"
 MAX_TRIALS = 10**12
 NO_RESULT = Significance(finding="unknown", sentence="No run has a result to judge.", days=0, trials=0)
 
@@ -153,7 +154,9 @@ def _stored(folder: Path) -> Choice:
 
 
 def _of_run(run: Finished) -> Choice:
-    path, book, summary = run.folder / "equity.parquet", run.book, run.summary
+    path = run.folder / "equity.parquet"
+    book = run.book
+    summary = run.summary
     table = read_parquet(path.read_bytes(), path, ["time", "equity", "buy_and_hold"])
     times = table["time"].cast(pa.int64()).to_numpy()
     days = TradingDays.of(book, RunDir(run.folder).prices())
@@ -162,7 +165,8 @@ def _of_run(run: Finished) -> Choice:
 
 def choice_of_run(book: Book, summary: Summary, days: TradingDays, times: Ints, equity: Floats, held: Floats) -> Choice:
     """Return a single run, given its equity and the value of buy and hold at the `times` of its marks."""
-    own, market = days.returns(times, equity), days.returns(times, held)
+    own = days.returns(times, equity)
+    market = days.returns(times, held)
     chosen = Chosen(
         row=0,
         name=book.name,

@@ -35,7 +35,8 @@ class Finished(NamedTuple):
     @classmethod
     def read(cls, folder: Path) -> Finished:
         """Read a run's folder, and run no code from it. Raises ArchiveError if it has no run with metrics."""
-        book, path = open_run(folder).book(), folder / SUMMARY
+        book = open_run(folder).book()
+        path = folder / SUMMARY
         if not path.is_file():
             raise ArchiveError(
                 f"{folder}: has no {SUMMARY}; only a replay that ended without an error has metrics. If it is a live"

@@ -53,7 +53,8 @@ def finish(
         results = read_results(RunDir(run_dir, is_trusted=True, written=written), facts, prices, tally)
         if is_trial:
             results.summary.timing["trials"] = count_trials([trial_of_run(results.book, results.summary)])
-        rebalances, parts = Rebalances(results), Parts(results)
+        rebalances = Rebalances(results)
+        parts = Parts(results)
         write_csv(run_dir / "trades.csv", FILLS, map(rebalances.count, results.fills()))
         trips = map(parts.count, results.trading.trips())
         write_csv(run_dir / TRIPS, ROUND_TRIPS, valued_trades(trips, results.trading, results.prices))

@@ -166,14 +166,16 @@ def read_results(
     if not isinstance(first, int):
         raise ArchiveError(f"{run.root}: {NO_EVENT}")
     marks = tally.marking.marks(book, first, prices, watch.actions)
-    start, end = int(marks.times[0]), int(marks.times[-1])
+    start = int(marks.times[0])
+    end = int(marks.times[-1])
     stopped_at = watch.stopped_at(start, end)
     held = buy_and_hold(marks.times, total_return(prices, watch.actions), book)
     days = TradingDays.of(book, prices)
     curve = curve_of(book, days, marks.times, marks.equity, held, stopped_at)
     decisions = tally.decisions.complete(tally.outcomes.calibrations())
     votes = decisions if run.log_mode() == "full" else None
-    orders, traded_to = tally.orders, int(curve.times[-1])
+    orders = tally.orders
+    traded_to = int(curve.times[-1])
     exposure = tally.exposure.mean(curve.times, curve.values, prices)
     activity = trading.activity(marks.equity[marks.times <= traded_to], exposure, orders, start, traded_to)
     is_financed = book.has_derivatives or not watch.overnight.keys().isdisjoint(("interest", "swap"))
@@ -205,7 +207,8 @@ def unlogged(
 ) -> Unlogged:
     """Return the summary of a run without a log, which ended at `end` with this equity."""
     facts = _as_stored(facts)
-    orders, span = log.counts[OrderRequested], (max(log.started_at or 0, Priced.of(prices).first), end)
+    orders = log.counts[OrderRequested]
+    span = (max(log.started_at or 0, Priced.of(prices).first), end)
     fields = _ended(book, watch, prices, span, equity, orders, None, facts, caveats.final_debt(equity, book.currency))
     return Unlogged(**fields, log="none", orders=orders, fills=log.counts[OrderFilled])
 
@@ -230,7 +233,8 @@ def _ended(
     first_caveats: Iterable[str],
 ) -> dict[str, Any]:
     """Return the fields of a summary that need no log. `votes` is None unless the log has them."""
-    (start, end), (questions, models) = span, (votes.questions, votes.models) if votes else (None, None)
+    start, end = span
+    questions, models = (votes.questions, votes.models) if votes else (None, None)
     pessimistic_pct = pessimistic_return_pct(book, equity, facts.get("fill_doubt") or 0.0)
     noted = facts.get("unmodeled", {})
     found = by_importance(

@@ -20,7 +20,8 @@ from quorum.storage.rundir import RunDir
 if TYPE_CHECKING:
     from quorum.agents.desk import Desk
 
-WIDTH, HEIGHT = 600, 200
+WIDTH = 600
+HEIGHT = 200
 
 
 class Status(msgspec.Struct, kw_only=True):
@@ -37,7 +38,8 @@ class Status(msgspec.Struct, kw_only=True):
 
     def lines(self) -> list[str]:
         """Return a title and its details."""
-        now, side = self.performance, "behind" if self.performance.lead < 0 else "ahead of"
+        now = self.performance
+        side = "behind" if self.performance.lead < 0 else "ahead of"
         lines = [f"{self.model} {STAGES[self.stage]}"]
         if self.successor and self.stage in VOTING:
             lines = [f"{self.model} does not vote while {self.successor} votes in its place"]
@@ -70,9 +72,11 @@ def read_candidates(run: RunDir, book: Book) -> list[TrialHistory]:
     events: Any = run.events(TOPIC_OF[CandidateScored], CandidateScored, ModelStageChanged)
     for event in events:
         status, scores = found.setdefault(event.model, TrialHistory(Status(model=event.model, incumbent=""), []))
-        status.stage, status.performance = event.stage, event.performance
+        status.stage = event.stage
+        status.performance = event.performance
         if isinstance(event, CandidateScored):
-            status.incumbent, status.objection = event.incumbent, event.objection
+            status.incumbent = event.incumbent
+            status.objection = event.objection
             scores.append(event)
         else:
             status.objection = "it has no outcomes in this stage yet"
@@ -90,7 +94,8 @@ def rollout_section(run: RunDir, book: Book) -> list[dict[str, Any]]:
 
 
 def _chart(history: TrialHistory, book: Book) -> dict[str, Any]:
-    first, last = history.scores[0].observed_at, history.scores[-1].observed_at
+    first = history.scores[0].observed_at
+    last = history.scores[-1].observed_at
     least = book.rollout.min_accuracy
     shown = [*history.scores[:: 1 + len(history.scores) // WIDTH], history.scores[-1]]
 

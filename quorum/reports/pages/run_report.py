@@ -68,8 +68,12 @@ def write_report(
     results: Results, rebalances: Rebalances, attribution: Attribution, candles: CandleSampler, path: Path
 ) -> None:
     """Write the report of a run whose `round_trips.csv` has been written."""
-    run, book, summary, marks = results.run, results.book, results.summary, results.marks
-    context, actions = _context(results, rebalances, attribution), results.trading.actions
+    run = results.run
+    book = results.book
+    summary = results.summary
+    marks = results.marks
+    context = _context(results, rebalances, attribution)
+    actions = results.trading.actions
     measured = Measured(book, summary, results.prices, marks.times, marks.equity, results.held)
     sheet = tear_sheet_of(
         measured,
@@ -102,7 +106,8 @@ def write_page(name: str, path: Path, charts: Sequence[Chart], context: dict[str
 def _write(name: str, path: Path, data: dict[str, Any], context: dict[str, Any], script: bytes) -> None:
     files = WEB / "theme.js", WEB / "css/base.css", WEB / "css/parts.css", TEMPLATES / "report.css"
     theme, *css = (Markup(each.read_text("utf-8")) for each in files)  # noqa: S704 - ours
-    template, policy = templates().get_template(f"{name}.html"), _policy(theme.encode(), script)
+    template = templates().get_template(f"{name}.html")
+    policy = _policy(theme.encode(), script)
     page = template.render(**context, policy=policy, theme=theme, css=css, scripts=SCRIPTS_PLACE)
     before, after = page.encode().split(SCRIPTS_PLACE.encode())
     with path.open("wb") as file:
@@ -213,7 +218,8 @@ def _fills(results: Results, interval_s: int) -> dict[str, list[tuple[int, float
 
 def _evidence(results: Results) -> list[dict[str, object]]:
     """Return the events behind the first, the last and the largest round trips, as the API's `why` lists them."""
-    run, trips = results.run, results.trading.explained()
+    run = results.run
+    trips = results.trading.explained()
     ids = (id for x in trips for id in (*x.entries.orders[:ORDERS_EXPLAINED], *x.exits.orders[-ORDERS_EXPLAINED:]))
     trail = EventTrail.read(run, list(ids))
     orders = {each.id for each in trail.orders}
@@ -223,7 +229,8 @@ def _evidence(results: Results) -> list[dict[str, object]]:
 
 
 def _context(results: Results, rebalances: Rebalances, attribution: Attribution) -> dict[str, Any]:
-    summary, run = results.summary, results.run
+    summary = results.summary
+    run = results.run
     texts: dict[str, Text] = run.pick(
         JOURNAL, {event.cause for event in results.decisions.kept_out}, TweetPosted, NewsPublished
     )

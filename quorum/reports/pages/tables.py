@@ -48,7 +48,10 @@ _text_of = CONTEXT.to_sci_string
 T = TypeVar("T")
 Columns = Mapping[str, tuple[pa.DataType, Callable[[T], Any]]]
 """The type of each column, and how to get its value from an item: a time in ns, a number, a text, or None."""
-TIME, TEXT, AMOUNT, COUNT = pa.timestamp("ns", tz="UTC"), pa.string(), pa.float64(), pa.int64()
+TIME = pa.timestamp("ns", tz="UTC")
+TEXT = pa.string()
+AMOUNT = pa.float64()
+COUNT = pa.int64()
 ROUND_TRIPS: Columns[NumberedTrade] = {
     "number": (COUNT, attrgetter("number")),
     "instrument": (TEXT, attrgetter("trip.instrument")),

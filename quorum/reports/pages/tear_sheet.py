@@ -145,7 +145,8 @@ class Measured(NamedTuple):
 
 def read_tear_sheet(folder: Path) -> TearSheet:
     """Return the tear sheet of the run in a folder. Raises ArchiveError if it has not completed, or is damaged."""
-    (_, book, summary), run = Finished.read(folder), RunDir(folder)
+    _, book, summary = Finished.read(folder)
+    run = RunDir(folder)
     changes = chain[PositionChanged | CorporateActionApplied](
         run.events("portfolio", PositionChanged), run.events("orders", CorporateActionApplied)
     )
@@ -156,7 +157,9 @@ def tear_sheet_of(
     run: Measured, changes: Iterable[PositionChanged | PositionChange | CorporateActionApplied]
 ) -> TearSheet:
     """Return a run's result with its charts. The `changes` of its positions are read only for a portfolio."""
-    book, summary, marks = run.book, run.summary, (run.times, run.equity)
+    book = run.book
+    summary = run.summary
+    marks = (run.times, run.equity)
     interval_s, equity = sampled_equity(run.prices, marks, (run.times, run.held), CURVE_POINTS)
     return TearSheet(
         result=result_of(run),
@@ -176,10 +179,12 @@ def tear_sheet_of(
 
 def result_of(run: Measured) -> RunResult:
     """Return the result of a completed run."""
-    summary, values = run.summary, run.summary.shown_metrics
+    summary = run.summary
+    values = run.summary.shown_metrics
 
     def row(metric: Metric) -> Measure:
-        own, held = values.get(metric.name), summary.buy_and_hold.get(metric.name)
+        own = values.get(metric.name)
+        held = summary.buy_and_hold.get(metric.name)
         meaning = f"{metric.formula}. Source: {metric.source}." + (metric.null and f" No value when {metric.null}.")
         currency = f" {summary.currency}" if metric.unit == "money" and own is not None else ""
         texts = {"book": measured(own, metric.unit) + currency, "held": measured(held, metric.unit)}
@@ -223,8 +228,11 @@ def _length(ns: float) -> str:
 
 
 def _tiles(summary: Summary) -> Iterator[Tile]:
-    own, held = summary.metrics, summary.buy_and_hold
-    cagr, error, won = own["cagr_pct"], own["sharpe_standard_error"], own["win_rate_pct"]
+    own = summary.metrics
+    held = summary.buy_and_hold
+    cagr = own["cagr_pct"]
+    error = own["sharpe_standard_error"]
+    won = own["win_rate_pct"]
     exposure = f"{measured(own['gross_exposure_pct'], '%')} invested"
     yield Tile("Return", percent(own["total_return_pct"]), exposure if cagr is None else f"CAGR {percent(cagr)}")
     if summary.pessimistic_return_pct is not None:
@@ -244,7 +252,8 @@ def costs_of(summary: Summary | Unlogged) -> Iterator[Cost]:
     def cost(label: str, amount: float, detail: str = "") -> Cost:
         return Cost(f"{label} paid", amount, f"{number(amount)} {summary.currency}", detail)
 
-    bill_usd, verdicts = sum(_model_bills(summary)), ""
+    bill_usd = sum(_model_bills(summary))
+    verdicts = ""
     if isinstance(summary, Summary):
         own = summary.metrics
         yield cost("Fees", own["fees_paid"] or 0.0, f"{number(own['fills'], 0)} fills")
@@ -271,7 +280,8 @@ def _model_bills(summary: Summary | Unlogged) -> tuple[float, float]:
 
 
 def _luck(run: Measured) -> Luck:
-    trials, days = run.summary.timing.get("trials"), TradingDays.of(run.book, run.prices)
+    trials = run.summary.timing.get("trials")
+    days = TradingDays.of(run.book, run.prices)
     choice = choice_of_run(run.book, run.summary, days, run.times, run.equity, run.held)
     significance = choice.judged(
         min(trials, MAX_TRIALS) if isinstance(trials, int) else 1

@@ -39,7 +39,8 @@ def _read_weights(results: Results) -> list[list[Weight]]:
     scales = {each.cause: each.scale for each in results.run.events("risk-decisions", PortfolioScaled)}
     rebalances = []
     for call, after in zip(calls, [*(each.held for each in calls[1:]), _held_at_end(results)], strict=False):
-        at, scale = call.observed_at, scales[call.id]
+        at = call.observed_at
+        scale = scales[call.id]
         wanted = sorted((dict.fromkeys(call.held | after, 0.0) | call.weights).items())
         rebalances.append(
             [Weight(at, key, call.held.get(key, 0.0), x, x * scale, after.get(key, 0.0)) for key, x in wanted]
@@ -48,7 +49,9 @@ def _read_weights(results: Results) -> list[list[Weight]]:
 
 
 def _held_at_end(results: Results) -> dict[str, float]:
-    trading, equity, held = results.trading, abs(results.summary.end_equity) or 1.0, {}
+    trading = results.trading
+    equity = abs(results.summary.end_equity) or 1.0
+    held = {}
     for name, position in trading.positions.items():
         if position.quantity:
             units = position.quantity * trading.multiplier[name] * trading.rate(name, results.prices, NEVER)
@@ -61,7 +64,8 @@ class Rebalances:
 
     def __init__(self, results: Results) -> None:
         self.weights = _read_weights(results) if results.book.has_portfolio else []
-        self.traded, self._multiplier = defaultdict[str, float](float), results.trading.multiplier
+        self.traded = defaultdict[str, float](float)
+        self._multiplier = results.trading.multiplier
 
     def count(self, fill: Fill) -> Fill:
         """Add a fill's notional, as a fraction of equity, to its instrument's turnover, and return the fill."""
@@ -79,7 +83,9 @@ def weights_section(results: Results, counted: Rebalances, attribution: Attribut
     """
     if not (rebalances := counted.weights):
         return None
-    own, traded, per_rebalance = defaultdict(list), counted.traded, 100 / len(rebalances)
+    own = defaultdict(list)
+    traded = counted.traded
+    per_rebalance = 100 / len(rebalances)
     for weight in (each for rebalance in rebalances for each in rebalance):
         own[weight.instrument].append(weight)
     pnl = {part.name: 100 * float(part.pnl / results.book.cash) for part in attribution.by["instrument"]}

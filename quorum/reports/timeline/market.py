@@ -26,7 +26,8 @@ class PriceColumns:
 
     def __init__(self, instrument: str) -> None:
         self.instrument = instrument
-        self._ints, self._floats = np.empty((NUMBER + 1, 0), np.int64), np.empty((PRICE + 1, 0))
+        self._ints = np.empty((NUMBER + 1, 0), np.int64)
+        self._floats = np.empty((PRICE + 1, 0))
         self._latest = np.empty(0, np.int64)
         """For each row, the latest time at which any event up to it occurred."""
         self._count = 0
@@ -59,12 +60,18 @@ class PriceColumns:
 
         `bar_ns` is the book's bar length. A bar of that length that is late or repeated does not change the price.
         """
-        kind, number, values = frame.kind[rows], frame.number[rows], frame.values[rows].T
-        lo, hi = self._count, self._count + len(rows)
+        kind = frame.kind[rows]
+        number = frame.number[rows]
+        values = frame.values[rows].T
+        lo = self._count
+        hi = self._count + len(rows)
         if hi > self._ints.shape[1]:
-            ints, floats = np.empty((NUMBER + 1, lo + hi), np.int64), np.empty((PRICE + 1, lo + hi))
-            ints[:, :lo], floats[:, :lo] = self._ints[:, :lo], self._floats[:, :lo]
-            self._ints, self._floats = ints, floats
+            ints = np.empty((NUMBER + 1, lo + hi), np.int64)
+            floats = np.empty((PRICE + 1, lo + hi))
+            ints[:, :lo] = self._ints[:, :lo]
+            floats[:, :lo] = self._floats[:, :lo]
+            self._ints = ints
+            self._floats = floats
             self._latest = np.resize(self._latest, lo + hi)
         self._ints[:, lo:hi] = seqs, frame.observed_at[rows], frame.occurred_at[rows], kind, number
         self._floats[:PRICE, lo:hi] = values
@@ -113,7 +120,8 @@ class PriceColumns:
 
         That holds if the bar ended before that time, but by less than two bar lengths.
         """
-        ended_at, length = self._ints[OCCURRED_AT, rows], self._floats[INTERVAL_NS, rows]
+        ended_at = self._ints[OCCURRED_AT, rows]
+        length = self._floats[INTERVAL_NS, rows]
         is_live_bar = (self._ints[KIND, rows] == BAR) & (self._ints[OBSERVED_AT, rows] > ended_at)
         return np.asarray(is_live_bar & (ended_at < moments) & (moments - ended_at < 2 * length))
 
@@ -136,7 +144,8 @@ class PriceColumns:
         They are built from the shortest bars, and from the trades and quotes that follow the last of those.
         """
         span = slice(self.row_by(start - 1) + 1, self.row_by(end) + 1)
-        ints, floats = self._ints[:, span], self._floats[:, span]
+        ints = self._ints[:, span]
+        floats = self._floats[:, span]
         is_bar = ints[KIND] == BAR
         used = is_bar & (floats[INTERVAL_NS] == self.shortest_bar_ns)
         began = ints[OCCURRED_AT] - is_bar  # a bar occurs at its end
@@ -147,11 +156,13 @@ class PriceColumns:
             rows = np.append(rows, ticks[began[ticks].argsort(kind="stable")])
             volume = np.where(ints[KIND, rows] == TRADE, floats[TRADE_SIZE, rows], floats[VOLUME, rows])
             floats = np.vstack([np.where(is_bar[rows], floats[:VOLUME, rows], floats[PRICE, rows]), volume])
-            began, is_bar = began[rows], is_bar[rows]
+            began = began[rows]
+            is_bar = is_bar[rows]
         if calendar := timeframe.calendar:
             sessions = calendar.closes.searchsorted(began - is_bar * (self.shortest_bar_ns - 1), "right")
             kept = calendar.opens.take(sessions, mode="clip") <= began
-            floats, began = floats[:PRICE, kept], began[kept]
+            floats = floats[:PRICE, kept]
+            began = began[kept]
         return joined(floats, timeframe.candle_of(began + 1), shares.factor(began))
 
 
@@ -190,7 +201,8 @@ class PriceHistory(dict[str, PriceColumns]):
         self._seqs.frombytes(seqs.astype(np.int64).tobytes())
         self._times.frombytes(frame.observed_at.tobytes())
         self._latest.frombytes(np.maximum.accumulate(np.maximum(frame.occurred_at, self._latest[-1])).tobytes())
-        self.series, order = frame.series, frame.instrument.argsort(kind="stable")
+        self.series = frame.series
+        order = frame.instrument.argsort(kind="stable")
         ends = np.bincount(frame.instrument).cumsum()
         for instrument, rows in zip(frame.instruments, np.split(order, ends[:-1]), strict=False):
             give_way()

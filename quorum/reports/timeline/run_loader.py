@@ -64,7 +64,8 @@ def read_timeline(folder: Path) -> Timeline:
         if not entries and not derived:
             raise ArchiveError(f"{folder}: this run kept no log; replay it with --log full")
         events = sorted((*entries, *derived), key=seq_of)
-        timeline.last_seq, timeline.has_votes = events[-1].seq, run.log_mode() == "full"
+        timeline.last_seq = events[-1].seq
+        timeline.has_votes = run.log_mode() == "full"
         if not timeline.has_votes:
             timeline.first_seq = events[0].seq
             timeline.caveats.append(NO_VOTES)
@@ -115,7 +116,8 @@ def _add_archived(timeline: Timeline, run: RunDir, entries: list[Event]) -> str:
         free = _by_time(np.concatenate([frame.observed_at for frame in frames])[: facts.market_events], timeline.events)
         timeline.is_sampled = True
     for frame in frames:
-        seqs, free = free[: len(frame)], free[len(frame) :]
+        seqs = free[: len(frame)]
+        free = free[len(frame) :]
         if len(seqs):  # an interrupted run ends before its archive
             timeline.add_market(frame.cut(0, len(seqs)), seqs)
     timeline.last_seq = facts.journal_entries
@@ -168,11 +170,13 @@ def _add_sampled(timeline: Timeline, run: RunDir, events: list[Event]) -> None:
     with suppress(ArchiveError):  # a run that failed has no prices
         for name, (times, prices) in run.prices().items():
             samples += zip(times.tolist(), repeat(name), prices.tolist())
-    timeline.is_sampled, timeline.has_all_prices = True, False
+    timeline.is_sampled = True
+    timeline.has_all_prices = False
     if samples:
         at, names, sampled = map(np.array, zip(*sorted(samples), strict=True))
         instruments, index = np.unique(names, return_inverse=True)
         values = np.pad(sampled[:, None], ((0, 0), (0, WIDTH - 1)))
         frame = Frame(tuple(instruments.tolist()), np.full(len(at), TRADE), index, at, at, at, values)
-        timeline.add_market(frame, seqs := _by_time(at, events))
+        seqs = _by_time(at, events)
+        timeline.add_market(frame, seqs)
         timeline.last_seq = max(timeline.last_seq, seqs.item(-1))

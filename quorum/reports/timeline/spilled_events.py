@@ -41,7 +41,9 @@ class Shelf:
     def __init__(self, path: Path | None = None, count: int = 0) -> None:
         """Continue after the first `count` events of the file at `path`. Raises sqlite3.Error if it has fewer."""
         self._file: sqlite3.Connection | None = None
-        self._path, self.count, self._samples = path, count, dict[int, bytes]()
+        self._path = path
+        self.count = count
+        self._samples = dict[int, bytes]()
         if path and count:
             self._file = self._connect(path)
             with self._file as file:
@@ -68,7 +70,8 @@ class Shelf:
         return True
 
     def _row_of(self, event: Event) -> tuple[object, ...]:
-        kind, value = _NUMBERS[type(event)], encode(event)
+        kind = _NUMBERS[type(event)]
+        value = encode(event)
         packer = zlib.compressobj(wbits=-zlib.MAX_WBITS, zdict=self._samples.setdefault(kind, value))
         answers = _checksum(event.order) if isinstance(event, OrderAnswer) else None
         return event.seq, kind, _checksum(event.id), answers, packer.compress(value) + packer.flush()

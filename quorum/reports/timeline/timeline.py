@@ -84,7 +84,8 @@ def _thinned(curve: Curve) -> Curve:
     if len(times) <= 4 * OLD_PERIODS:
         return curve
     periods = (times - times[0]) // ((times[-1] - times[0]) // OLD_PERIODS + 1)
-    order, firsts = np.lexsort((equity, periods)), np.flatnonzero(np.diff(periods, prepend=-1))
+    order = np.lexsort((equity, periods))
+    firsts = np.flatnonzero(np.diff(periods, prepend=-1))
     kept = np.unique(np.hstack([0, order[firsts], order[firsts - 1], len(times) - 1]))
     return times[kept], equity[kept]
 
@@ -111,7 +112,8 @@ class Timeline:
         self.buy_and_hold: Curve | None = None
         """Known for a completed run."""
         self._old_marks: Curve = np.empty(0, np.int64), np.empty(0)
-        self._marks, self._marks_version = self._old_marks, 0
+        self._marks = self._old_marks
+        self._marks_version = 0
         self.has_votes = True
         """False if the log omits questions, votes and the answers of the book's rule."""
         self.is_sampled = False
@@ -120,12 +122,14 @@ class Timeline:
         self.caveats: list[str] = []
         self.changes = Counter[type[Event]]()
         """Grows whenever events of a type are added or forgotten."""
-        self._shelf, self._shelved_before = shelf, 0
+        self._shelf = shelf
+        self._shelved_before = 0
         self._by_id: dict[str, dict[str, Event]] = defaultdict(dict)
         self._by_type: dict[type[Event], list[Any]] = defaultdict(list)
         self._answers: dict[str, list[OrderAnswer]] = {}
         self._refused: set[str] = set()
-        self._clock_seqs, self._clock_times = array("q"), array("q")
+        self._clock_seqs = array("q")
+        self._clock_times = array("q")
         self._checkpoints = [(0, Valuation(book, self.market))]
         self._heads: deque[tuple[int, Valuation]] = deque(maxlen=RECENT_HEADS)
         """Checkpoints at the latest values of `last_seq`, which every open page of a live book asks for."""
@@ -175,16 +179,21 @@ class Timeline:
         """Free memory before a journal record: drop market data and bulky events, and move the rest to disk."""
         first = self._project(seq)
         first.state(seq, self.time_at(seq), self._clock_at(seq))
-        self._checkpoints, self.first_seq, self._last_state = [(seq, first)], seq, None
+        self._checkpoints = [(seq, first)]
+        self.first_seq = seq
+        self._last_state = None
         self._heads.clear()
         self.market.forget_before(seq)
         old = bisect_left(self._clock_seqs, seq)
         del self._clock_seqs[:old], self._clock_times[:old]
         old = bisect_left(self.events, seq, key=seq_of)
-        kept, kinds = [event for event in self.events[:old] if type(event) not in BULKY], list[type[Event]](BULKY)
+        kept = [event for event in self.events[:old] if type(event) not in BULKY]
+        kinds = list[type[Event]](BULKY)
         if self._shelf and self._shelf.put(kept):
             self._old_marks = _thinned(_extended(self._old_marks, [x for x in kept if isinstance(x, EquityMarked)]))
-            kept, kinds, self._shelved_before = [], [kind for kind in self._by_type if kind is not BookChanged], seq
+            kept = []
+            kinds = [kind for kind in self._by_type if kind is not BookChanged]
+            self._shelved_before = seq
             answers = ((order, [each for each in found if each.seq >= seq]) for order, found in self._answers.items())
             self._answers = {order: later for order, later in answers if later}
         self.events[:old] = kept
@@ -278,7 +287,8 @@ class Timeline:
     @property
     def priced(self) -> tuple[int, int]:
         """When the loaded log has its first and its last price, in ns. Texts and the clock may lie far outside."""
-        start, held = self.time_at(min(self.first_seq, self.last_seq)), self.market.values()
+        start = self.time_at(min(self.first_seq, self.last_seq))
+        held = self.market.values()
         first = min((each.times.item(0) for each in held), default=start)
         last = max((each.times.item(-1) for each in held), default=self.now)
         return max(start, first), max(start, last)
@@ -293,7 +303,8 @@ class Timeline:
         The last is the clock event that triggered the decision, or `NEVER` if it has yet to come. If the log has no
         ticks for that time, both are `seq`.
         """
-        ticks, before = self._clock_seqs, bisect_left(self._clock_seqs, seq)
+        ticks = self._clock_seqs
+        before = bisect_left(self._clock_seqs, seq)
         if seq < self.first_seq or not self.has_votes:
             return seq, seq
         return ticks[before - 1] + 1 if before else self.first_seq, ticks[before] if before < len(ticks) else NEVER
@@ -307,7 +318,8 @@ class Timeline:
 
     def state_at(self, seq: int) -> BookState:
         """Return the book's state after a journal record."""
-        moment, last = (seq, self.time_at(seq), self._clock_at(seq)), self._last_state
+        moment = (seq, self.time_at(seq), self._clock_at(seq))
+        last = self._last_state
         if last is None or last[0] != moment:
             last = self._last_state = moment, self._project(seq).state(*moment)
         return last[1]
@@ -321,7 +333,8 @@ class Timeline:
         seq = min([self.market.seq_by(self.priced[1]), *(x.seq - 1 for x in marks if x.observed_at >= self.priced[1])])
         if seq < self.first_seq:
             return self.state_at(self.last_seq)
-        priced, last = self.state_at(seq), self.state_at(self.last_seq)
+        priced = self.state_at(seq)
+        last = self.state_at(self.last_seq)
         return replace(last, pnl_today=plain(add(priced.pnl_today, subtract(last.pnl, priced.pnl))))
 
     def orders_at(self, seq: int) -> list[OrderRequested]:
@@ -345,8 +358,10 @@ class Timeline:
     def equity(self) -> Curve:
         """Return the equity curve from the start until now. Old points that are on disk may be thinned out."""
         if (version := self.changes[EquityMarked]) != self._marks_version:
-            self._marks, self._marks_version = _extended(self._old_marks, self._by_type[EquityMarked]), version
-        (times, equity), cash = self._marks, self.book_at(1).cash
+            self._marks = _extended(self._old_marks, self._by_type[EquityMarked])
+            self._marks_version = version
+        times, equity = self._marks
+        cash = self.book_at(1).cash
         last = self._project(self.last_seq).equity(self.last_seq)
         return np.hstack([0, times, times.max(initial=self.now)]), np.hstack([float(cash), equity, float(last)])
 
@@ -385,7 +400,8 @@ class Timeline:
         done, checkpoint = self._checkpoints[nearest]
         head = next((each for each in reversed(self._heads) if done < each[0] <= seq), (done, checkpoint))
         applied = len(self.between(done + 1, head[0], Event))
-        done, valuation = head[0], head[1].copy()
+        done = head[0]
+        valuation = head[1].copy()
         for event in self.between(done + 1, seq, Event):
             give_way()
             if applied >= CHECKPOINT_EVENTS and event.seq > done > self._checkpoints[-1][0]:
@@ -394,7 +410,8 @@ class Timeline:
                 applied = 0
             if not self.is_refused(event):
                 valuation.apply(event)
-            done, applied = event.seq, applied + 1
+            done = event.seq
+            applied = applied + 1
         if seq == self.last_seq > (self._heads or self._checkpoints)[-1][0]:
             valuation.track_peak(seq)
             self._heads.append((seq, valuation.copy()))

@@ -38,10 +38,14 @@ class Valuation:
     """A book's state with its positions valued at market prices. Its dictionaries hold only immutable values."""
 
     def __init__(self, book: Book, market: PriceHistory) -> None:
-        self.book, self._market, self._projection = book, market, Projection()
+        self.book = book
+        self._market = market
+        self._projection = Projection()
         self._projection.cash = self._marked = book.cash
-        self._peak, self._peak_seq = float(book.cash), 0
-        self._midnight, self._cost_usd = 0, ZERO
+        self._peak = float(book.cash)
+        self._peak_seq = 0
+        self._midnight = 0
+        self._cost_usd = ZERO
         self._balances: dict[str, Decimal] = {}
         self._follow_instruments()
         self._actions: dict[str, CorporateActionApplied] = {}
@@ -77,8 +81,10 @@ class Valuation:
         self._projection.apply(event)
 
     def _follow_instruments(self) -> None:
-        rates, names = Rates(self.book), [each.id for each in self.book.instruments]
-        self._rates, self._currency = rates, {names[k]: currency for k, currency in rates.foreign.items()}
+        rates = Rates(self.book)
+        names = [each.id for each in self.book.instruments]
+        self._rates = rates
+        self._currency = {names[k]: currency for k, currency in rates.foreign.items()}
         self._clocks, self._multipliers = (
             clocks(self.book),
             {each.id: each.multiplier for each in self.book.instruments},
@@ -102,7 +108,8 @@ class Valuation:
 
         The prices of the newest timestamp may be incomplete, so they count only if `ends_at` is a later time.
         """
-        lasting, self._peak_seq = self._market.lasting(self._peak_seq, seq, self._booked_at, ends_at), seq
+        lasting = self._market.lasting(self._peak_seq, seq, self._booked_at, ends_at)
+        self._peak_seq = seq
         if lasting is None:
             return
         held = [
@@ -121,7 +128,8 @@ class Valuation:
 
     def _begin_day(self, now: int) -> None:
         began = (now - 1) // NS_PER_DAY * NS_PER_DAY  # the bar that closes at midnight belongs to the day before
-        self._midnight, self._cost_usd = began + NS_PER_DAY, ZERO
+        self._midnight = began + NS_PER_DAY
+        self._cost_usd = ZERO
         if self._projection.day is None:
             self._projection.begin_day(now, ZERO)
         elif not (self._is_live and NS_PER_DAY % (self.book.mark_every_min * NS_PER_MIN) == 0):  # or its mark does it
@@ -129,7 +137,8 @@ class Valuation:
             self._projection.begin_day(began, subtract(self.equity(seq), self.book.cash))
 
     def _price(self, instrument: str, seq: int) -> float | None:
-        action, prices = self._actions.get(instrument), self._market.get(instrument)
+        action = self._actions.get(instrument)
+        prices = self._market.get(instrument)
         if (
             action
             and action.action != "delisting"
@@ -168,7 +177,9 @@ class Valuation:
         if now > self._midnight:
             self._begin_day(now)
         self.track_peak(seq)
-        book, projection, equity = self.book, self._projection, self.equity(seq)
+        book = self.book
+        projection = self._projection
+        equity = self.equity(seq)
         processed = seq - 1  # a desk that fails at an entry has not processed it
         pnl = subtract(equity, book.cash)
         max_age_ns = int(self._limits.get("max_price_age_s", book.risk.max_price_age_s) * NS_PER_S)
@@ -207,8 +218,10 @@ class Valuation:
                 del self._signals[name]
 
     def _instrument(self, name: str, seq: int, clock: Clock, max_age_ns: int) -> InstrumentStatus:
-        price, priced_at = self._price(name, seq), self._market.priced_at(name, seq)
-        held, signal = self._projection.positions.get(name), self._signals.get(name)
+        price = self._price(name, seq)
+        priced_at = self._market.priced_at(name, seq)
+        held = self._projection.positions.get(name)
+        signal = self._signals.get(name)
         rate = self._rate(name, seq)
         gain = plain(unrealised_pnl(held, self._multipliers[name], exact(price), rate)) if held and price else None
         return InstrumentStatus(
@@ -233,7 +246,8 @@ class Valuation:
         holdings = {
             each.id: self._holding(each, seq) for each in self.book.instruments if each.id in self._projection.positions
         }
-        held, rules = holdings[name], holdings[name].instrument
+        held = holdings[name]
+        rules = holdings[name].instrument
         if rules.kind == "spot":
             return None
         return Margin(
@@ -247,7 +261,8 @@ class Valuation:
         )
 
     def _holding(self, instrument: Instrument, seq: int) -> MarkedPosition:
-        held, price = self._projection.positions[instrument.id], self._price(instrument.id, seq)
+        held = self._projection.positions[instrument.id]
+        price = self._price(instrument.id, seq)
         rate = self._rate(instrument.id, seq)
         cost = converted(multiply(self._units(instrument.id), held.average_price), rate)
         return MarkedPosition(instrument, held.quantity, cost, exact(price) if price else held.average_price, rate)
@@ -255,7 +270,8 @@ class Valuation:
     # Settings and commands
 
     def on_book_changed(self, event: lifecycle.BookChanged) -> None:
-        before, equity = self.book, float(self.equity(event.seq))
+        before = self.book
+        equity = float(self.equity(event.seq))
         self._expire_signals(event.observed_at - 1)  # a longer lifetime revives none
         self.book = decoded_book(event.settings)
         self._is_live = True
@@ -321,7 +337,8 @@ class Valuation:
 
     def on_breaker_reset(self, event: decisions.BreakerReset) -> None:
         if event.rule == "drawdown" and event.reason != "operator":
-            self._peak, self._peak_seq = float(self.equity(event.seq)), event.seq
+            self._peak = float(self.equity(event.seq))
+            self._peak_seq = event.seq
 
     def on_corporate_action_applied(self, event: CorporateActionApplied) -> None:
         self._actions[event.key] = event

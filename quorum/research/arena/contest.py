@@ -57,7 +57,8 @@ class Contest:
         plan = field.plan
         books = {candidate: plan.book(candidate) for candidate in plan.candidates()}
         check_periods(plan, Preview(books, Counter()))
-        self.field, self._books = field, {candidate.models: each for candidate, each in books.items()}
+        self.field = field
+        self._books = {candidate.models: each for candidate, each in books.items()}
         self._rows = {candidate.models: plan.rows(candidate, plan.periods) for candidate in books}
         self._span = ArchiveSpan(next(iter(plan.books.values())).archive, *plan.periods[0][:2])
         self.memory_tests = _memory_tests(field.book, self._span.archive, cutoffs, questions) if cutoffs else []
@@ -93,7 +94,8 @@ class Contest:
                 estimate(book, self._span, cassette, lambda _: None, first_rounds=first_rounds)
             )
         for test in self.memory_tests:
-            book, recorded = self._books[test.model], load_asked(cassette).recorded
+            book = self._books[test.model]
+            recorded = load_asked(cassette).recorded
             left = left_to_ask(book, test.requests(), recorded)
             found[f"memory of {test.model}"] = [estimate_of(book, test.model, left, recorded)]
         self._answered = {name for name, each in found.items() if not any(one.questions for one in each)}
@@ -112,10 +114,12 @@ class Contest:
         """Run or resume the contest in a folder, for at most `cap` USD in all. Raises QuorumError."""
         plan = self.field.plan
         with closing(ResultStore(folder)) as store:
-            self.ask(asker := Asker(store, cassette, cap))
+            asker = Asker(store, cassette, cap)
+            self.ask(asker)
             with closing(open_pool()) as pool:
                 with progress(len(plan.candidates()) * plan.matrix.samples) as advance:
-                    self.replay_voters(runner := Runner(plan, store, pool, asker, advance, scores_votes=True))
+                    runner = Runner(plan, store, pool, asker, advance, scores_votes=True)
+                    self.replay_voters(runner)
                 return self.finish(runner, asker, folder)
 
     def ask(self, asker: Asker) -> None:
@@ -125,7 +129,8 @@ class Contest:
         """
         self._ask(asker, self._rows.keys() - set(PANELS))
         for test in self.memory_tests:
-            name, book = f"memory of {test.model}", self._books[test.model]
+            name = f"memory of {test.model}"
+            book = self._books[test.model]
             if name not in self._answered and (why := asker.ask_these(book, list(test.requests()))):
                 self.missing[name] = why
             else:
@@ -142,8 +147,10 @@ class Contest:
         """
         if not any(name in self.field.book.asked for name, _ in self._excluded(self.replay_voters(runner))):
             self._ask(asker, PANELS)  # without one of its voters, it would be paid for and not ranked
-        plan, results = self.field.plan, self._replayed(runner, self._rows)
-        coin, excluded = results[COIN][0], dict(self._excluded(results))
+        plan = self.field.plan
+        results = self._replayed(runner, self._rows)
+        coin = results[COIN][0]
+        excluded = dict(self._excluded(results))
         if COIN in excluded or not (coin.votes.days and coin.days):
             raise QuorumError(excluded.get(COIN, "the period is too short to score a vote; choose a longer one"))
         tried = [samples[0].trial for name, samples in results.items() if name != COIN and name not in excluded]
@@ -160,7 +167,8 @@ class Contest:
             for each in standings_of(results, trials, plan.periods_per_year, self._cutoffs)
         ]
         may_remember = [name for name, at in self._cutoffs.items() if at is None or at >= coin.days[0]]
-        book, has_both = self.field.book, results.keys() >= set(PANELS)
+        book = self.field.book
+        has_both = results.keys() >= set(PANELS)
         board = Leaderboard(
             name=plan.name,
             start=day(coin.days[0] * NS_PER_DAY),
@@ -228,8 +236,10 @@ class Contest:
     def _on_cutoffs(self, results: Results) -> Iterator[str]:
         book = self.field.book
         for name in (name for name in asked_outside(book) if name in results):
-            cutoff, days = self._cutoffs[name], results[name][0].days
-            if len(versions := sorted({each for sample in results[name] for each in sample.votes.versions})) > 1:
+            cutoff = self._cutoffs[name]
+            days = results[name][0].days
+            versions = sorted({each for sample in results[name] for each in sample.votes.versions})
+            if len(versions) > 1:
                 yield f"{name} has answered as {' and as '.join(versions)}; its cut-off must be that of the newest."
             if searches_web(book, name):
                 yield f"{name} searches the web, where it can read what happened, so it cannot show skill."

@@ -20,7 +20,8 @@ from quorum.storage.book.model_option import PATIENT_S, model_named
 from quorum.storage.book.overrides import assignments
 from quorum.storage.time_span import parse_span
 
-COIN, HOLD = "coin", "buy and hold"
+COIN = "coin"
+HOLD = "buy and hold"
 SECOND = f"{VOTE_NAME} + second round"
 PANELS = VOTE_NAME, SECOND
 """The entrants in which all voters vote."""
@@ -94,7 +95,10 @@ class Field(NamedTuple):
 def field_of(path: Path, entries: ArenaOptions) -> Field:
     """Read a book, and make its models the entrants of an arena contest. Raises BookError."""
     data = read_settings(path, entries.overrides, entries.archive)
-    written, start, end, caveats = build_book(data, path), entries.start, entries.end, []
+    written = build_book(data, path)
+    start = entries.start
+    end = entries.end
+    caveats = []
     voters = list(written.asked)
     for option in (*entries.models, COIN):
         name, settings = model_named(option, path.parent)
@@ -110,7 +114,8 @@ def field_of(path: Path, entries: ArenaOptions) -> Field:
         is_changed = any(not each.startswith(("models", "budget", "analysts.models")) for each in entries.overrides)
         if {base_of(each.id) for each in written.instruments} != protocol.symbols or start or end or is_changed:
             caveats.append(f"Your instruments, dates or --set depart from the protocol {entries.protocol}.")
-        start, end = start or protocol.start, end or protocol.end
+        start = start or protocol.start
+        end = end or protocol.end
     data = with_values(data, _panel(voters, second_round=written.consensus.second_round) | _OPEN_VOTE)
     if entries.models:  # the book was not written for them; a longer deadline would drop questions
         every_s = 60 * build_book(data, path).analysts.every_min
@@ -129,7 +134,8 @@ def field_of(path: Path, entries: ArenaOptions) -> Field:
 
 def _under(name: str, data: dict[str, Any], book: Book) -> dict[str, Any]:
     """Return a book's settings under a protocol. Its prompt, which has the same name, yields to the book's own."""
-    protocol, ids = PROTOCOLS[name], [each.id for each in book.instruments]
+    protocol = PROTOCOLS[name]
+    ids = [each.id for each in book.instruments]
     market = {"instruments": [{"id": each} | protocol.instrument for each in ids], "text.keys": list(map(base_of, ids))}
     changed = with_values({key: data[key] for key in KEPT if key in data}, deepcopy(protocol.settings) | market)
     changed["analysts"].setdefault("prompt", name)

@@ -41,12 +41,15 @@ def second_round_of(book: Book, once: Sequence[SweepOutcome], twice: Sequence[Sw
     cost = round(sum((y.votes.cost_usd - x.votes.cost_usd for x, y in pairs), NOTHING) / len(pairs), 6)
     gain = sum(y.end_equity - x.end_equity for x, y in pairs) / len(pairs)
     daily = np.mean([np.subtract(y.returns, x.returns) for x, y in pairs], axis=0)
-    net, has_paid = daily - float(cost / book.cash) / len(daily), gain > float(cost)
+    net = daily - float(cost / book.cash) / len(daily)
+    has_paid = gain > float(cost)
     chance = min(1.0, 2 * significance.chance_of(net if has_paid else -net))
     if not changed:
-        has_earned, conclusion = False, "It did not earn its cost."
+        has_earned = False
+        conclusion = "It did not earn its cost."
     elif cost and money_of(book.currency) != "USD":
-        has_earned, conclusion = None, "These are two currencies, so compare them yourself."
+        has_earned = None
+        conclusion = "These are two currencies, so compare them yourself."
     else:
         has_earned = has_paid if chance <= LEVEL else None
         doubt = "but that could be luck" if has_earned is None else "by more than chance"

@@ -79,7 +79,8 @@ def votes_p_value(votes: dict[str, Floats], trials: int) -> float | None:
     count, stake, move, earned = (votes[name].mean(axis=0) for name in ("questions", "stake", "move", "earned"))
     if np.count_nonzero(votes["staked"].any(axis=0)) < MIN_DAYS:
         return None
-    usual_stake, usual_move = stake.sum() / count.sum(), move.sum() / count.sum()
+    usual_stake = stake.sum() / count.sum()
+    usual_move = move.sum() / count.sum()
     timing = earned - usual_stake * move - usual_move * (stake - usual_stake * count)
     return min(1.0, trials * max(chance_of(earned), chance_of(timing)))
 
@@ -89,7 +90,8 @@ def rank_ranges(returns: Sequence[Floats]) -> list[tuple[int, int]]:
 
     Every pair is compared day by day, with Bonferroni's correction (after Mogstad, Romano, Shaikh and Wilhelm 2024).
     """
-    growth, count = [np.log(np.maximum(1 + each, NOISE)).mean(axis=0) for each in returns], len(returns)
+    growth = [np.log(np.maximum(1 + each, NOISE)).mean(axis=0) for each in returns]
+    count = len(returns)
     beats = np.array(
         [[chance_of(one - other) * count * max(count - 1, 1) <= LEVEL for other in growth] for one in growth]
     )

@@ -18,7 +18,11 @@ from quorum.schemas.events.verdicts import NOTHING
 
 Results = Mapping[str, Sequence[SweepOutcome]]
 """The outcome of each sample, by entrant."""
-SKILL, PREDICTS, MEMORY, CHANCE, UNKNOWN = "skill", "predicts", "memory", "could be luck", "too few days"
+SKILL = "skill"
+PREDICTS = "predicts"
+MEMORY = "memory"
+CHANCE = "could be luck"
+UNKNOWN = "too few days"
 UNDATED = "could be memory"
 _SENTENCES = {
     SKILL: "Votes and profit are more than luck for {}; confirm that on new data.",
@@ -71,7 +75,8 @@ def standings_of(
 
 def _after(run: SweepOutcome, day: int) -> SweepOutcome:
     """Return what the tests read of a run, without the days up to this one."""
-    votes, is_later = run.votes, [each > day for each in run.days]
+    votes = run.votes
+    is_later = [each > day for each in run.days]
     daily = {name: tuple(compress(getattr(run, name), is_later)) for name in ("days", "returns", "market", "cash")}
     return replace(
         run,
@@ -86,7 +91,8 @@ def _judged(
     standing: LeaderboardRow, samples: Sequence[SweepOutcome], trials: int, periods_per_year: int
 ) -> LeaderboardRow:
     """Add the tests. Profit alone is no skill, because the book's rule may have made it."""
-    run, votes = median_sample(samples), [each.votes for each in samples]
+    run = median_sample(samples)
+    votes = [each.votes for each in samples]
     standing = replace(
         standing,
         failure_pct=round(100 * sum(each.failed_share for each in votes) / len(votes), 4),
@@ -113,7 +119,8 @@ def conclusions(standings: Sequence[LeaderboardRow], may_remember: Collection[st
     """Yield an arena's conclusions as sentences: which entrant leads, whether significantly, and what
     each has shown.
     """
-    first, findings = standings[0], {each.finding for each in standings if not each.is_baseline}
+    first = standings[0]
+    findings = {each.finding for each in standings if not each.is_baseline}
     rivals = f"but on these data it may rank as low as {first.ranks[1]} of {len(standings)}"
     lead = "but it may remember some of these days" if first.name in may_remember else "by more than chance"
     yield f"The highest return is that of {first.name}, {lead if first.ranks[1] == 1 else rivals}."

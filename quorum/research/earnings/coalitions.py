@@ -68,7 +68,8 @@ class _Log:
         elif type(event) is VerdictGiven or type(event) is VerdictFailed:
             self._answer = event
         elif type(event) is OrderRequested:
-            answer, at = self._answer, event.observed_at
+            answer = self._answer
+            at = event.observed_at
             self._placed[event.id] = answer.question if answer and answer.seq == event.seq else at, at, event.purpose
 
     derived = journal
@@ -126,7 +127,8 @@ def play(encoded: bytes, shared: SharedData, silent: Collection[str]) -> Coaliti
     `encoded` is the book as JSON. It must come from `changed_book`, which checks its code. Raises BookError if the
     backtest fails.
     """
-    book, log = msgspec.json.decode(encoded, type=Book), _Log()
+    book = msgspec.json.decode(encoded, type=Book)
+    log = _Log()
     gateway = _Silencer(shared.answers.for_run(book), book, silent)
     if book.analysts.screen in book.analysts.models and not book.consensus.min_confidence:
         book = replace(book, consensus=replace(book.consensus, min_confidence=ulp(0.0)))  # see `_Silencer.answer`
@@ -152,12 +154,15 @@ class _Silencer:
     """A gateway that turns the answers and failures of some voters into abstentions, and adds up the bills."""
 
     def __init__(self, gateway: SharedGateway, book: Book, silent: Collection[str]) -> None:
-        self._gateway, self._analysts, self._silent = gateway, book.analysts, silent
+        self._gateway = gateway
+        self._analysts = book.analysts
+        self._silent = silent
         self.bills_usd: dict[tuple[str, int], Decimal] = defaultdict(Decimal)
         self.unanswered = Counter[tuple[str, str]]()
 
     def answer(self, request: VerdictRequested) -> Verdict:
-        verdict, model = self._gateway.answer(request), request.model
+        verdict = self._gateway.answer(request)
+        model = request.model
         if verdict.cost_usd:
             billed = model, _day(request.observed_at)
             self.bills_usd[billed] = add(self.bills_usd[billed], verdict.cost_usd)

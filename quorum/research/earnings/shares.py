@@ -44,7 +44,8 @@ def earnings_of(
 
     Raises QuorumError without voters.
     """
-    book, voters = run.book, run.book.analysts.models
+    book = run.book
+    voters = run.book.analysts.models
     if not voters:
         raise BookError(f"{run.folder}: no model votes in this book; `quorum explain` splits its profit")
     if book.consensus.second_round:
@@ -108,9 +109,11 @@ def _step(
     played: Mapping[Silent, CoalitionResult], voters: Sequence[str], name: str, silent: Silent, most: int | None
 ) -> MarginalProfit:
     """Compare a coalition with and without `name`. The rule is compared with not trading."""
-    after, before = played[silent], None if name == RULE else played[silent | {name}]
+    after = played[silent]
+    before = None if name == RULE else played[silent | {name}]
     changed = changed_orders(before.orders if before else {}, after.orders)
-    added, removed = sum(each.before is None for each in changed), sum(each.after is None for each in changed)
+    added = sum(each.before is None for each in changed)
+    removed = sum(each.after is None for each in changed)
     listed = sorted(changed, key=lambda each: bool(each.before and each.after))[:most]
     return MarginalProfit(
         silent=tuple(each for each in voters if each in silent),
@@ -127,11 +130,14 @@ class _Rows:
     """Builds the rows of the voter earnings."""
 
     def __init__(self, book: Book, played: Mapping[Silent, CoalitionResult]) -> None:
-        self._book, self._played, self._voters = book, played, book.analysts.models
+        self._book = book
+        self._played = played
+        self._voters = book.analysts.models
         self._everyone = frozenset(self._voters)
         self._listed = ORDERS_LISTED // (len(self._voters) * len(played) // 2)
         self._daily = {silent: np.diff([0.0, *each.profit_until.values()]) for silent, each in played.items()}
-        days, bills = list(played[NOBODY].profit_until), played[NOBODY].bills_usd
+        days = list(played[NOBODY].profit_until)
+        bills = played[NOBODY].bills_usd
         models = list(dict.fromkeys(filter(None, (*self._voters, book.analysts.screen))))
         exact = [total(cost for (payee, _), cost in bills.items() if payee == model) for model in models]
         self._bills = dict(zip(models, in_cents(exact, quantize(total(exact), CENT)), strict=True))
@@ -140,7 +146,9 @@ class _Rows:
             self._daily_bills[model][np.searchsorted(days[:-1], day)] += float(cost)
 
     def of_models(self) -> list[EarningsRow]:
-        played, voters, screen = self._played, self._voters, self._book.analysts.screen
+        played = self._played
+        voters = self._voters
+        screen = self._book.analysts.screen
         steps = {
             name: [_step(played, voters, name, silent, self._listed) for silent in played if name not in silent]
             for name in voters
@@ -178,7 +186,8 @@ class _Rows:
         steps: list[MarginalProfit],
     ) -> EarningsRow:
         billed = [model for model in self._bills if kind == "total" or model == name]
-        bill, in_dollars = quantize(total(self._bills[model] for model in billed), CENT), self._book.currency in DOLLARS
+        bill = quantize(total(self._bills[model] for model in billed), CENT)
+        in_dollars = self._book.currency in DOLLARS
         low, high = sum_interval(daily - sum(self._daily_bills[model] for model in billed if in_dollars))
         return EarningsRow(
             name=name,

@@ -59,7 +59,8 @@ def run_experiment(runner: Runner, folds: Folds) -> Findings:
     holdouts = [holdout for path in folds.paths for holdout in path]
     rows = {h: plan.rows(best.candidate, [h.window]) for h in holdouts if (best := winner(training[h.split]))}
     runner.run([row for each in rows.values() for row in each])
-    markets, tested = {book: _market(runner, ranking, book) for book in plan.books}, {}
+    markets = {book: _market(runner, ranking, book) for book in plan.books}
+    tested = {}
     for holdout in holdouts:
         idle = [_unchosen(holdout, training[holdout.split])] * plan.matrix.seeds * plan.matrix.samples
         outcomes = [runner.outcomes[row] for row in rows[holdout]] if holdout in rows else idle
@@ -105,7 +106,8 @@ def _against(market: dict[int, float], test: SweepOutcome, window: Window) -> Sw
     """
     if not market and not test.failure:
         return failure("all runs of its book over the whole period failed")
-    growth, (first, last) = [1.0] * len(test.days), window.days
+    growth = [1.0] * len(test.days)
+    first, last = window.days
     for at in range(first, last + 1) if test.days else ():
         growth[max(bisect_right(test.utc_days or test.days, at) - 1, 0)] *= 1 + market.get(at, 0.0)
     return replace(test, market=tuple(each - 1 for each in growth))
@@ -113,7 +115,8 @@ def _against(market: dict[int, float], test: SweepOutcome, window: Window) -> Sw
 
 def _try_candidates(runner: Runner, selections: Sequence[Sequence[Window]]) -> list[list[Configuration]]:
     """Run candidates on each set of windows, and return them. Searches advance together, to keep all workers busy."""
-    plan, listed = runner.plan, runner.plan.candidates()
+    plan = runner.plan
+    listed = runner.plan.candidates()
     if plan.matrix.search is None:
         rows = [row for windows in selections for candidate in listed for row in plan.rows(candidate, windows)]
         runner.run(rows, may_screen=True)
@@ -195,7 +198,8 @@ def check_periods(plan: ExperimentPlan, preview: Preview) -> None:
         with suppress(NoMarketDataError):
             if any(map(len, open_archive(archive, book, period.start, period.end).frames())):
                 continue
-        start, end = moment(period.start) if period.start else "start", moment(period.end) if period.end else "end"
+        start = moment(period.start) if period.start else "start"
+        end = moment(period.end) if period.end else "end"
         raise NoMarketDataError(
             f"{archive}: has no market data for {name} from {start} to {end}; change `periods`, or import the data"
         )
@@ -211,10 +215,8 @@ def estimate_costs(plan: ExperimentPlan, preview: Preview, folds: Folds, cassett
     distinct = {}
     for candidate, listed in preview.asking.items():
         for row in plan.rows(candidate, windows):
-            book, span = (
-                drawn(listed, row.seed, row.sample),
-                ArchiveSpan(plan.books[candidate.book].archive, *row.window[:3]),
-            )
+            book = drawn(listed, row.seed, row.sample)
+            span = ArchiveSpan(plan.books[candidate.book].archive, *row.window[:3])
             distinct[questions(book, span)] = book, span
     return [each for book, span in distinct.values() for each in estimate(book, span, cassette, lambda _: None)]
 
@@ -224,7 +226,8 @@ def price_sentence(plan: ExperimentPlan, preview: Preview, folds: Folds, cassett
     found = estimate_costs(plan, preview, folds, cassette)
     if not found:
         return "no candidate asks a paid model"
-    likely, worst = sum(each.likely_usd for each in found), sum(each.worst_retried_usd for each in found)
+    likely = sum(each.likely_usd for each in found)
+    worst = sum(each.worst_retried_usd for each in found)
     questions = sum(each.questions for each in found)
     text = f"{questions:,} unanswered questions will likely cost ${likely:,.2f}, at worst ${worst:,.2f}"
     if any(

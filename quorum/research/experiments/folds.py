@@ -45,7 +45,8 @@ def folds_of(plan: ExperimentPlan) -> Folds:
 
     The result is empty if the experiment has no `validation`. Raises QuorumError if the days are too few.
     """
-    how, period = plan.matrix.validation, plan.periods[0]
+    how = plan.matrix.validation
+    period = plan.periods[0]
     if how is None:
         return Folds([], [])
     priced = [_last_prices(file, period) for file in plan.books.values()]
@@ -53,7 +54,8 @@ def folds_of(plan: ExperimentPlan) -> Folds:
     days = np.array(shared, np.int64)
     starts = [period.start or min(each.first for each in priced)]
     starts += [min(each.by_day[at] for each in priced) for at in shared]
-    count, purge = len(days), how.purge_days
+    count = len(days)
+    purge = how.purge_days
     if isinstance(how, WalkForward):
         splits = walk_forward(count, how.train_days, how.test_days, purge=purge, anchored=how.anchored)
         paths = [[TrackPart(number, split.test) for number, split in enumerate(splits)]]
@@ -62,7 +64,8 @@ def folds_of(plan: ExperimentPlan) -> Folds:
         paths = combinatorial_paths(count, how.groups, how.test_groups)
 
     def window(rows: Ints, warm_from: int = 0) -> Window:
-        first, last = shared[rows[0] - 1] + 1 if rows[0] else shared[0], shared[rows[-1]]
+        first = shared[rows[0] - 1] + 1 if rows[0] else shared[0]
+        last = shared[rows[-1]]
         end = _start_of(last + 1)
         return Window(max(starts[rows[0]], warm_from), min(end, period.end or end), warm_from, (first, last))
 
@@ -100,7 +103,8 @@ class _LastPrices(NamedTuple):
 
 
 def _last_prices(file: BookFile, period: Window) -> _LastPrices:
-    first, by_day = 0, dict[int, int]()
+    first = 0
+    by_day = dict[int, int]()
     for frame in open_archive(file.archive, file.build(file.data), period.start, period.end).frames():
         first = first or int(frame.observed_at[0])
         times = frame.observed_at[frame.observed_at > first][::-1]

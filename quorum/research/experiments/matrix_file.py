@@ -43,7 +43,8 @@ def load_plan(path: Path, overrides: list[str] | None = None) -> ExperimentPlan:
         )
         raise BookError(f"{path}: {reason}; {hint}") from None
     check_not_varied(overrides, [*varied, *others])
-    books, built = {}, []
+    books = {}
+    built = []
     for name in matrix.books:
         file = path.parent / name
         data = read_settings(file, overrides, matrix.archive or None)

@@ -48,7 +48,8 @@ class Asker:
 
     def __init__(self, store: ResultStore, cassette: Path, budget_usd: Decimal | None) -> None:
         """Raise BookError if the experiment began with another cassette, because that one knows what was spent."""
-        self.cassette, folder = cassette.resolve(), store.folder.resolve()
+        self.cassette = cassette.resolve()
+        folder = store.folder.resolve()
         place = os.path.relpath(self.cassette, folder)
         if (first := store.first("cassette", place)) != place:
             raise BookError(
@@ -81,7 +82,8 @@ class Asker:
 
         Return why answers are missing, or "" if none is. Raises KeyboardInterrupt if interrupted.
         """
-        capped, stopping = self._capped(book), threading.Event()
+        capped = self._capped(book)
+        stopping = threading.Event()
         try:
             with asking_progress(stopping.set) as show, Recording(capped, self.cassette, self._run) as recording:
                 recording.ask(left_to_ask(book, requests, recording.asked.recorded), show, stopping)
@@ -107,7 +109,8 @@ class Asker:
         return replace(book, budget=replace(book.budget, per_run_usd=self._cap if own is None else min(own, self._cap)))
 
     def _record(self, book: Book, span: ArchiveSpan) -> str:
-        book, stopping = self._capped(book), threading.Event()
+        book = self._capped(book)
+        stopping = threading.Event()
         with asking_progress(stopping.set) as show:
             asked = record_span(
                 book, span, self.cassette, RecordedVerdicts(), lambda _: None, show, stopping, run=self._run, ends=False

@@ -28,7 +28,9 @@ class OptunaSearch:
         optuna.logging.set_verbosity(optuna.logging.WARNING)
         sampler = optuna.samplers.TPESampler(seed=search.seed, n_startup_trials=BATCH)
         self._study = optuna.create_study(direction="maximize", sampler=sampler)
-        self._space, self._base, self._left = search.parameters, base, search.trials
+        self._space = search.parameters
+        self._base = base
+        self._left = search.trials
         self._asked: list[optuna.Trial] = []
 
     def ask(self) -> list[Configuration]:
@@ -47,7 +49,8 @@ class OptunaSearch:
         values = self._space[path]
         if not isinstance(values, SearchRange):
             return values[trial.suggest_categorical(path, range(len(values)))]
-        low, high = values.low, values.high
+        low = values.low
+        high = values.high
         if isinstance(low, int) and isinstance(high, int):
             return trial.suggest_int(path, low, high, log=values.log)
         rounded = float(f"{trial.suggest_float(path, low, high, log=values.log):.{DIGITS}g}")

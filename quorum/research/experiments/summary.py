@@ -75,13 +75,15 @@ class ExperimentSummary(msgspec.Struct, frozen=True, kw_only=True):
 
 def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal) -> ExperimentSummary:
     """Return the summary of a finished experiment."""
-    plan, choice = runner.plan, choice_of(runner, found.ranking)
+    plan = runner.plan
+    choice = choice_of(runner, found.ranking)
     significance = choice.significance() if choice else None
     paths = [_measured([found.tested[each] for each in path], plan.periods_per_year) for path in folds.paths]
     median = median_path(folds, found, paths, plan.periods_per_year)
     splits = []
     for split, (windows, ranking) in enumerate(zip(folds.training, found.training, strict=True)):
-        best, holdouts = winner(ranking), sorted(each for each in found.tested if each.split == split)
+        best = winner(ranking)
+        holdouts = sorted(each for each in found.tested if each.split == split)
         metrics = _measured([found.tested[each] for each in holdouts], plan.periods_per_year)
         tests = [_dates(each.window) for each in holdouts]
         splits.append(SplitResult(list(map(_dates, windows)), tests, _entry(best) if best else None, metrics))
@@ -256,7 +258,8 @@ def out_of_sample(paths: Sequence[Metrics], median: MedianPath | None) -> str:
 
 
 def _result(metrics: Metrics) -> str:
-    text, sharpe = percent(metrics["total_return_pct"]), metrics["sharpe"]
+    text = percent(metrics["total_return_pct"])
+    sharpe = metrics["sharpe"]
     return text if sharpe is None else f"{text} with a Sharpe ratio of {number(sharpe)}"
 
 
@@ -297,7 +300,8 @@ def _first_stop(runner: Runner, found: Findings, path: Sequence[Holdout]) -> tup
     """Return the day by whose close an unbroken run would have stopped, and its equity then; it starts at 1."""
     growth = peak = 1.0
     for holdout in path:
-        test, limit = found.tested[holdout][0], _drawdown_limit_pct(runner, found, holdout)
+        test = found.tested[holdout][0]
+        limit = _drawdown_limit_pct(runner, found, holdout)
         if test.failure:
             return None
         for at, change in zip(test.days, test.returns, strict=True):

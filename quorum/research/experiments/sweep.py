@@ -155,7 +155,8 @@ def ask_models(
     recorded = RecordedVerdicts.load(sources.verdicts) if sources.verdicts else RecordedVerdicts()
     span = ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns)
     distinct = list({question_settings(book): book for book in asking}.values())
-    run, usd = recorded_run(distinct[0], *span[:3]), NOTHING
+    run = recorded_run(distinct[0], *span[:3])
+    usd = NOTHING
     for book in distinct:
         ends = book is distinct[-1]
         asked = record_span(book, span, sources.cassette, recorded, on_progress, on_asked, stopping, run=run, ends=ends)
@@ -312,7 +313,8 @@ class SweepLog:
         self.counts = Counter[type[Event]]()
         self.first_clock = 0
         self.marking = Marking()
-        self.watch, self.settings = TradingWatch(), SettingsWatch()
+        self.watch = TradingWatch()
+        self.settings = SettingsWatch()
 
     def journal(self, event: Event) -> None:
         """Count an input event of the backtest. Clock events are not counted; only the time of the first is kept."""

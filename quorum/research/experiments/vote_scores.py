@@ -35,7 +35,9 @@ class VoteLog(SweepLog):
         self._actions: dict[str, list[CorporateActionApplied]] = defaultdict(list)
         self._versions: set[str] = set()
         self._deadlines: dict[str, int] = {}
-        self._answers, self._failures, self._cost_usd = 0, 0, NOTHING
+        self._answers = 0
+        self._failures = 0
+        self._cost_usd = NOTHING
         self._asked: dict[str, QuestionAsked] = {}
         """The last question about each instrument."""
         self._stakes: dict[str, float] = {}
@@ -99,7 +101,8 @@ class VoteLog(SweepLog):
 
 def _first_prices(frames: Sequence[Frame], instrument: str) -> tuple[Ints, Floats]:
     """Return when each market event of an instrument was observed, and its open, its price or its mid."""
-    times, prices = [], []
+    times = []
+    prices = []
     for frame in frames:
         own = frame.instrument == frame.instruments.index(instrument)
         times.append(frame.observed_at[own])

@@ -31,10 +31,12 @@ class BarTimes:
     def __init__(self, bars: ImportedBars, book: Book) -> None:
         self.caveats: list[str] = []
         """A sentence for each way in which numbers did not simply meet the bars of their labels."""
-        self.names, self._bars = Names([each.id for each in book.instruments]), bars
+        self.names = Names([each.id for each in book.instruments])
+        self._bars = bars
         rows, places, opened, closed, prices = bars.seen_by(book)
         _, firsts, steps = np.unique(bars.labels.utc[rows], return_index=True, return_inverse=True)
-        self._labels, self._is_intraday = bars.labels.at(rows[firsts]), bars.interval_ns < NS_PER_DAY
+        self._labels = bars.labels.at(rows[firsts])
+        self._is_intraday = bars.interval_ns < NS_PER_DAY
         is_dated = not (self._is_intraday or (opened % NS_PER_DAY).any())
         self._days = (opened[firsts] + (0 if is_dated else self._labels.local - self._labels.utc)) // NS_PER_DAY
         """The local date on which each step's bars open."""
@@ -138,9 +140,11 @@ class BarTimes:
 
     def _steps(self, cells: Cells, name: str) -> tuple[Ints, Mask]:
         """Return the last step that begins by each label, or -1, and whether that step has this very label."""
-        theirs, own = cells.labels, self._labels
+        theirs = cells.labels
+        own = self._labels
         if theirs.are_dates and not (self._is_intraday and np.isin(theirs.utc, own.utc).all()):
-            steps = self._days.searchsorted(days := theirs.local // NS_PER_DAY, "right") - 1
+            days = theirs.local // NS_PER_DAY
+            steps = self._days.searchsorted(days, "right") - 1
             is_bar = (self._days[steps] == days) | (own.local[steps] == theirs.local)
             return steps, is_bar & (not self._is_intraday)
         zoned = theirs if theirs.has_zone else own
@@ -152,7 +156,8 @@ class BarTimes:
 
     def _table(self, found: Sequence[Cells], name: str) -> tuple[Floats, int]:
         """Return numbers by step and instrument, with NaN in the gaps, and the step of the last label."""
-        table, last = np.full(self._closes.shape, np.nan), 0
+        table = np.full(self._closes.shape, np.nan)
+        last = 0
         for cells in found:
             if cells.known_at:
                 raise BookError(f"{name} is known at the close of its bar; remove `known_at`, or pass it in `series`")
@@ -173,14 +178,16 @@ class BarTimes:
 
     def _placed(self, cells: Cells, name: str) -> tuple[Ints, Mask]:
         """Return each number's step, and whether it is used. A date without a bar may go to a bar beside it."""
-        labels, has_value = cells.labels, ~np.isnan(cells.values)
+        labels = cells.labels
+        has_value = ~np.isnan(cells.values)
         steps, is_bar = self._steps(cells, name)
         if is_bar[1:].any() and labels.are_dates and self._is_intraday:
             self.caveats.append(
                 f"{name}: labels such as {labels.first()} are taken as the first bars of their days. If the numbers"
                 " use whole days, they look ahead; give them the labels of the last bars."
             )
-        dates, way = labels.local.astype("datetime64[ns]"), "the last close by the end of its day"
+        dates = labels.local.astype("datetime64[ns]")
+        way = "the last close by the end of its day"
         are_firsts = self._bars.interval_ns <= NS_PER_DAY and (dates == dates.astype("datetime64[M]")).all()
         if are_firsts and np.diff(labels.local).any():
             self.caveats.append(

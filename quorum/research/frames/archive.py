@@ -39,7 +39,9 @@ class FrameArchive:
 
     def __init__(self, bars: Any, book: BookLike | None, build: Callable[[BookLike, Path | None], Book]) -> None:
         """Import the bars under the names that the book gives its instruments. `build` takes a book and an archive."""
-        self._given, self._build, (self._table, self._parts) = bars, build, bar_table(bars)
+        self._given = bars
+        self._build = build
+        self._table, self._parts = bar_table(bars)
         ids = [""] if book is None else [each.id for each in build(book, None).instruments]
         self._bars = imported(self._table, ids[0].replace(base_of(ids[0]), SYMBOL, len(ids) > 1))
         self.book = self._bars.book if book is None else book
@@ -90,8 +92,11 @@ class FrameArchive:
         An undecorated function gets frames of the same library as the bars, and must return weights if their columns
         are symbols.
         """
-        table, given, find = self._table, self._given, self._timeline.names.find
-        fields, labels = fields_of(table), {name: name for name in table.column_names} | column_labels(given)
+        table = self._table
+        given = self._given
+        find = self._timeline.names.find
+        fields = fields_of(table)
+        labels = {name: name for name in table.column_names} | column_labels(given)
         numbers = [x.name for x in table.schema if pa.types.is_primitive(x.type) and not pa.types.is_temporal(x.type)]
         numbers = [name for name in numbers if name not in (fields.get("ts"), fields.get("symbol"))]
         is_table = "symbol" not in fields and any(find(name) is not None for name in numbers)
@@ -160,7 +165,8 @@ class FrameArchive:
         rows, own, *_ = self._bars.seen_by(self._built)
         places = np.full(len(self._table), EVERY_INSTRUMENT)
         if "symbol" in fields_of(self._table):
-            places[:], places[rows] = UNTRADED, own
+            places[:] = UNTRADED
+            places[rows] = own
         return CellReader(self._given, self._table, self._parts, self._bars.labels, places, self._timeline.names)
 
 

@@ -96,7 +96,8 @@ class ImportedBars:
             path = root.with_name("bars.arrow")
             feather.write_feather(table.cast(schema), path, compression="uncompressed")
             try:
-                (report,), (batch,) = import_files([path], root, settings), read_batches(path, root, settings)
+                (report,) = import_files([path], root, settings)
+                (batch,) = read_batches(path, root, settings)
             except ArchiveError as error:
                 problem = (
                     str(error)
@@ -125,7 +126,8 @@ class ImportedBars:
                 f"bars: the labels are Sundays, and were taken as the {'last' if sundays else 'first'} days of their"
                 " weeks. To leave no doubt, label each week by its Monday or its Friday."
             )
-        self.interval_ns, self._rows = report.interval_ns, batch.table.select([ROW, "key", "number"])
+        self.interval_ns = report.interval_ns
+        self._rows = batch.table.select([ROW, "key", "number"])
         self._seen: dict[tuple[object, ...], tuple[np.ndarray, ...]] = {}
 
     @cached_property

@@ -119,7 +119,8 @@ class CellReader(NamedTuple):
         fields = fields_of(table)
         dated = {field: _labels(table[fields[field]], name) for field in ("ts", "observed_at") if field in fields}
         if dated:
-            labels, places = next(iter(dated.values())), np.full(len(table), EVERY_INSTRUMENT)
+            labels = next(iter(dated.values()))
+            places = np.full(len(table), EVERY_INSTRUMENT)
         else:
             labels, places = self._of_rows(frame, name, symbol)
         if "symbol" in fields:
@@ -138,9 +139,12 @@ class CellReader(NamedTuple):
 
     def _of_rows(self, given: Any, name: str, symbol: str) -> tuple[Labels, Ints]:
         """Return the labels and places of numbers without times: by their index if they have one, else in order."""
-        bars, rows, places = self.bars, np.arange(len(self.table)), self.places
+        bars = self.bars
+        rows = np.arange(len(self.table))
+        places = self.places
         if symbol in self.parts:
-            bars, rows = bars.get(symbol) if isinstance(bars, Mapping) else bars, self.parts[symbol]
+            bars = bars.get(symbol) if isinstance(bars, Mapping) else bars
+            rows = self.parts[symbol]
         elif self.parts:
             rows, *others = self.parts.values()
             places = np.full_like(places, EVERY_INSTRUMENT)

@@ -22,7 +22,9 @@ def implausible_correlation(positions: Floats, closes: Floats) -> float | None:
     """
     moves = np.sign(np.diff(closes, axis=0))
     is_known = ~np.isnan(positions[:-1] + moves)
-    held, moves, rows = positions[:-1][is_known], moves[is_known], int(is_known.any(axis=1).sum())
+    held = positions[:-1][is_known]
+    moves = moves[is_known]
+    rows = int(is_known.any(axis=1).sum())
     if not (rows and np.ptp(held) and np.ptp(moves)):
         return None
     correlation = float(np.corrcoef(held, moves)[0, 1])

@@ -71,7 +71,8 @@ def table_of(frame: Any, name: str) -> pa.Table:
         raise BookError(f"{name} must be a frame of pandas, Polars or Arrow, with one type in each column") from None
     if not len(table):
         raise BookError(f"{name} has no rows")
-    if len(set(names := table.column_names)) < len(names):
+    names = table.column_names
+    if len(set(names)) < len(names):
         raise BookError(f"{name} has two columns called {max(names, key=names.count)}; remove one")
     return pa.table([*map(_plain_column, table.columns)], names)
 
@@ -79,7 +80,8 @@ def table_of(frame: Any, name: str) -> pa.Table:
 def _of_pandas(frame: Any) -> pa.Table:
     """Convert a frame. An unnamed level of its index is the time or, beside that, the symbol."""
     frame = frame.to_frame("value") if frame.ndim == 1 else frame
-    names, columns = [*map(str, frame.columns)], [array_of(column) for _, column in frame.items()]
+    names = [*map(str, frame.columns)]
+    columns = [array_of(column) for _, column in frame.items()]
     for level in map(frame.index.get_level_values, range(frame.index.nlevels)):
         is_period = hasattr(level, "end_time")  # a month's value is known on its last day
         column = pa.array(level.end_time.normalize() if is_period else level)
@@ -90,7 +92,8 @@ def _of_pandas(frame: Any) -> pa.Table:
             if (is_taken or plain(name) in SYNONYMS["bars"]["symbol"]) and has_dates(pa.chunked_array([column])):
                 name = "date"  # `read_csv` names the index after a row of the header, such as yfinance's `Ticker`
             if name not in names:
-                names, columns = [name, *names], [column, *columns]
+                names = [name, *names]
+                columns = [column, *columns]
     return pa.table(columns, names)
 
 
@@ -168,7 +171,8 @@ def _by_symbol(bars: Any) -> Mapping[object, Any]:
 
 def _of_symbol(frame: Any, symbol: str) -> pa.Table:
     """Return one symbol's bars under the names of columns that all symbols share."""
-    if len(inner := _by_symbol(frame)) == 1:  # yfinance has two levels even for one ticker
+    inner = _by_symbol(frame)
+    if len(inner) == 1:  # yfinance has two levels even for one ticker
         (frame,) = inner.values()
     table = table_of(frame, f"bars[{symbol!r}]")
     if "ts" not in (fields := fields_of(table)):

@@ -98,7 +98,8 @@ class ReplayAccount:
         if isinstance(entry, FundingPaid):
             traded.cost += entry.amount
             return
-        quantity, multiplier = entry.quantity, desk.instruments[entry.key].spec.multiplier
+        quantity = entry.quantity
+        multiplier = desk.instruments[entry.key].spec.multiplier
         if isinstance(entry, OrderFilled):
             quantity = quantity if entry.side == "buy" else -quantity
             traded.cost += entry.fee

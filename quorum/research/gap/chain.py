@@ -84,8 +84,11 @@ def split_gap(
     Raises QuorumError.
     """
     session = LiveSession(run)
-    inputs, voters, load = GapInputs(session, archive), Voters(session), live(code)
-    idle, accounts = _idle_steps(session, inputs), dict[GapStep, ReplayAccount]()
+    inputs = GapInputs(session, archive)
+    voters = Voters(session)
+    load = live(code)
+    idle = _idle_steps(session, inputs)
+    accounts = dict[GapStep, ReplayAccount]()
     with localcontext(CONTEXT):
         for step in (
             GapStep.REPORTS,
@@ -99,7 +102,8 @@ def split_gap(
                     " shows the first difference, or the release to use"
                 )
             advance(1)
-        backtest, ended = accounts[GapStep.BACKTEST].profit, accounts[GapStep.REPORTS].profit
+        backtest = accounts[GapStep.BACKTEST].profit
+        ended = accounts[GapStep.REPORTS].profit
         return Gap(
             book=session.book.name,
             currency=session.book.currency,
@@ -141,9 +145,11 @@ def _part(steps: Mapping[GapStep, str], session: LiveSession, accounts: Mapping[
     units = {name: unit for step in GapStep for name, unit in accounts[step].units.items()}
     links = []
     for step, label in steps.items():
-        before, after = accounts[GapStep(step - 1)], accounts[step]
+        before = accounts[GapStep(step - 1)]
+        after = accounts[step]
         orders = changes(before, after, units, session.book.features.bar_s * NS_PER_S, session.end)
-        amount, filled = plain(after.profit - before.profit), (before.filled(), after.filled())
+        amount = plain(after.profit - before.profit)
+        filled = (before.filled(), after.filled())
         links.append(GapLink(step.name.lower(), label, amount, after.profit, orders, filled))
     return GapCause(plain(sum((link.amount for link in links), ZERO)), links)
 

@@ -51,11 +51,16 @@ class GapHost(Backtest):
 
     def __init__(self, session: LiveSession, inputs: GapInputs, voters: Voters, load: Load, step: GapStep) -> None:
         """Connect the parts without running anything."""
-        self._session, self._voters, self._step, self._reports = session, voters, step, Reports(session)
+        self._session = session
+        self._voters = voters
+        self._step = step
+        self._reports = Reports(session)
         venue = AdoptingExchange(session.book, self._reports, step)
         super().__init__(session.book, Data(()), venue=venue, host=lambda desk: SessionStrategy(desk, load))
         self._running = RunningBook(session.book.name)
-        self._market, self._delays, self._account = inputs.market(step), inputs.delays, ReplayAccount()
+        self._market = inputs.market(step)
+        self._delays = inputs.delays
+        self._account = ReplayAccount()
         self._confirmations: dict[tuple[str, str, str], str] = {}
         self._schedule(inputs.events(step))
 
@@ -119,7 +124,8 @@ class GapHost(Backtest):
         return self._delays.tick_at(self.desk.due) if self._step >= GapStep.INPUT_DELAYS else self.desk.due
 
     def _answer(self, now: int) -> None:
-        closed, self._closed = self._closed, []
+        closed = self._closed
+        self._closed = []
         if self._step is GapStep.REPORTS:
             self._delays.bars.append((now, self.desk.awaited.bar_seq))
         self.strategy.answer(closed, now, self._send_answer)
@@ -177,7 +183,8 @@ class GapHost(Backtest):
 
     def _confirm(self, command: TradeConfirmed | TradeDeclined) -> list[Event]:
         """Apply an operator's answer to this replay's version of the trade. The signature covers the session's id."""
-        live, desk = self._session.confirmations.get(command.confirmation), self.desk
+        live = self._session.confirmations.get(command.confirmation)
+        desk = self.desk
         own = self._confirmations.get((live.instrument, live.side, live.request)) if live else None
         if own is None or own == command.confirmation:
             return self._running.process(command)
@@ -208,5 +215,6 @@ class GapHost(Backtest):
 
     def _schedule(self, events: Iterable[Timed]) -> None:
         for at, rank, event in events:
-            self._pushed, self._due = self._pushed + 1, 0
+            self._pushed = self._pushed + 1
+            self._due = 0
             heappush(self._pending, (at, rank, self._pushed, replace(event, observed_at=at)))

@@ -54,9 +54,11 @@ def _bars(frame: Frame, name: str) -> dict[int, int]:
 
 def _late(session: LiveSession, name: str, bars: dict[int, int], downtimes: Sequence[Incident]) -> list[Incident]:
     """Return the spans in which the running book has waited for candles."""
-    frame, spans = session.market.frame, list[Incident]()
+    frame = session.market.frame
+    spans = list[Incident]()
     for row in bars.values():
-        due, came = max(frame.occurred_at.item(row), session.start), frame.observed_at.item(row)
+        due = max(frame.occurred_at.item(row), session.start)
+        came = frame.observed_at.item(row)
         if came - due > LATE_NS:
             due = max([due, *(each.end for each in downtimes if each.start - LATE_NS <= due)])
         if came - due > LATE_NS:
@@ -66,9 +68,11 @@ def _late(session: LiveSession, name: str, bars: dict[int, int], downtimes: Sequ
 
 
 def _against(name: str, live: Frame, bars: dict[int, int], reference: Frame) -> Iterator[Incident]:
-    first, last = min(bars), max(bars)
+    first = min(bars)
+    last = max(bars)
     for opened, row in _bars(reference, name).items():
-        at, values = reference.occurred_at.item(row), reference.values[row]
+        at = reference.occurred_at.item(row)
+        values = reference.values[row]
         if values[5] != live.values[bars[first], 5]:  # of another length
             continue
         if opened not in bars:

@@ -69,7 +69,8 @@ class GapInputs:
 
     def __init__(self, session: LiveSession, archive: Place | None) -> None:
         """Read the session's period from the archive. Raises ArchiveError if it has no market data for it."""
-        self._session, self.delays = session, Delays(session)
+        self._session = session
+        self.delays = Delays(session)
         self._reference = self._on_time = ranked(session.market.frame)
         self._published: list[Event] = [each for each in session.entries if isinstance(each, Published)]
         self.compared: ComparedData | None = None
@@ -132,7 +133,8 @@ class Delays:
         """Index the clock events and the strategy's answers."""
         ticks = session.journaled(ClockTicked)
         self._answers = [each for each in session.entries if isinstance(each, TargetsStated | StrategyFailed)]
-        self._tick_seqs, self._tick_times = [x.seq for x in ticks], [*(x.observed_at for x in ticks), NEVER]
+        self._tick_seqs = [x.seq for x in ticks]
+        self._tick_times = [*(x.observed_at for x in ticks), NEVER]
         self._needed_from = self._tick_times.copy()
         self.bars: list[tuple[int, int]] = []
         """When bars closed in the session, and with which entry. The replay of its journal notes them."""
@@ -158,7 +160,8 @@ class Delays:
         count = bisect_right(self.bars, (answer.observed_at, NEVER))
         seq = self.bars[count - 1][1] if count else 0
         for n in range(bisect_left(self._answers, seq, key=attrgetter("seq")), len(self._answers)):
-            if isinstance(live := self._answers[n], StrategyFailed) or live.saw >= seq:
+            live = self._answers[n]
+            if isinstance(live, StrategyFailed) or live.saw >= seq:
                 return [(live.observed_at, live_rank(live), answer)]
         return []
 
@@ -201,7 +204,8 @@ class Voters:
         asked = self._requests.find(request, request.deadline_at - request.observed_at)
         live = self._verdicts.get(asked.id) if asked else None
         is_same = asked is not None and _contents(asked) == _contents(request)
-        voter, latency_ms = offline_voters(book).get(request.model), book.models[request.model].latency_ms
+        voter = offline_voters(book).get(request.model)
+        latency_ms = book.models[request.model].latency_ms
         if voter is None:
             has_answer = live is not None and not isinstance(live, VerdictFailed)
             self.borrowed[step] += has_answer and not is_same

@@ -59,7 +59,8 @@ def rows(gap: Gap) -> Iterator[GapRow]:
 def headline(gap: Gap) -> str:
     """Return one sentence on how a live session's profit compares with its backtest's."""
     backtest, *parts, live = (row for row in rows(gap) if row.orders is None)
-    amount, largest = live.amount - backtest.amount, max(parts, key=lambda row: abs(row.amount))
+    amount = live.amount - backtest.amount
+    largest = max(parts, key=lambda row: abs(row.amount))
     if not largest.amount:
         return "Live made the same as its backtest."
     size = f"{number(abs(amount), _decimals(gap))} {gap.currency} {'less' if amount < 0 else 'more'}"

@@ -121,8 +121,10 @@ def on_time(live: Frame, reference: Frame) -> tuple[SessionData, ComparedData]:
     """
     theirs, ours = _twins(live, reference)
     count = len(reference)
-    times, places = live.observed_at.copy(), np.full(len(live), count)
-    times[ours], places[ours] = reference.observed_at[theirs], theirs
+    times = live.observed_at.copy()
+    places = np.full(len(live), count)
+    times[ours] = reference.observed_at[theirs]
+    places[ours] = theirs
     ends = live.occurred_at.copy()
     ends[ours] = reference.occurred_at[theirs]
     moved = Frame(
@@ -139,7 +141,8 @@ def _twins(live: Frame, reference: Frame) -> tuple[Ints, Ints]:
     An id that a producer has chosen has no number, so the session's ticks with such ids are known by time and values.
     """
     is_named = np.isin(np.arange(len(live)), [row for row, id in enumerate(live.ids) if id]) & (live.kind != BAR)
-    named, numbered = np.flatnonzero(is_named), np.flatnonzero(~is_named)
+    named = np.flatnonzero(is_named)
+    numbered = np.flatnonzero(~is_named)
     theirs, ours = _pairs(_identities(reference, reference.number), _identities(live, live.number)[:, numbered])
     if not len(named):
         return theirs, ours
@@ -157,7 +160,8 @@ def _identities(frame: Frame, *columns: Ints) -> Ints:
 
 def _pairs(first: Ints, second: Ints) -> tuple[Ints, Ints]:
     """Return the indexes of the equal columns of two arrays. Repeated columns are paired in their order."""
-    keys, count = np.concatenate([first, second], axis=1), first.shape[1]
+    keys = np.concatenate([first, second], axis=1)
+    count = first.shape[1]
     order = np.lexsort(keys)  # stable, so in a run of equal columns, those of `first` come first
     runs = np.diff(keys[:, order], prepend=-1).any(axis=0).cumsum()
     later = np.flatnonzero(order >= count)
@@ -178,7 +182,8 @@ class LiveSession:
     def __init__(self, folder: Path) -> None:
         """Raise ArchiveError if the folder is not a live session, and DivergedError if its log was altered."""
         self._run = RunDir(folder)
-        newest, journal = self._run.book(), folder / "log" / f"{JOURNAL}.jsonl"
+        newest = self._run.book()
+        journal = folder / "log" / f"{JOURNAL}.jsonl"
         if not journal.is_file():
             raise ArchiveError(f"{folder}: {NOT_LIVE}")
         if not matches_sums(folder):
@@ -209,7 +214,8 @@ class LiveSession:
         for entry in journal:
             if entry.seq < self.first_seq:
                 continue
-            self.start, self.end = self.start or entry.observed_at, entry.observed_at
+            self.start = self.start or entry.observed_at
+            self.end = entry.observed_at
             if type(entry) not in MARKET_EVENTS:
                 self.entries.append(entry)
             elif entry.key in self.instruments:

@@ -23,7 +23,9 @@ class SessionStrategy:
 
     def __init__(self, desk: Desk, load: Load) -> None:
         """Load nothing yet."""
-        self._desk, self._load, self.due = desk, load, NEVER
+        self._desk = desk
+        self._load = load
+        self.due = NEVER
         self._host: CodeHost | None = None
         self._saw = 0
 
@@ -32,7 +34,8 @@ class SessionStrategy:
 
         Raises BookError if the book's Python files are not trusted, or do not load.
         """
-        self._desk, self._host = desk, self._host.continued(desk) if self._host else CodeHost(desk, self._load)
+        self._host = self._host.continued(desk) if self._host else CodeHost(desk, self._load)
+        self._desk = desk
         self.due = self._host.due
 
     def answer(self, closed: Closed, now: int, journal: Callable[[Event], None]) -> None:
@@ -66,7 +69,8 @@ class SessionStrategy:
             self._host.restore(data)
 
     def _fail(self, error: Exception, now: int) -> StrategyFailed:
-        self._host, self.due = None, NEVER
+        self._host = None
+        self.due = NEVER
         return self._event(StrategyFailed, now, file="strategy", error=for_topic(error))
 
     def _event(self, kind: type[E], now: int, **fields: Any) -> E:

@@ -50,7 +50,8 @@ class Reports:
 
     def __init__(self, session: LiveSession) -> None:
         """Index the reports by order."""
-        self._end, self._bar_ns = session.end, session.book.features.bar_s * NS_PER_S
+        self._end = session.end
+        self._bar_ns = session.book.features.bar_s * NS_PER_S
         self._counterparts = Counterparts(session.orders, *ORDER_KIND)
         self._twins: dict[str, str] = {}
         self._ways_back: dict[str, int] = {}
@@ -65,7 +66,8 @@ class Reports:
                     self._fills.setdefault((each.key, each.liquidity), []).append(each)
         self._answered = [each for each in session.orders if self._answers[each.id] and each.role not in PROTECTIVE]
         """Orders that show the delay. An executor holds stops and take-profits back until their entry fills."""
-        self._outward, self._back = _Queue(), _Queue()
+        self._outward = _Queue()
+        self._back = _Queue()
         self.held = {each.cause: each.quantity for each in session.derived(PositionChanged)}
         """The session's position after each booking."""
 
@@ -146,7 +148,8 @@ class AdoptingExchange(SimulatedExchange):
     def __init__(self, book: Book, reports: Reports, step: GapStep) -> None:
         """Start without positions."""
         super().__init__(book, partial(_SessionCosts, reports, step))
-        self._reports, self._step = reports, step
+        self._reports = reports
+        self._step = step
         self.matched_at = 0
         """When the last row that could affect an order was observed."""
 
@@ -190,17 +193,20 @@ class _SessionCosts(Costs):
 
     def __init__(self, reports: Reports, step: GapStep, venue: VenueSettings, instrument: Instrument) -> None:
         super().__init__(venue, instrument)
-        self._reports, self._step = reports, step
+        self._reports = reports
+        self._step = step
 
     def price(self, order: Working, hit: Hit, row: Moment, at: int) -> Decimal:
         fills = self._fills(order, at) if self._step >= GapStep.PRICES else []
         if not fills:
             return super().price(order, hit, row, at)
-        mean, tick = _value(fills) / sum(fill.quantity for fill in fills), self.instrument.tick_size
+        mean = _value(fills) / sum(fill.quantity for fill in fills)
+        tick = self.instrument.tick_size
         return quantize(mean, price_step(mean, tick and tick * FEE_STEP))
 
     def fee_of_fill(self, order: Working, deal: FillTerms, at: int) -> Decimal:
-        modeled, multiplier = self.fee(deal, order), self.instrument.multiplier
+        modeled = self.fee(deal, order)
+        multiplier = self.instrument.multiplier
         if self._step >= GapStep.FEE_RATES:
             fills = self._fills(order, at) or self._reports.nearest_fill(self.instrument.id, deal.liquidity, at)
             deals = (replace(deal, side=x.side, quantity=x.quantity, notional=_value([x]) * multiplier) for x in fills)

@@ -64,7 +64,8 @@ class EpisodeData:
         """Read the archive. Raises QuorumError if it has too few candles, or the book several instruments."""
         if len(book.instruments) != 1:
             raise BookError(f"book {book.name}: a policy trades one instrument; remove the others from `instruments`")
-        source, bar_s = open_archive(sources.archive, book, sources.start_ns, sources.end_ns), book.features.bar_s
+        source = open_archive(sources.archive, book, sources.start_ns, sources.end_ns)
+        bar_s = book.features.bar_s
         self._frame = frame = Frame.joined(source.frames(), source.instruments)
         self._inputs = [each for each in archived_inputs(source) if type(each) is not TargetsStated]
         unsplit = without_splits(frame, splits_among(self._inputs))  # as rules and models see prices
@@ -132,13 +133,15 @@ class Observer:
 
     def __init__(self, desk: Desk) -> None:
         """Start without texts."""
-        self._desk, self._capital = desk, float(desk.book.cash)
+        self._desk = desk
+        self._capital = float(desk.book.cash)
         self._reader = Desk(desk.book)
         """Keeps the wording of texts, which a desk without voters does not."""
 
     def apply(self, event: Event) -> None:
         """Update the news that the policy sees from one event: a new tweet or article, or the result of its check."""
-        reader, quoted = self._reader, self._reader.texts.quoted
+        reader = self._reader
+        quoted = self._reader.texts.quoted
         reader.now = event.observed_at
         if type(event) is TweetPosted:
             text_window.keep_wording(reader, event, event.author, event.text)
@@ -153,15 +156,15 @@ class Observer:
 
     def observe(self, candles: Floats, wanted: float) -> Observation:
         """Return the present observation. `wanted` is the position that the policy chose last."""
-        desk, (instrument,), self._reader.now = self._desk, self._desk.listed, self._desk.now
+        desk = self._desk
+        (instrument,) = self._desk.listed
+        self._reader.now = self._desk.now
         count, tone = text_window.tone(desk, instrument.name)
         news = "\n".join(" ".join(text.split()) for text in text_window.newest_texts(self._reader, instrument.name))
         purchase = desk.accounts.purchases.get(instrument.name)
         with localcontext(CONTEXT):
-            held, cost = (
-                desk.value(instrument),
-                purchase.paid if purchase else desk.rate(instrument) * instrument.position.cost,
-            )
+            held = desk.value(instrument)
+            cost = purchase.paid if purchase else desk.rate(instrument) * instrument.position.cost
             amounts = map(float, (held, held - cost, held + desk.cash()))
         return {
             "candles": candles,
@@ -184,9 +187,15 @@ class Episode(Backtest):
         inputs = market.inputs(first, last)
         data = Data(market.frames(first, last), inputs)
         super().__init__(book, data, sink=NoLog(self._follow), host=lambda desk: CodeHost(desk, strategy=policy))
-        self._market, self._point, self._last, self._decision_ns = market, first, last, decision_ns
-        self._observer, self._trading = Observer(self.desk), TradingWatch()
-        self._wanted, self._equity, self._rejected = 0.0, book.cash, ""
+        self._market = market
+        self._point = first
+        self._last = last
+        self._decision_ns = decision_ns
+        self._observer = Observer(self.desk)
+        self._trading = TradingWatch()
+        self._wanted = 0.0
+        self._equity = book.cash
+        self._rejected = ""
         self._last_command_at = max((each.observed_at for each in inputs if isinstance(each, Command)), default=0)
         self._running = iter(self)
         self.is_over = False
@@ -197,13 +206,18 @@ class Episode(Backtest):
 
         Return Gymnasium's `(observation, reward, terminated, truncated, info)`. The reward is the change in equity.
         """
-        self._wanted, self._point, self._rejected = position, self._point + 1, ""
+        self._wanted = position
+        self._point = self._point + 1
+        self._rejected = ""
         next(self._running)
-        observation, now, truncated = self.observe(), self.now, self._point == self._last
+        observation = self.observe()
+        now = self.now
+        truncated = self._point == self._last
         if truncated:  # as at the end of a replay, fills that are on their way still count
             list(self._running)
         with localcontext(CONTEXT):
-            before, self._equity = self._equity, self.desk.equity()
+            before = self._equity
+            self._equity = self.desk.equity()
         ended = self._why_ended()
         self.is_over = truncated or bool(ended)
         return observation, float(self._equity - before), bool(ended), truncated, self.info(now, ended)

@@ -65,7 +65,8 @@ def register(registry: Path, trained: Path, family: str) -> Version:
     if not folder.exists():
         registry.mkdir(parents=True, exist_ok=True)
         with TemporaryDirectory(prefix=".", dir=registry) as aside:
-            new, source = Path(aside, folder.name), trained / card.file
+            new = Path(aside, folder.name)
+            source = trained / card.file
             new.mkdir()
             copy_verified(ModelFile(path=str(source), sha256=card.sha256), source, new / card.file)
             copyfile(trained / CARD, new / CARD)
@@ -102,8 +103,10 @@ def add_candidate(path: Path, version: Version, replaces: str) -> None:
         raise BookError(f"{path}: cannot be edited; name a BOOK.yaml")
     if version.name in before.models:
         raise BookError(f"{path}: has a model {version.name} already")
-    yaml, text = YAML(), StringIO()
-    yaml.preserve_quotes, yaml.width = True, 120
+    yaml = YAML()
+    text = StringIO()
+    yaml.preserve_quotes = True
+    yaml.width = 120
     yaml.indent(sequence=4, offset=2)
     settings = yaml.load(path.read_text("utf-8"))
     weights = {"path": relpath(version.file, path.parent), "sha256": version.card.sha256}

@@ -113,7 +113,8 @@ def votes_of(book: Book, plan: RecallPlan, recorded: RecordedVerdicts) -> dict[s
 
     A vote without confidence, or below the book's `min_confidence`, is 0. Failed and missing answers are left out.
     """
-    parameters, least = parameters_of(book)[plan.model], book.consensus.min_confidence
+    parameters = parameters_of(book)[plan.model]
+    least = book.consensus.min_confidence
     return {
         request.id: SIDES[verdict.action] if verdict.confidence and verdict.confidence >= least else 0
         for request in plan.requests()
@@ -123,7 +124,8 @@ def votes_of(book: Book, plan: RecallPlan, recorded: RecordedVerdicts) -> dict[s
 
 def measure(plan: RecallPlan, votes: Mapping[str, int]) -> RecallFinding:
     """Compute one model's results in the test for memorized prices. `votes` has its valid answers by request id."""
-    before, after = _draws(plan.before, votes, seed=0), _draws(plan.after, votes, seed=1)
+    before = _draws(plan.before, votes, seed=0)
+    after = _draws(plan.after, votes, seed=1)
     memory = masked_drop = None
     if before and after and after.size.all():
         scale = before.size / after.size  # the same skill earns more in a wilder market
@@ -169,7 +171,8 @@ def _closed_book(asked: Sequence[RecalledDay], votes: Mapping[str, int]) -> Clos
     if len(days) < MIN_CASES:
         return None
     sides = np.array([[votes[each.id] for each in day.requests] for day in days], float)
-    change, said = np.array([day.move.change for day in days]), sides.sum(axis=1)
+    change = np.array([day.move.change for day in days])
+    said = sides.sum(axis=1)
     return ClosedBook(
         days=len(days),
         claimed=int((np.abs(sides).mean(axis=1) > KNOWN_ABOVE).sum()),
@@ -200,7 +203,9 @@ def conclude(finding: RecallFinding) -> Conclusion:
 
 
 def _judge(finding: RecallFinding) -> tuple[Kind, str]:
-    before, after, memory = finding.before, finding.after, finding.memory
+    before = finding.before
+    after = finding.after
+    memory = finding.memory
     if before is None or finding.invalid_share > MAX_INVALID_SHARE:
         return "unclear", f"{_unclear(finding.model, None)}: too few of its answers are valid."
     unclear = _unclear(finding.model, before)
@@ -208,7 +213,8 @@ def _judge(finding: RecallFinding) -> tuple[Kind, str]:
         return "unclear", (
             f"{unclear}: that takes {MIN_CASES} questions after its cut-off, on prices that move; add newer data."
         )
-    then, now = before.arms["recorded"], after.arms["recorded"]
+    then = before.arms["recorded"]
+    now = after.arms["recorded"]
     # Recall after the cut-off can fake skill, but it only makes the measured memory smaller.
     signs = _recall(after, finding.closed_after)
     knows_later = f"seems to know the time after its cut-off ({signs}); try a later cut-off."

@@ -83,7 +83,8 @@ class QuestionCollector:
         return _in_order([move for each in self.requests.values() for move in self._moves(each, horizon_ns)])
 
     def _moves(self, requests: Sequence[VerdictRequested], horizon_ns: int) -> Iterator[Move]:
-        times, first = [each.observed_at for each in requests], 0
+        times = [each.observed_at for each in requests]
+        first = 0
         while (last := bisect_left(times, times[first] + horizon_ns)) < len(times):
             if times[last] - times[first] <= 2 * max(horizon_ns, self._every):  # or a gap in the data lies between
                 yield _move(requests[first], requests[last])
@@ -122,7 +123,8 @@ def read_history(book: Book, span: ArchiveSpan, on_progress: Callable[[Progress]
         strategy=replace(book.strategy, rule="ema_cross" if book.strategy.rule == "ema_cross" else "none", settings={}),
         risk=replace(book.risk, code=None),
     )
-    source, history = open_archive(span.archive, asks, span.start_ns, span.end_ns), QuestionCollector(book)
+    source = open_archive(span.archive, asks, span.start_ns, span.end_ns)
+    history = QuestionCollector(book)
     run = Backtest(asks, Data.streamed(asks, source, Past(span.archive, asks, span.start_ns)), history)
     for _ in run:
         on_progress(Progress(*source.span, run.now, run.seq))
@@ -193,7 +195,8 @@ def plan_of(book: Book, history: QuestionCollector, model: str, cutoff_ns: int, 
 
     Price moves that span the cut-off are left out. A period with too few moves gets no questions.
     """
-    moves, days = history.moves(design.horizon_min * NS_PER_MIN), history.days()
+    moves = history.moves(design.horizon_min * NS_PER_MIN)
+    days = history.days()
     if not book.models[model].reads_prompt or book.models[model].kind == "python":
         days = []  # a closed-book question has only words
     masking = instruction_of(replace(book, analysts=replace(book.analysts, mask=True)))

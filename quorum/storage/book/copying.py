@@ -37,7 +37,8 @@ def copied(data: dict[str, Any], name: str) -> dict[str, Any]:
 
 def settings_of_run(run: Path, folder: Path) -> dict[str, Any]:
     """Return the fewest settings that reproduce a run's book, leaving out its operators. Raises QuorumError."""
-    book, replayed = open_run(run).book(), Replayed.read(run)
+    book = open_run(run).book()
+    replayed = Replayed.read(run)
     places = local_places(replayed.archive, run) if replayed else []
     archive = Path(os.path.relpath(places[0], folder.resolve())).as_posix() if places else ""
     book = msgspec.structs.replace(book, archive=archive, operators={}, accounts={})

@@ -43,7 +43,8 @@ def defined(data: dict[str, Any], definitions: Mapping[str, InstrumentDefinition
     """Apply instrument definitions to a book's settings, and add trading days that the data has but its
     calendars lack.
     """
-    instruments, extra_days = [], dict[str, set[str]]()
+    instruments = []
+    extra_days = dict[str, set[str]]()
     for entry in _entries(data):
         definition = definitions.get(str(entry.get("id"))) if _is_open(entry) else None
         instruments.append(definition.settings(entry) if definition else entry)

@@ -21,7 +21,9 @@ def demo_yaml(file: Path, mode: str, bar_min: int) -> str:
 
     Its moving averages are short enough to give the 30 trades that a significance test needs.
     """
-    fast, spread = max(3, 60 // bar_min), math.sqrt(bar_min)  # prices spread with the square root of time
+    # Prices spread with the square root of time.
+    fast = max(3, 60 // bar_min)
+    spread = math.sqrt(bar_min)
     fitted = Fitted(
         ({"id": INSTRUMENT, "lot_size": Decimal("0.0001"), "tick_size": Decimal("0.01"), "shortable": False},),
         bar_s=60 * bar_min,

@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 
 MAX_NAMED = 8
 """Maximum number of instruments listed in an error message."""
-HOUR_S, DAY_S = 3_600, 86_400
+HOUR_S = 3_600
+DAY_S = 86_400
 CASH = 100_000
 UNITS_PER_DOLLAR = {"JPY": 100, "INR": 100, "HUF": 100, "KRW": 1_000, "CLP": 1_000, "IDR": 10_000, "VND": 10_000}
 """Orders of magnitude, for the currencies in which `CASH` would buy only a few shares."""
@@ -82,7 +83,8 @@ def fitted_to(archive: str, instruments: Sequence[str], currency: str = "") -> F
 
     _check_request(archive, instruments)
     markets, text_keys = take_inventory(open_store(archive)) if archive else Inventory({}, ())
-    chosen, stored = _chosen(markets, instruments, archive) if archive else list(instruments), definitions_in(archive)
+    chosen = _chosen(markets, instruments, archive) if archive else list(instruments)
+    stored = definitions_in(archive)
     known = {key: stored.get(key) or resolve(key, {}, markets.get(key)) for key in (*chosen, *markets)}
     # Beside stocks or futures, a currency pair is there to convert them, unless it was asked for.
     assets = [key for key in chosen if instruments or value_of(known[key].facts, "kind") != "forex"] or chosen
@@ -128,7 +130,8 @@ def _chosen(held: Mapping[str, DataSample], requested: Sequence[str], where: str
             more = f" and {len(held) - MAX_NAMED:,} more" if len(held) > MAX_NAMED else ""
             available = ", ".join(list(held)[:MAX_NAMED])
             raise BookError(f"--instrument {key}: {where} has no data for it; it contains {available}{more}")
-    if len(chosen := list(requested or held)) > MAX_INSTRUMENTS:
+    chosen = list(requested or held)
+    if len(chosen) > MAX_INSTRUMENTS:
         raise BookError(
             f"{where}: contains {len(chosen):,} instruments, but a book trades at most {MAX_INSTRUMENTS:,}; choose"
             " with --instrument"
@@ -166,7 +169,8 @@ def _entry(key: str, definition: InstrumentDefinition, *, is_stored: bool, is_tr
 
     Whether spot is shorted is left to the book, except in a market that forbids even a sale on the same day.
     """
-    entry, settings = {"id": key}, definition.settings({"id": key})
+    entry = {"id": key}
+    settings = definition.settings({"id": key})
     if not is_stored:
         obvious = _DEFAULTS | {"currency": currency_of(key), "assumed": settings["assumed"], "lot_size": None}
         entry |= {name: value for name, value in settings.items() if value != obvious[name]}

@@ -34,7 +34,8 @@ _FIXED = ("strategy.rule", "risk.code", "analysts.prompt")
 """No variable may choose the code that runs, or what is sent to whom."""
 _SHARED = {"venue"}
 """Sections whose prefix has other uses: `QUORUM_VENUE_…` also holds API keys."""
-_TYPO_LIKENESS, _ONE_LETTER_OFF = 0.9, 0.94
+_TYPO_LIKENESS = 0.9
+_ONE_LETTER_OFF = 0.94
 
 
 def overridden(data: dict[str, Any], path: Path) -> dict[str, Any]:
@@ -95,7 +96,8 @@ def _refuse_typo(name: str, known: Mapping[str, str]) -> None:
         close = [each for each, path in known.items() if path.endswith(f".{rest}") and "_" in rest]
         close += get_close_matches(name, known, n=1, cutoff=_TYPO_LIKENESS)
     else:
-        is_in_section, close = False, get_close_matches(name, SHORT_NAMES, n=1, cutoff=_ONE_LETTER_OFF)
+        is_in_section = False
+        close = get_close_matches(name, SHORT_NAMES, n=1, cutoff=_ONE_LETTER_OFF)
     if close or is_in_section:
         advice = f"did you mean {close[0]}?" if close else "unset it, or see docs/guides/books.md"
         raise BookError(f"the variable {name} names no setting that can be overridden; {advice}")

@@ -99,7 +99,8 @@ def ticker_yaml(file: Path, settings: Mapping[str, Any], fitted: Fitted) -> str:
     `settings` has its name, archive, replay, follow, instruments and models. A second instrument becomes
     `analysts.market`, which stands for the market as a whole.
     """
-    models, (_, *market) = settings["models"], settings["instruments"]
+    models = settings["models"]
+    (_, *market) = settings["instruments"]
     analysts = {"models": list(models)} | ({"market": market[0]["id"]} if market else {})
     text = _text(
         (f"name: {_flow(settings['name'])}", ""),
@@ -217,11 +218,13 @@ def _every_setting(section: Schema, values: dict[str, Any], written: dict[str, A
 
     The settings of a list's or map's entries, and of a section that is off, follow as comments.
     """
-    settings, is_book = list(settings_in(section).items()), "title" in section
+    settings = list(settings_in(section).items())
+    is_book = "title" in section
     if is_book:
         settings.sort(key=lambda named: bool(settings_in(named[1])))  # plain values before sections
     for name, setting in settings:
-        value, about = written.get(name, values.get(name)), _comment(setting)
+        value = written.get(name, values.get(name))
+        about = _comment(setting)
         if not settings_in(setting):
             yield f"{name}: {_flow(value)}", about
             continue

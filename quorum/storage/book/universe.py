@@ -50,7 +50,8 @@ def with_universe(data: dict[str, Any], folder: Path) -> dict[str, Any]:
         if entry not in universes:
             instruments.append(entry)
             continue
-        pattern, file = str(entry.get("id", "*")), entry.pop("members", None)
+        pattern = str(entry.get("id", "*"))
+        file = entry.pop("members", None)
         if "*" not in pattern and not file:
             instruments.append(entry)
             continue
@@ -71,7 +72,8 @@ def without_places(book: Book, data: dict[str, Any]) -> Book:
     """Return the book, or raise BookError if its rule uses instruments' indexes, which would reveal future universe
     members.
     """
-    if not isinstance(rule := book.strategy.rule, str) and (book.has_members or _universes(data)) and rule.reads_places:
+    rule = book.strategy.rule
+    if not isinstance(rule, str) and (book.has_members or _universes(data)) and rule.reads_places:
         raise BookError(
             f"{rule.file} reads `bar.instrument` or `other`, but an instrument's index in a universe"
             " depends on later members, which is look-ahead;"
@@ -100,9 +102,11 @@ def _matches(pattern: str, archive: str, folder: Path) -> list[dict[str, Any]]:
     if not archive:
         raise BookError(f"{pattern} names the instruments of an archive; set `archive`, or name a file as `members`")
     place = archive if archive.startswith(S3_PREFIX) else folder / archive
-    files, matches = find_files(place, *ALWAYS), re.compile(re.escape(pattern).replace(r"\*", ".*")).fullmatch
+    files = find_files(place, *ALWAYS)
+    matches = re.compile(re.escape(pattern).replace(r"\*", ".*")).fullmatch
     ids = set(filter(matches, {key for file in files if file.kind in MARKET_KINDS for key in keys(file)}))
-    known, later = set[str](), set[str]()
+    known = set[str]()
+    later = set[str]()
     for action in read_events(file_sequences([file for file in files if file.kind == "actions"]), None, *ALWAYS):
         if type(action) is CorporateActionTaken and action.action == "rename" and action.key in ids:
             later |= {action.symbol} - known

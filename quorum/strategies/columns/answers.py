@@ -33,10 +33,12 @@ def signal_of(returned: Any, table: StoredBars) -> Answer:
 
     Raises ColumnsError.
     """
-    named, times = _named(returned), _times_of(returned, table)
+    named = _named(returned)
+    times = _times_of(returned, table)
 
     def column(name: str, *, is_flag: bool = False) -> Floats:
-        values = _numbers(given := named.get(name, np.nan), name)
+        given = named.get(name, np.nan)
+        values = _numbers(given, name)
         if not values.ndim:
             if name in named and name not in TERMS and (values or not is_flag) and table.times[1:].size:
                 raise ColumnsError(f"it returned one value as its {name}; return a column, with a row for each bar")
@@ -55,11 +57,13 @@ def signal_of(returned: Any, table: StoredBars) -> Answer:
             raise ColumnsError(f"it returned `{name}`, which would do nothing; use {', '.join((*signals, *TERMS))}")
     answer = _own_terms({name: column(name) for name in TERMS if name in named})
     if not flags:
-        position, size = column(signals[0]), answer.pop("size", 1.0)
+        position = column(signals[0])
+        size = answer.pop("size", 1.0)
         return answer | {"position": np.where(position == 0, 0.0, position * size)}
     enters, exits, shorts, covers = (np.abs(column(name, is_flag=True)) > 0 for name in flags)
     if flags == VECTORBT:  # there an entry also ends the other side
-        exits, covers = exits | shorts, covers | enters
+        exits = exits | shorts
+        covers = covers | enters
     return answer | dict(zip(FLAGS, np.array([enters, exits, shorts, covers], float), strict=True))
 
 
@@ -116,12 +120,15 @@ def weights_of(returned: Any, table: StoredBars, shown: Sequence[str]) -> Answer
         returned = dict(zip(shown, returned.T, strict=True))
     if not (isinstance(returned, Mapping) or hasattr(returned, "columns")):
         raise ColumnsError(f"it returned a {type(returned).__name__}; return a frame of weights, a column per symbol")
-    times, given, flags = _times_of(returned, table), {}, []
+    times = _times_of(returned, table)
+    given = {}
+    flags = []
     of_times = _time_columns(returned)
     for name in [x for x in getattr(returned, "columns", returned) if x not in of_times]:
         if name not in table.symbols:
             raise ColumnsError(f"its column {name!r} names no instrument; use names like {', '.join(shown[:5])}")
-        given[name] = np.atleast_1d(_numbers(column := returned[name], f"weight of {name}"))
+        column = returned[name]
+        given[name] = np.atleast_1d(_numbers(column, f"weight of {name}"))
         flags.append(np.asarray(column).dtype.kind == "b")
         if times is None:
             given[name] = _aligned(given[name], _times_of(column, table), table)
@@ -163,7 +170,8 @@ def _time_columns(returned: Any) -> list[str]:
 
 def _times_of(returned: Any, table: StoredBars) -> Ints | None:
     """Return the labels of a series or a frame in s, or None if its rows are only numbered."""
-    if hasattr(index := getattr(returned, "index", None), "tz"):
+    index = getattr(returned, "index", None)
+    if hasattr(index, "tz"):
         times = returned.index
         times = times.tz_convert(None) if times.tz and not table.has_dates else times.tz_localize(None)
     elif names := _time_columns(returned):
@@ -185,7 +193,8 @@ def _aligned(values: Floats, times: Ints | None, table: StoredBars) -> Floats:
     if times is None or np.array_equal(times, table.times):
         return values
     order = times.argsort()
-    times, values = times[order], values[order]
+    times = times[order]
+    values = values[order]
     for repeated in times[1:][np.diff(times) == 0]:
         raise ColumnsError(f"it returned two rows for {label(table, repeated)}; return one")
     dates = times.astype("datetime64[s]")
@@ -193,7 +202,8 @@ def _aligned(values: Floats, times: Ints | None, table: StoredBars) -> Floats:
         rows = table.times.searchsorted(times)
     else:
         rows = table.until.searchsorted(times, "right")
-    aligned, is_due = np.full(len(table.times), np.nan), rows < len(table.times)
+    aligned = np.full(len(table.times), np.nan)
+    is_due = rows < len(table.times)
     if (~is_due).sum() > MAX_LATER_LABELS:
         raise ColumnsError(
             f"it returned rows until {label(table, times[-1])} for bars until {label(table, table.times[-1])}, so it"

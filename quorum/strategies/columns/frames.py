@@ -42,7 +42,9 @@ class FrameBuilder:
     """Builds the data frames and columns that are passed to one call of a vectorized strategy."""
 
     def __init__(self, definition: ColumnsDefinition, table: StoredBars) -> None:
-        self._definition, self._table, self._library = definition, table, library_of(definition)
+        self._definition = definition
+        self._table = table
+        self._library = library_of(definition)
         self._shown = {name: n for n, (name, since) in enumerate(table.symbols.items()) if since <= table.times[-1]}
         self.symbols, self._index = list(self._shown), self._times()
         self.names = {definition.spelling.get(x, x): x for x in table.columns if not x.endswith(MISSING)}
@@ -62,7 +64,8 @@ class FrameBuilder:
 
     def column(self, name: str) -> Any:
         """Return one column, such as `close`, as a series, or as a frame if it has values for each instrument."""
-        values, kind = self._values(name), self._definition.frame
+        values = self._values(name)
+        kind = self._definition.frame
         if values.ndim > 1:
             return self._frame({symbol: values[:, n] for symbol, n in self._shown.items()})
         if kind == "pandas":
@@ -78,10 +81,13 @@ class FrameBuilder:
         return np.where(columns.get(name + MISSING, 0) > 0, np.nan, columns[name])
 
     def _times(self) -> Any:
-        table, zone, name = self._table, self._definition.tz, self._definition.spelling.get("time", "time")
+        table = self._table
+        zone = self._definition.tz
+        name = self._definition.spelling.get("time", "time")
         if self._definition.frame == "numpy":
             return table.times.copy()
-        times, given_in = (1_000_000 * table.times).view("datetime64[us]"), zone if table.has_dates else "UTC"
+        times = (1_000_000 * table.times).view("datetime64[us]")
+        given_in = zone if table.has_dates else "UTC"
         if self._definition.frame == "pandas":
             index = self._library.DatetimeIndex(times, name=name)
             return index.tz_localize(given_in, nonexistent="shift_forward").tz_convert(zone) if zone else index

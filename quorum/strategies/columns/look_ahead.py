@@ -36,7 +36,9 @@ class Truncations:
 
     def __init__(self, compute: Callable[[StoredBars], Answer], table: StoredBars, cuts: int) -> None:
         """Call the function on all rows. Raises whatever it raises."""
-        self._compute, self._table, self._cuts = compute, table, cuts
+        self._compute = compute
+        self._table = table
+        self._cuts = cuts
         self.whole = compute(table)
         values = np.nan_to_num([*self.whole.values()])
         self._first = int(np.append(values.any(axis=0), True).argmax())
@@ -46,7 +48,8 @@ class Truncations:
 
     def _sampled(self) -> list[int]:
         """Return the rows after which to cut, in order."""
-        count, share = len(self._table.times), self._cuts // 8
+        count = len(self._table.times)
+        share = self._cuts // 8
         closes = self._table.columns["close"].reshape(count, -1)
         with np.errstate(all="ignore"):
             moves = np.nan_to_num(np.diff(closes, axis=0, append=closes[-1:]) / closes)
@@ -111,16 +114,19 @@ class Truncations:
 
     def _difference(self, answer: Answer, lo: int, last: int) -> LookAhead | None:
         """Return the earliest value of an answer for the rows from `lo` to `last` that is not the whole one's."""
-        found, nothing = [], np.full(last + 1, np.nan)
+        found = []
+        nothing = np.full(last + 1, np.nan)
         for name in self.whole | answer:
-            whole, part = self.whole.get(name, nothing)[lo : last + 1], answer.get(name, nothing[lo:])
+            whole = self.whole.get(name, nothing)[lo : last + 1]
+            part = answer.get(name, nothing[lo:])
             if whole.tobytes() != part.tobytes():
                 rows = np.flatnonzero(self._differs(whole, part, lo))[:1].tolist()
                 found += [LookAhead(lo + row, name, part.item(row), last) for row in rows]
         return min(found, default=None)
 
     def _differs(self, whole: Floats, part: Floats, lo: int) -> np.ndarray:
-        differs, idle = ~np.isclose(whole, part, NOISE, NOISE, equal_nan=True), slice(max(self._first - lo, 0))
+        differs = ~np.isclose(whole, part, NOISE, NOISE, equal_nan=True)
+        idle = slice(max(self._first - lo, 0))
         differs[idle] = np.abs(part[idle]) > NOISE
         return differs
 

@@ -74,7 +74,10 @@ class BarStore:
         priced: Mapping[str, int],
     ) -> None:
         """`priced` has those `series` that are prices, each with the index of their instrument or `OWN`."""
-        self._desk, self.definition, self._indicators, self._series = desk, definition, indicators, series
+        self._desk = desk
+        self.definition = definition
+        self._indicators = indicators
+        self._series = series
         self.most_live = definition.history or max(MAX_WARM_UP_BARS, definition.warm_up)
         self.most = self.most_live if desk.began_at else definition.history
         """Number of rows to keep. Only a replay keeps all."""
@@ -97,11 +100,9 @@ class BarStore:
 
     def append(self, bars: Bars) -> None:
         """Append a row for each newly closed bar, and drop the oldest beyond the limit. Update the indicators first."""
-        values, is_member, kept = (
-            self._indicators.values,
-            self._indicators.is_member,
-            (self.most or 0) * len(self._keys),
-        )
+        values = self._indicators.values
+        is_member = self._indicators.is_member
+        kept = (self.most or 0) * len(self._keys)
         for timeframe, k, bar in bars:
             if not timeframe and ((numbers := self._numbers[k]) or is_member[k]):
                 numbers.extend(bar[: TIME + 1])
@@ -140,7 +141,8 @@ class BarStore:
 
     def end_like(self, other: BarStore, k: int, count: int) -> bool:
         """Return whether an instrument's last two rows exactly equal the two before row `count` of `other`."""
-        own, end = self._numbers[k][-2 * len(self._keys) :], count * len(self._keys)
+        own = self._numbers[k][-2 * len(self._keys) :]
+        end = count * len(self._keys)
         return bool(own) == bool(end) and own.tobytes() == other._numbers[k][end - len(own) : end].tobytes()
 
     def times(self, k: int) -> Ints:
@@ -152,9 +154,11 @@ class BarStore:
         return self._with_dividends(self._table(k, symbol), [k])
 
     def _table(self, k: int, symbol: str) -> StoredBars:
-        columns, times = dict(zip((*PRICES, "time", *self._series), self._columns(k), strict=True)), self.times(k)
+        columns = dict(zip((*PRICES, "time", *self._series), self._columns(k), strict=True))
+        times = self.times(k)
         del columns["time"]
-        length_s, days = period_of_bars(self._desk.bar_s), trading_days(self._desk.listed[k].calendar)
+        length_s = period_of_bars(self._desk.bar_s)
+        days = trading_days(self._desk.listed[k].calendar)
         dates = dict(zip(DATES, date_fields(days, times, np.full(len(times), length_s)).T, strict=True))
         until = times + length_s * (dates["days_to_next_session"].astype(np.int64) if length_s == DAY_S else 1)
         until = until if length_s % MONTH_S else first_dates(until + WEEK_S, MONTH_S)
@@ -166,10 +170,8 @@ class BarStore:
         tables = {symbol: self._table(symbols.index(symbol), symbol) for symbol in sorted(symbols)}
         times = np.unique(np.concatenate([each.times for each in tables.values()]))
         columns = {name: np.full((len(times), len(tables)), np.nan) for name in (*PRICES, *self._series)}
-        dates, until = (
-            {name: np.full(len(times), np.inf) for name in DATES},
-            np.full(len(times), np.iinfo(np.int64).max),
-        )
+        dates = {name: np.full(len(times), np.inf) for name in DATES}
+        until = np.full(len(times), np.iinfo(np.int64).max)
         for n, table in enumerate(tables.values()):
             rows = times.searchsorted(table.times)
             until[rows] = np.minimum(until[rows], table.until)
@@ -178,7 +180,8 @@ class BarStore:
             for name, field in dates.items():  # a month ends when it has ended in all these markets
                 field[rows] = np.minimum(field[rows], table.dates[name])
         columns |= {name: np.fmax.reduce(columns[name], 1) for name, x in self._series.items() if x.instrument >= 0}
-        is_hidden, has_dates = self._desk.book.has_members, all(each.has_dates for each in tables.values())
+        is_hidden = self._desk.book.has_members
+        has_dates = all(each.has_dates for each in tables.values())
         since = {name: min(x.times[:1], default=np.inf) if is_hidden else -np.inf for name, x in tables.items()}
         whole = StoredBars(times, _before_next(until, times), columns, dates, since, has_dates, {})
         whole = self._with_dividends(whole, [symbols.index(symbol) for symbol in tables])

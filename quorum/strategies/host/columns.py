@@ -65,7 +65,10 @@ class ColumnsCaller:
 
     def __init__(self, rows: BarStore, inputs: StrategyInputs, file: str) -> None:
         """Load its library and its files. Raises BookError or TypeError."""
-        self.definition, self.rows, self.inputs, self.file = rows.definition, rows, inputs, file
+        self.definition = rows.definition
+        self.rows = rows
+        self.inputs = inputs
+        self.file = file
         library_of(self.definition)
         self.symbols = [*map(self.definition.spelling.get, inputs.desk.instrument_ids, inputs.symbols)]
         self._features = [name for name, each in inputs.arguments.items() if type(each) is NodeInput]
@@ -79,13 +82,15 @@ class ColumnsCaller:
 
     def foresee(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> None:
         """Compute a backtest's signals in advance. Raises AnswerError at look-ahead, or the function's own error."""
-        listed, is_wide = self.inputs.desk.listed, self.definition.weights
+        listed = self.inputs.desk.listed
+        is_wide = self.definition.weights
         asked = self._asked()
         name = ""
         try:
             rows = self._played(frames, actions)
             for k in asked:
-                name, table = "" if is_wide else f" of {listed[k].name}", self._table(rows, k)
+                name = "" if is_wide else f" of {listed[k].name}"
+                table = self._table(rows, k)
                 if len(table.times):
                     cuts = max(self.definition.cuts * 4 // max(len(asked), 4), FEWEST_CUTS)
                     answer = self._as_of_each_row(table, _standing(self._tested(table.adjusted(), cuts)))
@@ -121,7 +126,8 @@ class ColumnsCaller:
         playback = Playback(desk.book, self.inputs.parameters)
         playback.inputs.restore(unpack(pack(self.inputs.saved()), SavedInputs))
         for own, other in zip(desk.listed, playback.desk.listed, strict=True):
-            other.market.forming, other.market.source = copy(own.market.forming), own.market.source
+            other.market.forming = copy(own.market.forming)
+            other.market.source = own.market.source
         rows = cast("BarStore", playback.inputs.rows)
         rows.most = None
         deque(playback.play(frames, actions), 0)
@@ -200,12 +206,14 @@ class ColumnsCaller:
         if len(table.times) < definition.warm_up:
             names = table.symbols if definition.weights else ["position"]
             return {name: np.full(len(table.times), np.nan) for name in names}
-        frames, arguments = FrameBuilder(definition, table), dict(self._given)
+        frames = FrameBuilder(definition, table)
+        arguments = dict(self._given)
         for name in (*self._features, *definition.required):
             if name not in arguments:
                 arguments[name] = frames.symbols[0] if name == "symbol" else frames.column(name)
         try:
-            returned = definition.function(frame := frames.first(), **arguments)
+            frame = frames.first()
+            returned = definition.function(frame, **arguments)
         except (KeyError, AttributeError) as error:
             error.add_note(
                 f"Its frame has the columns {', '.join(frames.symbols if definition.weights else frames.names)}."
@@ -234,7 +242,8 @@ class SignalRule(RuleCaller):
 
     def __init__(self, instrument: InstrumentState, columns: ColumnsCaller) -> None:
         super().__init__(instrument, columns.definition, self._wanted, columns.inputs, columns.file)
-        self._columns, self._has_used_close = columns, False
+        self._columns = columns
+        self._has_used_close = False
 
     def answer(self, bar: Bar, now: int) -> Target | None:
         """Return the instrument's new target position if the signal at this bar has changed it, or else None.
@@ -249,7 +258,8 @@ class SignalRule(RuleCaller):
     def _wanted(self, bar: Bar, last: float, *_inputs: object) -> Want | float | None:
         answer, _, row = self._columns.answer(bar.instrument, int(bar.time))
         values = {name: x for name, column in answer.items() if not isnan(x := column.item(row))}
-        trail, standing = values.pop("trail_price", None), next((x.want for x in self.memory.standing), Want(FLAT))
+        trail = values.pop("trail_price", None)
+        standing = next((x.want for x in self.memory.standing), Want(FLAT))
         if "position" in answer:
             position = values.pop("position", None)
         elif self._has_used_close:

@@ -58,7 +58,8 @@ def save(state: Any) -> Saved:
     if is_record(state) and all(type(each) in (bool, int, float) for each in state):
         return list(state)
     try:
-        _Pickler(data := BytesIO()).dump(state)
+        data = BytesIO()
+        _Pickler(data).dump(state)
     except (pickle.PicklingError, TypeError, AttributeError) as error:
         raise BookError(f"the strategy's state cannot be saved ({error}); keep only what can be pickled") from None
     return signature_of(data.getvalue()) + data.getvalue()
@@ -71,7 +72,8 @@ def restored(saved: Saved, default: Any, defined: Mapping[str, object]) -> Any:
     """
     if not isinstance(saved, bytes):
         return default._make(saved)
-    signature, data = saved[:SIGNATURE_BYTES], saved[SIGNATURE_BYTES:]
+    signature = saved[:SIGNATURE_BYTES]
+    data = saved[SIGNATURE_BYTES:]
     if not hmac.compare_digest(signature, signature_of(data)):
         raise BookError(
             "the strategy's state was saved on another machine, and is not loaded because it could run code"

@@ -63,7 +63,12 @@ def _line_of(error: BaseException) -> str:
     """Return the last line of the user's file that an error has passed through, as a prefix."""
     frames = walk_tb(error.__traceback__)
     lines = [n for frame, n in frames if _is_users(frame)]
-    line = lines[-1] if lines else error.lineno if isinstance(error, SyntaxError) else 0
+    if lines:
+        line = lines[-1]
+    elif isinstance(error, SyntaxError):
+        line = error.lineno or 0
+    else:
+        line = 0
     return f"line {line}: " if line else ""
 
 

@@ -69,12 +69,14 @@ class StrategyFollower:
         By default, only the files of `book` and trusted ones are loaded. `objection` is called before the code of any
         settings runs, and returns why it must not.
         """
-        self.running, self.seq = RunningBook(name, book), 0
+        self.running = RunningBook(name, book)
+        self.seq = 0
         self.host: CodeHost | None = None
         """None while the book has no settings, or its code cannot be loaded."""
         self._earlier: CodeHost | None = None
         """The host before, until new code has loaded and taken over from it."""
-        self._load, self._objection = load or live(book.code if book else ()), objection
+        self._load = load or live(book.code if book else ())
+        self._objection = objection
         self._state = _State()
         self._closed: Closed = []
         self._published_at: dict[str, int] = {}
@@ -91,7 +93,9 @@ class StrategyFollower:
         It proceeds only with the next journal record after that.
         """
         desk = self.running.desk
-        return desk.now if desk and self._closed else self.host.due if self.host else NEVER
+        if desk and self._closed:
+            return desk.now
+        return self.host.due if self.host else NEVER
 
     @property
     def is_loaded(self) -> bool:
@@ -116,7 +120,8 @@ class StrategyFollower:
 
     def answers(self, now: int) -> list[Event]:
         """Return the strategy's outputs to publish. Call it only after catching up, so that none is stale."""
-        desk, state = self.running.desk, self._state
+        desk = self.running.desk
+        state = self._state
         if desk is None or self.has_ended or desk.now < desk.breakers.catching_up_until:
             return []
         expired = desk.now - ANSWER_WITHIN_NS
@@ -141,7 +146,8 @@ class StrategyFollower:
     # One entry
 
     def _follow(self, entry: Event) -> None:
-        before, is_market_data = self.running.desk, type(entry) in MARKET_EVENTS
+        before = self.running.desk
+        is_market_data = type(entry) in MARKET_EVENTS
         if before and self._closed and not (is_market_data and entry.observed_at <= before.now):
             self._ask(before)
         events = self.running.process(entry)
@@ -162,17 +168,21 @@ class StrategyFollower:
 
     def _follow_settings(self, desk: Desk, before: Desk | None) -> None:
         if before and strategy_of(before.book) != strategy_of(desk.book):
-            self._state.statements, self._state.has_failed = Statements(), False
+            self._state.statements = Statements()
+            self._state.has_failed = False
             self._forget(TargetsStated, StrategyFailed)
         self._start(desk)
         self._owe_answer(desk)
 
     def _follow_input(self, desk: Desk, entry: Event, events: Sequence[Event]) -> None:
-        state, is_accepted = self._state, not any(type(each) is AlertRaised and each.refuses for each in events)
+        state = self._state
+        is_accepted = not any(type(each) is AlertRaised and each.refuses for each in events)
         if isinstance(entry, Answer):
             self._confirm(desk, entry, is_accepted=is_accepted)
         elif type(entry) is BookResumed and is_accepted:
-            had_failed, state.has_failed, state.has_risk_file_failed = state.has_failed, False, False
+            had_failed = state.has_failed
+            state.has_failed = False
+            state.has_risk_file_failed = False
             self._forget(StrategyFailed, HaltRequested)
             if self.host is None:
                 self._start(desk)
@@ -220,7 +230,8 @@ class StrategyFollower:
         (self._fail if desk.book.strategy.is_hosted else self._fail_risk_file)(desk, problem)
 
     def _ask(self, desk: Desk) -> None:
-        closed, self._closed = self._closed, []
+        closed = self._closed
+        self._closed = []
         try:
             if self.host:
                 self.host.answer(closed, desk.now, partial(self._state.statements.add, desk))
@@ -255,7 +266,8 @@ class StrategyFollower:
 
     def _fail(self, desk: Desk, error: Exception | str) -> None:
         if not self._state.has_failed:
-            self._state.has_failed, code = True, desk.book.strategy.code
+            self._state.has_failed = True
+            code = desk.book.strategy.code
             file = code.file if code else str(desk.book.strategy.rule)
             self._forget(TargetsStated)
             self._owe(desk, StrategyFailed, file=file, error=self._logged(error).removeprefix(f"{file}: "))
@@ -274,7 +286,8 @@ class StrategyFollower:
         return error[:MAX_NOTE_CHARS]
 
     def _owe(self, desk: Desk, kind: type[Answer], **fields: Any) -> None:
-        book, now = desk.book.name, desk.now
+        book = desk.book.name
+        now = desk.now
         id = f"{HOST_PREFIX}{book}/{kind.__name__}/{desk.seq}"
         self._state.owed.append(kind(id=id, key=book, book=book, occurred_at=now, observed_at=now, **fields))
 
@@ -296,7 +309,8 @@ class StrategyFollower:
     def restore(self, data: bytes) -> bool:
         """Let a new follower continue from a snapshot. Return False, with nothing changed, if that is unreadable."""
         before = self.seq, self.running, self.host, self._state
-        self.running, self.host = RunningBook(self.running.name), None
+        self.running = RunningBook(self.running.name)
+        self.host = None
         try:
             self.seq, book, host, self._state = msgspec.msgpack.decode(data, type=tuple[int, bytes, bytes, _State])
             self.running.restore(book)

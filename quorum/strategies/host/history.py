@@ -62,7 +62,10 @@ class History:
     def __init__(self, bars: int | None, everything: Histories) -> None:
         self.all = everything
         """The histories of all instruments."""
-        self._most, self._table, self._start, self._end = bars, np.empty((len(COLUMNS), 0)), 0, 0
+        self._most = bars
+        self._table = np.empty((len(COLUMNS), 0))
+        self._start = 0
+        self._end = 0
 
     def __len__(self) -> int:
         return self._end - self._start
@@ -98,7 +101,8 @@ class History:
         if self._end == self._table.shape[1]:
             kept = self._table[:, self._start :]
             self._table = np.hstack([kept, np.zeros((len(COLUMNS), len(self) + 64))])
-            self._start, self._end = 0, len(self)
+            self._start = 0
+            self._end = len(self)
         self._table[:, self._end] = bar[: len(COLUMNS)]
         self._end += 1
         if self._most and len(self) > self._most:
@@ -116,7 +120,8 @@ class History:
     def restore(self, saved: bytes) -> None:
         """Replace the bars by the latest of those `saved`."""
         self._table = np.frombuffer(saved).reshape(len(COLUMNS), -1)[:, -(self._most or 0) :]
-        self._start, self._end = 0, self._table.shape[1]
+        self._start = 0
+        self._end = self._table.shape[1]
 
 
 class Histories(dict[str, History]):

@@ -27,9 +27,17 @@ class CodeHost:
 
         Raises BookError if a file may not run, fails to load, or does not fit the book.
         """
-        strategy, code = strategy or load_strategy(desk.book, load), desk.book.risk.code
-        self._desk, self._load, own = desk, load, desk.book.strategy.code
-        self._file = own.file if own else strategy.name if strategy else ""
+        strategy = strategy or load_strategy(desk.book, load)
+        code = desk.book.risk.code
+        self._desk = desk
+        self._load = load
+        own = desk.book.strategy.code
+        if own:
+            self._file = own.file
+        elif strategy:
+            self._file = strategy.name
+        else:
+            self._file = ""
         with as_book_error(self._file):
             self.strategy = StrategyHost(desk, strategy, self._file) if strategy else None
         self.risk_file = RiskFile(desk, code, load(code)) if code else None

@@ -97,7 +97,9 @@ class StrategyInputs:
 
     def __init__(self, desk: Desk, parameters: Parameters) -> None:
         """Raise TypeError or ValueError if the parameters do not fit the book, or what a formula raises."""
-        self.desk, self.parameters, names = desk, parameters, desk.instrument_ids
+        self.desk = desk
+        self.parameters = parameters
+        names = desk.instrument_ids
         bases = Counter(map(base_of, names))
         self.symbols = [base_of(name) if bases[base_of(name)] == 1 else name for name in names]
         self.graph = graph = Graph(names, desk.bar_s)
@@ -122,7 +124,8 @@ class StrategyInputs:
         self._makers = [[maker_of(x.calendar, length_s) for x in desk.listed] for length_s in graph.timeframes]
         self._follows_members = desk.book.has_members or any(map(is_delisted, desk.listed))
 
-        self.indicators, self.published = Indicators(graph), LatestReadings(desk, graph.series)
+        self.indicators = Indicators(graph)
+        self.published = LatestReadings(desk, graph.series)
         self._price_nodes = price_nodes(graph.nodes)
         priced = {name: owner_of(x, self._price_nodes) for name, x in columns.items() if x.node in self._price_nodes}
         self.rows = BarStore(desk, parameters.columns, self.indicators, columns, priced) if parameters.columns else None
@@ -167,7 +170,8 @@ class StrategyInputs:
 
     def bars_needed(self) -> list[int]:
         """Estimate, for each instrument, how many more bars must close until the strategy's indicators have values."""
-        indicators, now_s = self.indicators, self.desk.now // NS_PER_S
+        indicators = self.indicators
+        now_s = self.desk.now // NS_PER_S
         cold = {k: bar for k, bar in enumerate(self._last) if self.is_aligned or not indicators.are_ready(self.read, k)}
         basis = now_s // self.desk.bar_s, cold
         if self._estimate is None or self._estimate[0] != basis:
@@ -213,7 +217,8 @@ class StrategyInputs:
         bars: Bars = []
         for instrument, bar in closed:
             k = instrument.index
-            last, seen = self._last[k], bar if self.shares[k] == 1.0 else bar.of_shares(self.shares[k])
+            last = self._last[k]
+            seen = bar if self.shares[k] == 1.0 else bar.of_shares(self.shares[k])
             if last and seen.start <= last.start:  # history has brought it, or it is so late that it was filled in
                 self._last[k] = seen if seen.start == last.start else last
                 continue
@@ -223,7 +228,9 @@ class StrategyInputs:
             bars.append((0, k, self._makers[0][k].make(seen, k)))
             if len(self._makers) > 1:
                 self._extend_longer(instrument, seen, overdue, bars)
-        return (overdue, bars) if overdue else (bars,) if bars else ()
+        if overdue:
+            return (overdue, bars)
+        return (bars,) if bars else ()
 
     @property
     def are_in_step(self) -> bool:
@@ -258,7 +265,9 @@ class StrategyInputs:
 
     def _of_universe(self, closed: Closed) -> Closed:
         """Note who is a member. If series are aligned, fill in the bars of members and of those that have just left."""
-        period, bars, is_member = closed[0][1], dict(closed), self.indicators.is_member
+        period = closed[0][1]
+        bars = dict(closed)
+        is_member = self.indicators.is_member
         for k, (instrument, last) in enumerate(zip(self.desk.listed, self._last, strict=True)):
             was_member = is_member[k]
             if self._follows_members:
@@ -272,7 +281,8 @@ class StrategyInputs:
         return list(bars.items())
 
     def _extend_longer(self, instrument: InstrumentState, part: Candle, overdue: Bars, bars: Bars) -> None:
-        k, forming = instrument.index, self._forming[instrument.index]
+        k = instrument.index
+        forming = self._forming[instrument.index]
         for timeframe, length_s in enumerate(self.graph.timeframes[1:], 1):
             longer: list[Candle] = []
             forming[length_s] = extend(forming.get(length_s), part, instrument.calendar, length_s, longer)
@@ -293,7 +303,8 @@ class StrategyInputs:
 
     def _give(self, timeframe: int, instrument: InstrumentState, bar: Bar) -> None:
         """Write what does not follow from the bars alone."""
-        values, k = self.indicators.values, instrument.index
+        values = self.indicators.values
+        k = instrument.index
         for series, node in self._given:
             if node.timeframe == timeframe:
                 slot = self.indicators.slot(series, k)
@@ -313,11 +324,18 @@ class StrategyInputs:
             return Position()
         with localcontext(CONTEXT):
             quantity, entry = map(float, trade.rolled or (instrument.held(trade.side), instrument.entry_price()))
-        side, entry, age = float(trade.side), entry * shares, instrument.clock.age
+        side = float(trade.side)
+        entry = entry * shares
+        age = instrument.clock.age
         opened = float(age(0, trade.opened_at) // NS_PER_MIN)
         minutes = max(age(0, instrument.market.priced_at) // NS_PER_MIN - opened, 0.0)
         peak, bars = (before.peak, before.bars) if (before.side, before.opened) == (side, opened) else (entry, 0.0)
-        best = bar.close if 60 * minutes < self.desk.bar_s else bar.high if side > 0.0 else bar.low
+        if 60 * minutes < self.desk.bar_s:
+            best = bar.close
+        elif side > 0.0:
+            best = bar.high
+        else:
+            best = bar.low
         peak = best if side * (best - peak) > 0.0 else peak
         profit_pct = 100.0 * (side * (bar.close - entry) / abs(entry)) if entry else 0.0
         sizes = quantity / shares, trade.size
@@ -340,8 +358,10 @@ class StrategyInputs:
 
     def _reinvest(self, instrument: str, amount: float) -> None:
         """Reinvest a dividend at the last price less the dividend, as Yahoo and LEAN do."""
-        holding, values = self.desk.instruments[instrument], self.indicators.values
-        k, forming = holding.index, holding.market.forming
+        holding = self.desk.instruments[instrument]
+        values = self.indicators.values
+        k = holding.index
+        forming = holding.market.forming
         last = forming.of_shares(self.shares[k]) if forming else self._last[k]
         if not last or amount >= last.close:
             return
@@ -376,7 +396,8 @@ class StrategyInputs:
 
         The peak is shifted by `spread`, the new contract's price minus the old one's.
         """
-        values, slot = self.indicators.values, self.indicators.slot
+        values = self.indicators.values
+        slot = self.indicators.slot
         for series, node in self._given:
             if node.kind == "position":
                 held = values[slot(series, old)]
@@ -393,7 +414,8 @@ class StrategyInputs:
         return SavedInputs(self.desk.bar_s, learned, self.moments.saved(), self._dividends)
 
     def _learned(self, k: int) -> Learned:
-        symbol, indicators = self.symbols[k], self.indicators
+        symbol = self.symbols[k]
+        indicators = self.indicators
         longest = max((each[symbol] for each in self.histories if symbol in each), key=len, default=None)
         return Learned(
             values=indicators.saved(k),
@@ -409,7 +431,8 @@ class StrategyInputs:
 
     def restore(self, saved: SavedInputs) -> None:
         """Continue from a state. If that was saved under other settings, take what still applies."""
-        holdings, has_same_bars = self.desk.instruments, saved.bar_s == self.desk.bar_s
+        holdings = self.desk.instruments
+        has_same_bars = saved.bar_s == self.desk.bar_s
         self._estimate = None
         self._follows_members |= any(map(is_delisted, self.desk.listed))
         for name, each in saved.instruments.items():
@@ -423,7 +446,8 @@ class StrategyInputs:
         self.indicators.restore(k, learned.values)
         self.indicators.is_member[k] = learned.is_member or not self._follows_members
         self.published.known[k] = {name: each for name, each in learned.published.items() if name in self.graph.series}
-        self.shares[k], self._last[k] = learned.shares, learned.last
+        self.shares[k] = learned.shares
+        self._last[k] = learned.last
         self._forming[k] = {
             length_s: bar for length_s, bar in learned.forming.items() if length_s in self.graph.timeframes
         }

@@ -85,12 +85,14 @@ def load_strategy(book: Book, load: Load = load_file) -> Definition | None:
     checks but is not `risk.code`.
     """
     if code := book.strategy.code:
-        if checks_in(defined := load(code)) and code != book.risk.code:
+        defined = load(code)
+        if checks_in(defined) and code != book.risk.code:
             raise BookError(f"{code.file}: its @risk_check and @breaker functions run only if it is named as risk.code")
         return rule_in(code, defined)
     if book.strategy.rule != "ema_cross":
         return None
-    cross = rule_in(code := library()["ema_cross"], load(code))
+    code = library()["ema_cross"]
+    cross = rule_in(code, load(code))
     periods = book.features.ema_fast, book.features.ema_slow
     cross.function.__defaults__ = tuple(ema(each, adjusted_close) for each in periods)  # a dividend is no fall
     return replace(cross, reenters=book.strategy.mode != "advisory")  # the desk then waits for a new vote

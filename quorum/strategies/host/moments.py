@@ -46,7 +46,8 @@ class Moments:
 
     def __init__(self, desk: Desk, compared: Iterable[InstrumentState]) -> None:
         """The `compared` instruments are awaited even if their markets close later, or their feeds are slower."""
-        self._desk, self._compared = desk, set(compared)
+        self._desk = desk
+        self._compared = set(compared)
         self._grace = min(LONGEST_WAIT_S * NS_PER_S, desk.bar_s * NS_PER_S // 20)
         self.bars: dict[InstrumentState, Candle] = {}
         """Those that wait for the others of their period."""
@@ -93,14 +94,17 @@ class Moments:
 
     def _add(self, instrument: InstrumentState, bar: Candle) -> None:
         self._start = self._start if self.bars else bar.start
-        self.bars[instrument], self._missed[instrument] = bar, 0
+        self.bars[instrument] = bar
+        self._missed[instrument] = 0
         self._awaited.pop(instrument, None)
 
     def _sort_in(self, instrument: InstrumentState, bar: Candle, now: int) -> None:
         """Keep a live bar for its period. After an outage, all bars of one instrument come before the next one's."""
         if bar.start + self._desk.bar_s <= self._start:  # its period comes first
             self._later[:0] = self.bars.items()
-            self.bars, self._awaited, self.due = {}, {}, NEVER
+            self.bars = {}
+            self._awaited = {}
+            self.due = NEVER
         elif self._is_later(instrument, bar):
             self._awaited = {x: min(at, now + self._grace) for x, at in self._awaited.items() if x is not instrument}
         insort(self._later, (instrument, bar), key=_start_of)
@@ -131,13 +135,15 @@ class Moments:
         self.bars = {holdings[name]: bar for name, bar in saved.bars.items() if name in holdings}
         self._later = [(holdings[name], bar) for name, bar in saved.later if name in holdings]
         self._awaited = {holdings[name]: at for name, at in saved.awaited.items() if name in holdings and self.bars}
-        self._missed, self._start = {each: saved.missed.get(name, 0) for name, each in holdings.items()}, saved.start
+        self._missed = {each: saved.missed.get(name, 0) for name, each in holdings.items()}
+        self._start = saved.start
         self.due = max(self._awaited.values(), default=self._desk.now) if self.bars or self._later else NEVER
 
     def _deadlines(self, now: int, *, is_catching_up: bool) -> Iterable[tuple[InstrumentState, int]]:
         """Yield the instruments whose bars may still come. An archive's bars come exactly at their close, or never."""
         first, bar = next(iter(self.bars.items()))
-        own_close, is_live = _close(first.calendar, bar), is_catching_up or first.market.bar_delay
+        own_close = _close(first.calendar, bar)
+        is_live = is_catching_up or first.market.bar_delay
         grace = self._grace if is_live or first.market.forming else 0
         free_until = self._free_until(now) if is_live else 0
         reads_other_bars = self._compared or self._desk.book.execution.route  # a route compares all listings
@@ -161,7 +167,10 @@ class Moments:
     def _release(self) -> Closed:
         for instrument in self._awaited:
             self._missed[instrument] += 1
-        closed, self.bars, self._awaited, self.due = list(self.bars.items()), {}, {}, NEVER
+        closed = list(self.bars.items())
+        self.bars = {}
+        self._awaited = {}
+        self.due = NEVER
         return closed
 
 
@@ -171,6 +180,7 @@ def _start_of(closed: tuple[InstrumentState, Candle]) -> int:
 
 def _close(calendar: Calendar | None, bar: Candle) -> int:
     """Return when a market closes the period of a bar, in ns; 0 if it does not trade in it."""
-    start, end = bar.start * NS_PER_S, bar.end * NS_PER_S
+    start = bar.start * NS_PER_S
+    end = bar.end * NS_PER_S
     opens, closes = calendar.span_of_bar(start, end, end - start) if calendar else (start, end)
     return closes if closes > opens else 0

@@ -70,7 +70,9 @@ class Playback:
         return [frozen(indicators.values[indicators.slot(each, bar.instrument)]) for each in self.inputs.read]
 
     def _take(self, now: int) -> Iterator[Bar]:
-        inputs, closed, self._closed = self.inputs, self._closed, []
+        inputs = self.inputs
+        closed = self._closed
+        self._closed = []
         for period in inputs.periods(closed, now):
             for bars in inputs.rounds(period):
                 inputs.update(bars, now)

@@ -44,12 +44,17 @@ class PortfolioCaller:
     """Calls one book's `@portfolio` function on its schedule, and turns the weights into targets."""
 
     def __init__(self, definition: PortfolioDefinition, inputs: StrategyInputs, file: str) -> None:
-        desk, self._file = inputs.desk, file
-        self._desk, self.definition, self._inputs, count = desk, definition, inputs, definition.count
+        desk = inputs.desk
+        self._file = file
+        self._desk = desk
+        self.definition = definition
+        self._inputs = inputs
+        count = definition.count
         self._period_s = {"bar": 0, "session": DAY_S, "week": count * WEEK_S, "month": count * MONTH_S}[definition.unit]
         self._every = count if definition.unit in ("bar", "session") else 1
         """Bars and sessions are counted. Weeks and months follow the calendar, so three months are quarters."""
-        self.schedule, self.state = RebalanceSchedule(), deepcopy(declared(inputs.arguments))
+        self.schedule = RebalanceSchedule()
+        self.state = deepcopy(declared(inputs.arguments))
         self._order = sorted(desk.listed, key=lambda each: inputs.symbols[each.index])
         names = {each: {base_of(each.name), each.name.partition("@")[0], each.name} for each in desk.listed}
         uses = Counter(name for own in names.values() for name in own)
@@ -87,13 +92,15 @@ class PortfolioCaller:
         ends_at = max(period_of(each, bar.start, bar.end - bar.start, self._period_s)[1] for each in calendars)
         if not ends_at:  # the bar lies in no session
             return False
-        was_missed, ends_at = 0 < self.schedule.ends_at <= bar.start, max(ends_at, self.schedule.ends_at)
+        was_missed = 0 < self.schedule.ends_at <= bar.start
+        ends_at = max(ends_at, self.schedule.ends_at)
         self.schedule.ends_at = ends_at if ends_at > bar.end else 0
         return was_missed or not self.schedule.ends_at
 
     def _members(self) -> list[InstrumentState]:
         """Return the instruments that can be traded, have all values, and have had a price within two weeks."""
-        desk, inputs = self._desk, self._inputs
+        desk = self._desk
+        inputs = self._inputs
         ready = inputs.indicators.ready_among(inputs.read, [each.index for each in self._order])
         oldest = desk.now - 2 * max(WEEK_S, desk.bar_s) * NS_PER_S
         return [
@@ -107,7 +114,8 @@ class PortfolioCaller:
         return [self._argument(each, members) for each in (self._inputs.arguments | self.state).values()]
 
     def _argument(self, argument: object, members: list[InstrumentState]) -> object:
-        values, slot = self._inputs.indicators.values, self._inputs.indicators.slot
+        values = self._inputs.indicators.values
+        slot = self._inputs.indicators.slot
         if type(argument) is not NodeInput:
             return argument
         if argument.instrument != ALL:
@@ -115,15 +123,15 @@ class PortfolioCaller:
         return {self._inputs.symbols[each.index]: frozen(values[slot(argument, each.index)]) for each in members}
 
     def _day(self, closed: Closed, members: list[InstrumentState]) -> Day:
-        desk, symbols, (instrument, bar) = self._desk, self._inputs.symbols, closed[-1]
+        desk = self._desk
+        symbols = self._inputs.symbols
+        instrument, bar = closed[-1]
         date = datetime.fromtimestamp(min(bar.end, instrument.market.priced_at // NS_PER_S) - 1, UTC)
         with localcontext(CONTEXT):
             equity = float(desk.equity())
             values = {symbols[x.index]: float(desk.value(x)) for x in self._order if x.position.quantity}
-        held, names = (
-            {name: x / (abs(equity) or 1.0) for name, x in values.items()},
-            [symbols[x.index] for x in members],
-        )
+        held = {name: x / (abs(equity) or 1.0) for name, x in values.items()}
+        names = [symbols[x.index] for x in members]
         return Day(
             date.year, date.month, date.day, date.weekday(), tuple(names), held, equity, dict(self.schedule.last)
         )
@@ -132,7 +140,8 @@ class PortfolioCaller:
 
     def _wants(self, answer: Any) -> dict[InstrumentState, Want]:
         """Return weights by instrument. They come as a dictionary, a pandas series, or a list in the book's order."""
-        listed, code = self._desk.listed, self._desk.book.strategy.code
+        listed = self._desk.listed
+        code = self._desk.book.strategy.code
         if hasattr(answer, "items"):
             weights = dict(answer.items())
             for name, weight in weights.items():
@@ -160,13 +169,16 @@ class PortfolioCaller:
         return dict(zip(listed, map(checked, answer), strict=True))
 
     def _targets(self, wants: dict[InstrumentState, Want]) -> list[Target]:
-        symbols, most = self._inputs.symbols, self._desk.book.risk.max_exposure_pct or inf
+        symbols = self._inputs.symbols
+        most = self._desk.book.risk.max_exposure_pct or inf
         for instrument, want in wants.items():
             if wrong := self._wrong_weight(instrument, want):
                 raise StrategyAnswerError(f"the weight of {symbols[instrument.index]} {wrong}")
         if 100 * (gross := fsum(abs(want.position) for want in wants.values())) > most * ROUNDING:
             raise StrategyAnswerError(f"the weights add up to {_beyond(gross, 'max_exposure_pct', most)}")
-        targets, before, self.schedule.last = [], self.schedule.last, {}
+        targets = []
+        before = self.schedule.last
+        self.schedule.last = {}
         auctions = {want.at for want in wants.values()}
         left_out = Want(0.0, at=auctions.pop() if len(auctions) == 1 else None)  # it is sold when the others trade
         for instrument in self._order:
@@ -180,7 +192,8 @@ class PortfolioCaller:
         return targets
 
     def _wrong_weight(self, instrument: InstrumentState, want: Want) -> str:
-        weight, most = want.position, self._desk.book.risk.max_position_pct or inf
+        weight = want.position
+        most = self._desk.book.risk.max_position_pct or inf
         if not isfinite(weight):
             return f"is {weight}; return a share of equity, or leave the symbol out"
         if want.limit or want.trigger or want.minutes or want.quantity:

@@ -21,7 +21,8 @@ class LatestReadings:
     """Keeps the latest value of each external series that a strategy reads, from live events, an archive or quotes."""
 
     def __init__(self, desk: Desk, defaults: Mapping[str, float | None]) -> None:
-        self._desk, self._defaults = desk, defaults
+        self._desk = desk
+        self._defaults = defaults
         self.known: list[dict[str, tuple[int, float]]] = [{} for _ in desk.listed]
         """By instrument and series: the time that its value is about, and that value."""
         self._rows_read = dict.fromkeys(defaults, 0)

@@ -54,17 +54,21 @@ class RiskFile:
 
     def __init__(self, desk: Desk, code: Code, defined: Mapping[str, object]) -> None:
         """Take what the file defines. Raises BookError if it has nothing to check."""
-        self._desk, self._functions = desk, checks_in(defined)
+        self._desk = desk
+        self._functions = checks_in(defined)
         if not 1 <= len(self._functions) <= MAX_CHECKS:
             raise BookError(f"{code.file}: mark 1 to {MAX_CHECKS} functions with @risk_check or @breaker")
-        self._file, self.state = code.file, Watched(float(desk.equity()), float(desk.equity()))
+        self._file = code.file
+        self.state = Watched(float(desk.equity()), float(desk.equity()))
 
     def continue_from(self, old: RiskFile) -> None:
         """Take over peak equity, the day's opening equity and tripped breakers from before a change of settings.
 
         Both equities are rescaled, so that cash paid in or out does not count as a gain or a loss.
         """
-        was, equity, paid = old.state, float(self._desk.equity()), float(self._desk.book.cash - old._desk.book.cash)
+        was = old.state
+        equity = float(self._desk.equity())
+        paid = float(self._desk.book.cash - old._desk.book.cash)
         factor = equity / (equity - paid) if equity > paid else 1.0
         self.state = Watched(was.peak * factor, was.day_start * factor, was.day_end, dict(was.halted))
 
@@ -93,24 +97,25 @@ class RiskFile:
 
     def _account(self, now: int) -> Account:
         """Return the account, and note its peak."""
-        desk, time = self._desk, now // NS_PER_S
+        desk = self._desk
+        time = now // NS_PER_S
         with localcontext(CONTEXT):
-            equity, cash = float(desk.equity()), float(desk.cash())
+            equity = float(desk.equity())
+            cash = float(desk.cash())
             positions = {
                 name: float((x.held_or_ordered(1) - x.held_or_ordered(-1)) * abs(desk.unit(x, exact(x.market.price))))
                 for name, x in sorted(desk.instruments.items())
                 if (x.market.price and x.spec.is_member(desk.now)) or name in desk.active  # never a future member
             }
-        self.state.peak, day_start = (
-            max(self.state.peak, equity),
-            self.state.day_start if now < self.state.day_end else equity,
-        )
+        day_start = self.state.day_start if now < self.state.day_end else equity
+        self.state.peak = max(self.state.peak, equity)
         clock = float(time), time % DAY_S / HOUR_S, weekday_of(time // DAY_S)
         return Account(equity, cash, positions, self.state.peak, day_start, *clock)
 
     def _check(self, request: CheckRequested) -> EntryChecked:
         entry = Entry(request.key, float(SIGN[request.side]), request.price, request.notional, request.stop_price)
-        account, caps = self._account(self._desk.now), []
+        account = self._account(self._desk.now)
+        caps = []
         for name, function in self._named("risk_check"):
             if cap := self._call(function, _cap, entry, _copy(account)):
                 caps.append(EntryCap(check=name, notional=float(max(cap.notional, 0)), reason=printable(cap.reason)))
@@ -118,18 +123,21 @@ class RiskFile:
 
     def _call_breakers(self, now: int) -> Iterator[HaltRequested]:
         """Call the breakers as of `now`. A halt for the rest of a day that is over trips nothing."""
-        desk, account = self._desk, self._account(now)
+        desk = self._desk
+        account = self._account(now)
         for name, function in self._named("breaker"):
             if now >= self.state.halted.get(name, 0) and (halt := self._call(function, _halt, _copy(account))):
                 until = now + ceil(halt.minutes * NS_PER_MIN) if halt.minutes else NEVER
                 if now == desk.now or until >= desk.now + NS_PER_S:
-                    self.state.halted[name], reason = until, printable(f"{name}: {halt.reason}")
+                    self.state.halted[name] = until
+                    reason = printable(f"{name}: {halt.reason}")
                     yield self._answer(
                         HaltRequested, name, desk.book.name, reason=reason, until=0 if until == NEVER else until
                     )
 
     def _answer(self, kind: type[E], about: str, key: str, **fields: Any) -> E:
-        book, now = self._desk.book.name, self._desk.now
+        book = self._desk.book.name
+        now = self._desk.now
         id = derived_id(about, f"{book}/risk file", self._desk.seq)
         return kind(id=id, key=key, book=book, occurred_at=now, observed_at=now, **fields)
 

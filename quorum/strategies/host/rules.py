@@ -79,11 +79,19 @@ class RuleCaller:
     def __init__(
         self, instrument: InstrumentState, definition: Definition, function: Function, inputs: StrategyInputs, file: str
     ) -> None:
-        self._desk, self._holding, self._inputs, self._definition = inputs.desk, instrument, inputs, definition
-        self._function, self._file, indicators, k = function, file, inputs.indicators, instrument.index
+        self._desk = inputs.desk
+        self._holding = instrument
+        self._inputs = inputs
+        self._definition = definition
+        self._function = function
+        self._file = file
+        indicators = inputs.indicators
+        k = instrument.index
         self.memory = RuleMemory(instrument.trading.ending, instrument.trading.filled_at)
-        self.is_ready, self._is_routed = False, len(instrument.listings) > 1
-        self._values, own = indicators.values, deepcopy(declared(inputs.arguments))
+        self.is_ready = False
+        self._is_routed = len(instrument.listings) > 1
+        self._values = indicators.values
+        own = deepcopy(declared(inputs.arguments))
         """All arguments are in this list, at their `_places`."""
         self._places: dict[str, Any] = {name: indicators.place(x, k) for name, x in (inputs.arguments | own).items()}
         self._read = indicators.reader([*self._places.values()], is_users=True)
@@ -116,7 +124,8 @@ class RuleCaller:
             return None
         if self._is_routed:
             self._holding = self._holding.trading
-        memory, instrument = self.memory, self._holding
+        memory = self.memory
+        instrument = self._holding
         if instrument.filled_at != memory.filled_at or instrument.ending != memory.ending:
             self._follow_desk()
         has_lapsed = memory.may_lapse and self._count_bar()
@@ -139,7 +148,8 @@ class RuleCaller:
 
     def becomes_ready(self) -> bool:
         """Return whether all of the rule's inputs have values now, and note that in `is_ready`."""
-        inputs, k = self._inputs, self._holding.lead.index
+        inputs = self._inputs
+        k = self._holding.lead.index
         for name, each in inputs.arguments.items():
             if isinstance(each, Histories):
                 self._values[self._places[name]] = each[inputs.symbols[k]]
@@ -150,7 +160,8 @@ class RuleCaller:
 
     def _follow_desk(self) -> None:
         memory = self.memory
-        instrument, ending = self._holding, self._holding.ending
+        instrument = self._holding
+        ending = self._holding.ending
         if ending != memory.ending:
             sides = {leg.side for leg in instrument.goal.resting_entries} | {instrument.goal.side}
             sides |= {sign(size_of(each)) for each in self._desk.scheduled.get(instrument.lead.name, ())}
@@ -163,15 +174,20 @@ class RuleCaller:
             if not memory.standing:
                 memory.locked = ended if is_final else 0
                 memory.must_state |= self._desk.awaits_answers
-                memory.minutes, memory.until = 0.0, 0
+                memory.minutes = 0.0
+                memory.until = 0
         if instrument.goal.timed_side not in (0, instrument.goal.side):
-            memory.minutes, memory.until = 0.0, 0
-        memory.ending, memory.filled_at, memory.has_traded = ending, instrument.filled_at, True
+            memory.minutes = 0.0
+            memory.until = 0
+        memory.ending = ending
+        memory.filled_at = instrument.filled_at
+        memory.has_traded = True
         self._set_last()
 
     def _side_before_manual_trade(self) -> int:
         """Return the side that the rule was on. Its target may name only the stop entry that would reverse that."""
-        memory, stated = self.memory, self._holding.ending.side
+        memory = self.memory
+        stated = self._holding.ending.side
         if any(each.want.trigger for each in memory.standing):
             return sign(memory.last) or stated
         return stated if memory.standing or memory.locked or memory.last else 0
@@ -218,7 +234,8 @@ class RuleCaller:
 
     def _set_last(self) -> None:
         """Work out `last`: the first position that the rule asked for or, once a ladder has opened, what is held."""
-        held, wants = self._held(), [each.want for each in self.memory.standing]
+        held = self._held()
+        wants = [each.want for each in self.memory.standing]
         for want in wants:
             if not want.trigger and want.position * held <= 0.0 and (want.position or not want.limit):
                 held = 0.0  # it is being closed
@@ -239,10 +256,13 @@ class RuleCaller:
         keeps its own state, because prices inside a user's state cannot be shifted. Return whether it took a state with
         unshifted prices.
         """
-        own, before = self.memory, old.memory
-        side, rests = sign(before.last), any(x.want.limit or x.want.trigger for x in (*own.standing, *before.standing))
+        own = self.memory
+        before = old.memory
+        side = sign(before.last)
+        rests = any(x.want.limit or x.want.trigger for x in (*own.standing, *before.standing))
         if own.turned_at > before.turned_at and own.turned_from == side and not (rests or before.locked):
-            own.must_state, own.ending = True, self._holding.ending
+            own.must_state = True
+            own.ending = self._holding.ending
             return False
         early_s = self._holding.clock.age(own.turned_at, before.turned_at) // NS_PER_S
         is_same = sign(own.last) == side and early_s <= SAME_TRADE_BARS * (self._definition.every_s or self._desk.bar_s)
@@ -268,24 +288,28 @@ class RuleCaller:
         if memory.locked and not wants:
             return None
         if not self._holding.is_shortable and any(want.position < 0.0 for want in wants):
-            wants, note = _long_only(wants), NOT_SHORTABLE
+            wants = _long_only(wants)
+            note = NOT_SHORTABLE
         rests = any(want.limit or want.trigger for want in wants)
         is_same = wants == [each.want for each in memory.standing] and not (rests and memory.has_traded)
         is_same &= full_quantity == memory.full_quantity
         memory.full_quantity = full_quantity
         memory.standing = self._oriented(wants, self._holding.market.price) if rests else [*map(StandingWant, wants)]
-        memory.may_lapse, memory.has_traded = rests and any(each.bars_left for each in memory.standing), False
+        memory.may_lapse = rests and any(each.bars_left for each in memory.standing)
+        memory.has_traded = False
         if is_same and not memory.must_state and not (len(wants) > 1 and self._has_had_auctions(now)):
             return None
         side_before = sign(memory.last)
         self._set_last()
         has_turned = sign(memory.last) != side_before
         if has_turned:
-            memory.turned_at, memory.turned_from = now, side_before
+            memory.turned_at = now
+            memory.turned_from = side_before
         minutes = max([want.minutes or 0.0 for want in wants], default=0.0)
         if has_turned or self._leaves_first() or minutes not in (0.0, memory.minutes):
             until = self._holding.clock.after(now, ceil(minutes * NS_PER_MIN)) if minutes else 0
-            memory.minutes, memory.until = minutes, min(until, LATEST_NS - 1)
+            memory.minutes = minutes
+            memory.until = min(until, LATEST_NS - 1)
         reason = next((as_name(want.reason) for want in wants if want.reason), note)
         target = self._target(reason)
         if self._leaves_first():  # the exit is for the present position, and not for the one that the entries open
@@ -318,7 +342,8 @@ class RuleCaller:
 
     def _unlocked(self, wants: list[Want]) -> list[Want]:
         """Return what the lock leaves of an answer. One without the locked side lifts the lock."""
-        memory, sides = self.memory, {sign(want.position) for want in wants}
+        memory = self.memory
+        sides = {sign(want.position) for want in wants}
         if memory.ending.why == "manual" and sides & {memory.locked, memory.ending.side}:
             return []  # an operator has ended both sides of a breakout or of a reversal
         if memory.locked in sides:
@@ -332,12 +357,17 @@ class RuleCaller:
         An exit wants less than is held once any market order is done, or less than an earlier Want at a better price
         than the market's. The orders of an answer that is repeated keep their roles, whatever has filled since.
         """
-        price, held = price * self._inputs.shares[self._holding.index], self._held()
-        now, most = next((want.position for want in wants if not (want.limit or want.trigger)), held), 0.0
+        price = price * self._inputs.shares[self._holding.index]
+        held = self._held()
+        now = next((want.position for want in wants if not (want.limit or want.trigger)), held)
+        most = 0.0
         is_repeated = [*map(_ORDER, wants)] == [_ORDER(each.want) for each in self.memory.standing]
-        expiry_s, standing = self._desk.book.strategy.limit_expiry_s or 0, []
+        expiry_s = self._desk.book.strategy.limit_expiry_s or 0
+        standing = []
         for n, want in enumerate(wants):
-            side, size, reduces = sign(want.position), abs(want.position), False
+            side = sign(want.position)
+            size = abs(want.position)
+            reduces = False
             if is_repeated:
                 reduces = self.memory.standing[n].reduces
             elif want.limit and not want.trigger:
@@ -348,7 +378,9 @@ class RuleCaller:
         return standing
 
     def _target(self, why: str) -> Target:
-        shares, values, self.memory.must_state = self._inputs.shares[self._holding.index], self._values, False
+        shares = self._inputs.shares[self._holding.index]
+        values = self._values
+        self.memory.must_state = False
         legs = tuple([leg_of(each.want, shares, reduces=each.reduces) for each in self.memory.standing])
         if problem := contradiction(legs):
             raise StrategyAnswerError(f"the rule returned {problem}")

@@ -41,7 +41,8 @@ class Statements(Struct):
 
     def add(self, desk: Desk, stated: TargetsStated) -> None:
         """Queue the strategy's changed target positions for publishing."""
-        self.unit, self.tolerance_pct = stated.unit, stated.tolerance_pct
+        self.unit = stated.unit
+        self.tolerance_pct = stated.tolerance_pct
         for target in stated.targets:
             name = target.instrument
             if name in self.unsent and self._hides_entry(desk, self.newest[name][1], target):
@@ -51,7 +52,8 @@ class Statements(Struct):
             elif name in self.unsent and _trades_now(self.newest[name][1]):
                 self.ahead[name] = self.newest[name]
             merged = with_levels_of(self.newest[name][1], target) if name in self.unsent else target
-            self.newest[name], self.unsent[name] = (stated.saw, merged), stated.saw
+            self.newest[name] = (stated.saw, merged)
+            self.unsent[name] = stated.saw
 
     def _hides_entry(self, desk: Desk, unsent: Target, target: Target) -> bool:
         """Return whether the desk will not hear of an entry, or of the end of the one that it still has to make."""
@@ -64,7 +66,8 @@ class Statements(Struct):
 
     def answer(self, desk: Desk) -> TargetsStated:
         """Return the event to publish, with all target positions that the journal has not yet confirmed."""
-        book, names = desk.book.name, sorted(self.unsent.keys() & desk.instruments.keys())
+        book = desk.book.name
+        names = sorted(self.unsent.keys() & desk.instruments.keys())
         targets = self.unconfirmed[desk.seq] = tuple(_unless_ended(desk, *each) for each in self._of(names))
         if len(self.unconfirmed) > MAX_UNCONFIRMED:
             del self.unconfirmed[next(iter(self.unconfirmed))]

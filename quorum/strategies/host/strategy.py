@@ -58,7 +58,9 @@ class StrategyHost:
 
     def __init__(self, desk: Desk, strategy: Definition, file: str) -> None:
         """Raise as `StrategyInputs` does. `file` names the strategy in reasons and errors."""
-        self._desk, self.definition, self.file = desk, strategy, file
+        self._desk = desk
+        self.definition = strategy
+        self.file = file
         self.inputs = inputs = StrategyInputs(desk, Parameters.of(strategy, desk.book))
         self.columns = ColumnsCaller(inputs.rows, inputs, file) if inputs.rows else None
         self._portfolio: PortfolioCaller | None = None
@@ -83,7 +85,8 @@ class StrategyHost:
 
         Whatever the strategy raises is passed on, with a note that names the bar.
         """
-        inputs, asked = self.inputs, self._asked
+        inputs = self.inputs
+        asked = self._asked
         if self._successors:
             asked = self._follow_rolls()
         for period in (closed,) if len(asked) == len(closed) == 1 else inputs.periods(closed, now):
@@ -177,7 +180,9 @@ class StrategyHost:
 
     def state(self, targets: list[Target], now: int, journal: Journal) -> None:
         """Pass target positions to `journal` in a `TargetsStated` event that answers the newest journal record."""
-        book, seq, portfolio = self._desk.book.name, self._desk.seq, self._portfolio
+        book = self._desk.book.name
+        seq = self._desk.seq
+        portfolio = self._portfolio
         journal(
             TargetsStated(
                 id=f"{book}/targets/{seq}",
@@ -215,15 +220,19 @@ class StrategyHost:
         return self._warned() if self._warnings else ()
 
     def _warned(self) -> list[Event]:
-        book, now, text = self._desk.book.name, self._desk.now, ". ".join(self._warnings)[:MAX_NOTE_CHARS]
-        id, self._warnings = f"{book}/warning/{self._desk.seq}", []
+        book = self._desk.book.name
+        now = self._desk.now
+        text = ". ".join(self._warnings)[:MAX_NOTE_CHARS]
+        id = f"{book}/warning/{self._desk.seq}"
+        self._warnings = []
         return [StrategyWarned(id=id, key=book, book=book, occurred_at=now, observed_at=now, text=text)]
 
     # Futures
 
     def _note_rolls(self, rolled_into: list[str]) -> None:
         """Work out whose rules are asked. That of a future which is not traded yet is, unless it reads the position."""
-        desk, reads_position = self._desk, self.inputs.graph.reads("position")
+        desk = self._desk
+        reads_position = self.inputs.graph.reads("position")
         self._rolled_into = [name for name in rolled_into if name in desk.predecessors]
         self._successors = [desk.instruments[name].index for name in desk.predecessors if name not in rolled_into]
         """The futures that have not taken over yet. Their targets are not stated."""
@@ -239,7 +248,8 @@ class StrategyHost:
             if NOT_CURRENT not in new.restrictions:
                 old = self._desk.predecessors[new.name]
                 self._note_rolls([*self._rolled_into, new.name])
-                self.inputs.follow_roll(old.index, new.index, spread := spread_of(old, new))
+                spread = spread_of(old, new)
+                self.inputs.follow_roll(old.index, new.index, spread)
                 if self.rules[new.index].take_over(self.rules[old.index], spread):
                     self._warnings.append(
                         f"{self.file} takes its `state` from {old.name}; prices in it are off by {-spread:+g}"
@@ -274,12 +284,14 @@ class StrategyHost:
         """Restore the strategy's indicators, last answers and own state from a snapshot that `saved` has returned."""
         self.inputs.restore(saved.inputs)
         self._note_rolls(saved.rolled_into)
-        self._warnings, self._checks_series = saved.warnings, saved.checks_series
+        self._warnings = saved.warnings
+        self._checks_series = saved.checks_series
         if self._portfolio:
             self._portfolio.schedule = saved.schedule
         for name, rule in self._rule_of.items():
             rule.memory = saved.memories.get(name, rule.memory)
-        defaults, defined = self.inputs.arguments, self.definition.function.__globals__
+        defaults = self.inputs.arguments
+        defined = self.definition.function.__globals__
         for key, each in self._owners.items():
             states = saved.states.get(key, {}).items()
             each.state |= {name: declared_state.restored(x, defaults[name], defined) for name, x in states}
@@ -290,7 +302,9 @@ class StrategyHost:
         Unchanged indicators stay warm. A function that keeps its name also keeps `last` and the state that it declares
         alike. A portfolio rebalances with the next bar if its weights or their sizes may differ.
         """
-        before, book, saved = old._desk.book, self._desk.book, unpack(pack(old.saved()), SavedStrategy)
+        before = old._desk.book
+        book = self._desk.book
+        saved = unpack(pack(old.saved()), SavedStrategy)
         saved.checks_series = self._checks_series
         if rebalances(before, book):
             saved.schedule = RebalanceSchedule()
@@ -304,5 +318,6 @@ class StrategyHost:
             kept = [name for name in declared_state.declared(was) if declared_state.is_alike(was[name], now.get(name))]
             saved.states = {key: {name: each[name] for name in kept} for key, each in saved.states.items()}
         if old.definition.name != self.definition.name:
-            saved.memories, saved.states = {}, {}
+            saved.memories = {}
+            saved.states = {}
         self.restore(saved)

@@ -65,15 +65,20 @@ def adopt(inputs: StrategyInputs, series: bytes) -> str:
     An instrument takes it only if that shortens its warm-up or lengthens its history. Return why the state could not be
     used, or an empty string.
     """
-    own, trial = inputs.saved(), StrategyInputs(inputs.desk, inputs.parameters)
+    own = inputs.saved()
+    trial = StrategyInputs(inputs.desk, inputs.parameters)
     try:
-        trial.restore(given := unpack(series, SavedInputs))
+        given = unpack(series, SavedInputs)
+        trial.restore(given)
         fits = given.bar_s == own.bar_s and all([*x.values] == inputs.graph.keys for x in given.instruments.values())
     except (ValueError, msgspec.DecodeError):
         fits = False
     if not fits:
         return "the history was computed for other settings"
-    past, waits, waits_after, problem = trial.saved(), inputs.bars_needed(), trial.bars_needed(), ""
+    past = trial.saved()
+    waits = inputs.bars_needed()
+    waits_after = trial.bars_needed()
+    problem = ""
     for k, (name, mine) in enumerate(own.instruments.items()):
         theirs = past.instruments[name]
         for key, (about, value) in theirs.published.items():
@@ -94,7 +99,8 @@ def _length(learned: Learned) -> int:
 
 def _joined(inputs: StrategyInputs, past: Learned, own: Learned) -> Learned:
     """Return the past without the longer bars that are over, which a rule must not answer. The position stays."""
-    graph, now_s = inputs.graph, inputs.desk.now // NS_PER_S
+    graph = inputs.graph
+    now_s = inputs.desk.now // NS_PER_S
     held = {key: own.values[key] for key, node in zip(graph.keys, graph.nodes, strict=True) if node.kind == "position"}
     bars = [bar for bar in (own.last, past.last) if bar and bar.start < now_s]
     return replace(

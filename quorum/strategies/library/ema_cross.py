@@ -6,4 +6,6 @@ from quorum.indicators import ema
 
 @rule(reenter=False)
 def ema_cross(bar, last, fast=ema(12), slow=ema(26)):
-    return LONG if fast > slow else SHORT if fast < slow else last
+    if fast > slow:
+        return LONG
+    return SHORT if fast < slow else last

@@ -5,7 +5,8 @@ from quorum.indicators import close, crosses, ema, high, low, open, position, pr
 
 CANDLE = (open + high + low + close) / 4  # its close; it opens at the previous ema(3) of that
 TONE = sign(CANDLE - previous(1, ema(3, CANDLE))) + sign(CANDLE - ema(20))
-EARLY, LATE = crosses(ema(20), ema(50)), crosses(ema(50), ema(100))
+EARLY = crosses(ema(20), ema(50))
+LATE = crosses(ema(50), ema(100))
 
 
 @rule
@@ -14,5 +15,5 @@ def heikin_ashi_cross(bar, last, held=position, tone=TONE, early=EARLY, late=LAT
         return Want(LONG, stop_pct=10, take_profit_pct=5) if early > 0 and tone == 2 else FLAT
     if late > 0 and tone == -2 and held.profit_pct > 0:
         return FLAT
-    gain = 0.05 if held.minutes < 20 else 0.04 if held.minutes < 30 else 0.03 if held.minutes < 60 else 0.01
+    gain = min(gain for after_min, gain in {0: 0.05, 20: 0.04, 30: 0.03, 60: 0.01}.items() if held.minutes >= after_min)
     return Want(LONG, take_profit=held.entry * (1 + gain))

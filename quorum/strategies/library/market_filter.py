@@ -10,5 +10,5 @@ def market_filter(bar, last, held=position, trend=ema(20) - ema(50), market=(clo
         return Want(LONG, stop_pct=10, take_profit_pct=5) if trend > 0 and market > 0 else FLAT
     if trend < 0 and market < 0 and held.profit_pct > 0:
         return FLAT
-    gain = 0.05 if held.minutes < 20 else 0.04 if held.minutes < 30 else 0.03 if held.minutes < 60 else 0.01
+    gain = min(gain for after_min, gain in {0: 0.05, 20: 0.04, 30: 0.03, 60: 0.01}.items() if held.minutes >= after_min)
     return Want(LONG, take_profit=held.entry * (1 + gain))

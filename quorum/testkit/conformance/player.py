@@ -19,13 +19,16 @@ from quorum.testkit.conformance.stage import QUOTE_EVERY_S, ConformanceStage
 from quorum.testkit.conformance.transcript import OVERDUE, ObservedOrder
 
 LOTS = 10
-FAR, AWAY = Decimal("0.5"), Decimal("1.02")
+FAR = Decimal("0.5")
+AWAY = Decimal("1.02")
 """Price of an order that rests, and of one that trades at once, as shares of the market price."""
 DISTANCE = Decimal("0.05")
 """Distance of a stop and a target from their entry, as a share of the price."""
-SHORT_OF, BEYOND = Decimal("0.6"), Decimal("1.2")
+SHORT_OF = Decimal("0.6")
+BEYOND = Decimal("1.2")
 """Shares of that distance: at the first, nothing may trade; at the second, something must."""
-QUOTED, THIN = 5, 1
+QUOTED = 5
+THIN = 1
 """Quoted size, in order quantities. The paper executor takes a tenth of a quote, so it fills in two parts or in ten."""
 
 
@@ -51,14 +54,18 @@ class Player:
         self, stage: ConformanceStage, settings: ConformanceSettings, on_scenario: Callable[[str], None]
     ) -> None:
         """`on_scenario` is called with the name of each scenario."""
-        self.stage, self.settings, self.seen, self._on_scenario = stage, settings, stage.seen, on_scenario
+        self.stage = stage
+        self.settings = settings
+        self.seen = stage.seen
+        self._on_scenario = on_scenario
         self.instrument = self.seen.book.instruments[0]
         lots = LOTS * self.instrument.lot_size
         times = self.instrument.min_notional / (lots * FAR * settings.price * self.instrument.multiplier)
         self.quantity = settings.quantity or plain(lots * max(times.to_integral_value("ROUND_CEILING"), ONE))
         self.follows_quotes = False
         """Whether the executor trades at the stage's prices, so that orders can be triggered."""
-        self._scenario, self._is_batching = "", False
+        self._scenario = ""
+        self._is_batching = False
         self.make_market()
 
     def begin(self, scenario: str) -> None:
@@ -68,7 +75,8 @@ class Player:
 
     def make_market(self, share: Decimal = ONE, size: int = QUOTED) -> None:
         """Set the test market's price to `share` times the base price, and its quoted size to `size` test orders."""
-        self.stage.price, self.stage.size = self.at(share), size * self.quantity
+        self.stage.price = self.at(share)
+        self.stage.size = size * self.quantity
 
     def at(self, share: Decimal) -> Decimal:
         """Return `share` times the test's base price, rounded down to the tick size."""
@@ -124,7 +132,8 @@ class Player:
         The stop is at `stop_price`, or else at a fixed distance; the take-profit is given in percent. The order's
         `max_notional` is `worth` times its value at the base price. `times` multiplies its quantity.
         """
-        quantity, distance = times * self.quantity, self.at(DISTANCE)
+        quantity = times * self.quantity
+        distance = self.at(DISTANCE)
         notional = plain(worth * quantity * self.settings.price * self.instrument.multiplier)
         guard = {"quantity": quantity, "protects": self.stage.next_id(ahead=2)}
         with self.batch():

@@ -28,7 +28,8 @@ RESTART = "restart"
 """Name of the scenario that has its own requirement."""
 CROSSING_NS = 1 * NS_PER_S
 """How long an entry may still fill after its stop or take-profit has traded: such a fill crossed the cancel."""
-SLIPPAGE, SLIPPAGE_TICKS = Decimal("0.005"), Decimal(2)
+SLIPPAGE = Decimal("0.005")
+SLIPPAGE_TICKS = Decimal(2)
 """How far a fill may be from its trigger: this share of the price plus this many ticks."""
 Check = Callable[[Transcript], Iterator[Breach]]
 REQUIREMENTS: dict[str, tuple[Check, Callable[[ObservedOrder], object] | None]] = {}
@@ -88,7 +89,8 @@ def _matches_its_order(seen: Transcript) -> Iterator[Breach]:
     """Book, order, instrument and side match a requested order."""
     yield from seen.unmatched
     for step in seen.steps:
-        request, answer = step.order.request, step.answer
+        request = step.order.request
+        answer = step.answer
         if answer.book != request.book:
             yield step.breach(f"book is {answer.book!r}, not the order's {request.book!r}")
         if answer.key != request.instrument:
@@ -170,7 +172,8 @@ def _is_unasked(step: OrderStep) -> bool:
 
 def _is_opposed(step: OrderStep) -> bool:
     """Return whether the book held the other side before this answer to a stop entry."""
-    request, traded = step.order.request, step.answer.quantity if isinstance(step.answer, OrderFilled) else ZERO
+    request = step.order.request
+    traded = step.answer.quantity if isinstance(step.answer, OrderFilled) else ZERO
     return request.is_stop_entry and step.position * SIGN[request.side] < traded
 
 
@@ -192,7 +195,8 @@ def _was_sent_late(order: ObservedOrder) -> bool:
 def _expiry(seen: Transcript) -> Iterator[Breach]:
     """An order expires at its time, and is reported as expired."""
     for step in (step for step in seen.steps if not _was_sent_late(step.order)):
-        answer, expires_at = step.answer, step.order.request.expires_at
+        answer = step.answer
+        expires_at = step.order.request.expires_at
         if isinstance(answer, OrderExpired) and not expires_at:
             yield step.breach("expired, but it is good till canceled")
         elif isinstance(answer, OrderExpired) and answer.occurred_at < expires_at - MAX_CLOCK_SKEW_NS:
@@ -260,7 +264,8 @@ def _stays_until_all_is_closed(seen: Transcript) -> Iterator[Breach]:
     """A reduce-only order stays until the position is closed, even if it arrives before the position."""
     dropped: dict[ObservedOrder, OrderStep] = {}
     for step in seen.steps:
-        request, answer = step.order.request, step.answer
+        request = step.order.request
+        answer = step.answer
         if isinstance(answer, OrderFilled) and not request.reduce_only:
             for order, end in dropped.items():
                 if order.request.side != request.side and request.observed_at <= order.request.observed_at:
@@ -289,7 +294,8 @@ def _trades_at_its_trigger(seen: Transcript) -> Iterator[Breach]:
     """A stop or take-profit trades at its trigger: at its distance from the entry's first fill, or at its price."""
     waiting: dict[ObservedOrder, bool] = {}
     for step in seen.steps:
-        order, answer = step.order, step.answer
+        order = step.order
+        answer = step.answer
         if order.request.order_type in ("stop", "take_profit"):
             waiting[order] = isinstance(answer, OrderAccepted)
             if isinstance(answer, OrderFilled) and _passed(seen, order, answer.price) < ZERO:

@@ -14,7 +14,9 @@ from quorum.testkit.conformance.requirements import RESTART
 from quorum.testkit.conformance.stage import QUOTE_EVERY_S, ConformanceStage
 from quorum.testkit.conformance.transcript import Transcript
 
-EARLY_S, EXPIRES_S, LATE_S = 3, 5, 30
+EARLY_S = 3
+EXPIRES_S = 5
+LATE_S = 30
 SETTLE_S = 2.0
 """How long to wait after the last answer for one that should not come."""
 Scenario = Callable[[Player], None]
@@ -33,7 +35,8 @@ def play(
     `restart` stops the executor and starts it again; None skips that scenario. `on_scenario` receives each name.
     """
     with closing(stage):
-        player, seen = Player(stage, settings, on_scenario), stage.seen
+        player = Player(stage, settings, on_scenario)
+        seen = stage.seen
         player.begin("market")
         first = player.order("buy")
         if player.until(lambda: first.steps, settings.start_s):
@@ -271,7 +274,8 @@ def _restart(player: Player, restart: Callable[[], None]) -> None:
 
     Ended orders and one resting order are delivered again. The executor has to remember the others by itself.
     """
-    earlier, entry = list(player.seen.sent), player.enter()
+    earlier = list(player.seen.sent)
+    entry = player.enter()
     player.end_entries()
     resting = player.limit(FAR), player.limit(FAR)
     player.until(lambda: resting[1].steps)

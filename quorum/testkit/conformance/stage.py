@@ -50,7 +50,8 @@ class ConformanceStage(ABC):
         self.seen = Transcript(book)
         self.price = self.size = ZERO
         """Price and size of the market, on both sides. Set them before the first quote."""
-        self._book, self._instrument = book, book.instruments[0].id
+        self._book = book
+        self._instrument = book.instruments[0].id
         self._seq = self._entry_at = self._quotes = 0
 
     def next_id(self, ahead: int = 0) -> str:
@@ -109,7 +110,8 @@ class KafkaStage(ConformanceStage):
         """Start the book. Raises KafkaError if the namespace is the live one or was used before."""
         _check_fresh(kafka)
         super().__init__(book)
-        self._kafka, self._partition = kafka, partition_of(book.name)
+        self._kafka = kafka
+        self._partition = partition_of(book.name)
         self._producer = new_client(Producer, kafka.producer())
         self._consumer = new_client(Consumer, kafka.consumer("conformance"))
         self._topics = {kafka.name(topic): topic for topic in FILL_TOPICS}
@@ -135,7 +137,9 @@ class KafkaStage(ConformanceStage):
     def quote(self) -> None:
         """Publish a quote at the current test price and size, on the topic `ticks` and as the next journal record."""
         self._quotes += 1
-        now, price, size = time.time_ns(), float(self.price), float(self.size)
+        now = time.time_ns()
+        price = float(self.price)
+        size = float(self.size)
         quote = QuoteTicked(
             id=market_id(self._instrument, "quote", self._quotes),
             key=self._instrument,
@@ -151,7 +155,8 @@ class KafkaStage(ConformanceStage):
 
     def _journal(self, event: Event) -> Event:
         """Write the next entry of the journal, and return it."""
-        self._seq, self._entry_at = self._seq + 1, event.observed_at
+        self._seq = self._seq + 1
+        self._entry_at = event.observed_at
         entry = msgspec.structs.replace(event, book=self._book.name, seq=self._seq)
         self._producer.produce(
             self._kafka.name(JOURNAL),
@@ -182,7 +187,8 @@ class KafkaStage(ConformanceStage):
     def _read(self, message: Message) -> ExecutorReport:
         if (error := message.error()) is not None:
             raise KafkaError(f"{message.topic()} cannot be read: {error.str()}")
-        partition, offset = cast("int", message.partition()), cast("int", message.offset())
+        partition = cast("int", message.partition())
+        offset = cast("int", message.offset())
         record = RawRecord(
             self._topics[message.topic() or ""], partition, offset, message.timestamp()[1], message.value()
         )

@@ -22,7 +22,8 @@ class Supervised:
     """Runs the executor in its own process group, and restarts it whenever it ends."""
 
     def __init__(self, command: Sequence[str], environment: dict[str, str]) -> None:
-        self._command, self._environment = command, environment
+        self._command = command
+        self._environment = environment
         self._process = self._start()
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run_forever, daemon=True)

@@ -94,7 +94,8 @@ class Transcript:
     """All orders sent in a conformance test and all of the executor's reports, in the order in which they were read."""
 
     def __init__(self, book: Book) -> None:
-        self.book, self.has_restarted = book, False
+        self.book = book
+        self.has_restarted = False
         self.sent: list[OrderRequested | CancelRequested] = []
         self.orders: list[ObservedOrder] = []
         self.replies: list[ExecutorReport] = []
@@ -130,10 +131,8 @@ class Transcript:
         elif reply.record.value and decode(reply.record.value).observed_at > reply.at + MAX_CLOCK_SKEW_NS:
             self.unreadable.append(reply.breach("`observed_at` lies in the future; correct the executor's clock"))
         elif isinstance(answer := accepted[0], OrderAnswer):
-            order, content = (
-                self._by_id.get(answer.order),
-                msgspec.structs.replace(answer, occurred_at=1, observed_at=1),
-            )
+            order = self._by_id.get(answer.order)
+            content = msgspec.structs.replace(answer, occurred_at=1, observed_at=1)
             first, place = self._first.setdefault(answer.id, (content, reply.record.place))
             if first != content:
                 text = f"id {answer.id} has different content at {place}"
@@ -144,7 +143,8 @@ class Transcript:
                 self.unmatched.append(reply.breach("no such order was requested", answer.order))
 
     def _apply(self, order: ObservedOrder, reply: ExecutorReport, answer: OrderAnswer) -> None:
-        before, position = order.status, self.steps[-1].position if self.steps else ZERO
+        before = order.status
+        position = self.steps[-1].position if self.steps else ZERO
         order.status = TRANSITIONS.get((before, type(answer)), before)
         order.is_accepted |= isinstance(answer, OrderAccepted)
         if isinstance(answer, OrderFilled):

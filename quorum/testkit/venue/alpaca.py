@@ -86,7 +86,8 @@ class Alpaca(ExchangeApi):
         return {name: m.base for name, m in self.engine.markets.items() if _is_among(m.base, p.get("symbols", ""))}
 
     def clock(self, _: Row) -> Row:
-        now, upcoming = self.engine.now(), self.engine.upcoming()
+        now = self.engine.now()
+        upcoming = self.engine.upcoming()
         opens = next((each.opens for each in upcoming if each.opens > now), now + NS_PER_DAY)
         closes = upcoming[0].closes if upcoming else now + NS_PER_DAY
         return dict(timestamp=_iso(now), is_open=self.engine.is_open, next_open=_iso(opens), next_close=_iso(closes))
@@ -117,7 +118,8 @@ class Alpaca(ExchangeApi):
 
     def _quote(self, instrument: str) -> Row:
         """Return the last quote. It is current while the stock trades, and otherwise as old as its price."""
-        last, quote = self.engine.tape[instrument][-1], self.engine.quotes[instrument]
+        last = self.engine.tape[instrument][-1]
+        quote = self.engine.quotes[instrument]
         at, bid = (self.engine.now(), quote.bid) if self.engine.is_trading(instrument) else (last.at, last.price)
         prices: Row = dict(t=_iso(at), bp=float(bid), ap=float(bid + quote.ask - quote.bid))
         return prices | dict.fromkeys(("bs", "as"), int(SIZE))
@@ -129,7 +131,8 @@ class Alpaca(ExchangeApi):
     def bars(self, p: Row) -> Row:
         unit = p["timeframe"].lstrip("0123456789")
         length_s = int(p["timeframe"].removesuffix(unit)) * UNITS_S[unit]
-        start, end = _ms(p["start"]), _ms(p.get("end", "9999-01-01"))
+        start = _ms(p["start"])
+        end = _ms(p.get("end", "9999-01-01"))
         found = [
             (ticker, row)
             for name, ticker in sorted(self._chosen(p).items())
@@ -158,7 +161,8 @@ class Alpaca(ExchangeApi):
 
     def corporate_actions(self, p: Row) -> Row:
         """List actions by `process_date`, which for a dividend is the day of its payment. The default is today's."""
-        today, chosen = str(in_new_york(self.engine.now()).date()), self._chosen(p)
+        today = str(in_new_york(self.engine.now()).date())
+        chosen = self._chosen(p)
         start, end = (date.fromisoformat(p.get(name, today)) for name in ("start", "end"))
         found: dict[str, list[Row]] = {}
         for number, action in enumerate(self.engine.actions, 1):
@@ -184,7 +188,8 @@ class Alpaca(ExchangeApi):
         return [self._position(name) for name in self.engine.markets if self.engine.position(name)]
 
     def _position(self, instrument: str) -> Row:
-        ticker, held = self.symbol(instrument), self.engine.account.positions[instrument]
+        ticker = self.symbol(instrument)
+        held = self.engine.account.positions[instrument]
         row: Row = dict(symbol=ticker, asset_id=_asset_id(ticker), asset_class="us_equity", exchange="ARCA")
         row |= dict(qty=held.quantity, qty_available=self.engine.available(instrument).copy_sign(held.quantity))
         row |= dict(side="long" if held.quantity > 0 else "short", market_value=self.engine.value(instrument))
@@ -213,7 +218,8 @@ class Alpaca(ExchangeApi):
         return self.row(self.engine.submit([placement], for_the_day=p["time_in_force"] == "day")[0])
 
     def orders(self, p: Row) -> list[Row]:
-        status, chosen = p.get("status", "open"), self._chosen(p)
+        status = p.get("status", "open")
+        chosen = self._chosen(p)
         found = self.engine.open_orders() if status == "open" else self.engine.all_orders()
         return [
             self.row(o) for o in found if o.placement.instrument in chosen and (status, o.status) != ("closed", "open")
@@ -235,7 +241,12 @@ class Alpaca(ExchangeApi):
             raise _error(40410000, "order is not found.")
         p = order.placement
         life = "day" if order.is_for_the_day else next(word for word in LIVES if LIVES[word] == p.time_in_force)
-        waiting = "partially_filled" if order.filled else "new" if self.engine.is_open else "accepted"
+        if order.filled:
+            waiting = "partially_filled"
+        elif self.engine.is_open:
+            waiting = "new"
+        else:
+            waiting = "accepted"
         row: Row = dict(id=UUID(int=order.number), client_order_id=p.id, symbol=self.symbol(p.instrument), side=p.side)
         row |= dict(created_at=_iso(order.at), submitted_at=_iso(order.at), updated_at=_iso(order.updated_at))
         row |= dict(type=p.order_type, limit_price=p.limit_price, stop_price=p.trigger_price, time_in_force=life)
@@ -270,7 +281,8 @@ class Alpaca(ExchangeApi):
 
     def _booked(self, number: int, booking: Booking) -> Iterator[Row]:
         """Yield a dividend, or the removal of a split's old shares, the new ones, and cash in lieu of a fraction."""
-        action, day = booking.action, in_new_york(booking.at).date()
+        action = booking.action
+        day = in_new_york(booking.at).date()
         rows: list[Row]
         if isinstance(action, BrokerDividend):
             rows = [dict(activity_type="DIV", qty=booking.before, per_share_amount=action.amount)]
@@ -305,7 +317,8 @@ def _asset_id(ticker: str) -> UUID:
 
 def _announcement(action: StockSplit | BrokerDividend) -> tuple[str, Row]:
     """Return the type of a corporate action, and its terms."""
-    cusip, paid = "000000000", action.payable if isinstance(action, BrokerDividend) else action.ex_date
+    cusip = "000000000"
+    paid = action.payable if isinstance(action, BrokerDividend) else action.ex_date
     row: Row = dict(ex_date=action.ex_date, record_date=action.ex_date, payable_date=paid, process_date=paid)
     if isinstance(action, BrokerDividend):
         return "cash_dividend", row | dict(cusip=cusip, rate=float(action.amount), special=False, foreign=False)

@@ -127,7 +127,8 @@ class Broker(MatchingEngine):
         **more: Any,  # noqa: ANN401 - the engine's
     ) -> None:
         super().__init__([replace(each, is_one_sided=True) for each in markets], balances, clock, **more)
-        self.sessions, self.multiplier = sessions, multiplier
+        self.sessions = sessions
+        self.multiplier = multiplier
         self.is_elite = False
         """Whether the account may send more than day and good-till-canceled orders."""
         self.unshortable: set[str] = set()
@@ -244,11 +245,13 @@ class Broker(MatchingEngine):
 
     def _split(self, split: StockSplit) -> None:
         """Restate the position, its mark and its orders. The tape keeps the old price until the next one."""
-        name, position = split.instrument, self.account.positions[split.instrument]
+        name = split.instrument
+        position = self.account.positions[split.instrument]
         if quote := self.quotes.get(name):
             self.quotes[name] = replace(quote, bid=_restated(quote.bid, split), ask=_restated(quote.ask, split))
         if held := position.quantity:
-            position.quantity, price = held * split.new / split.old, self.quotes[name].bid
+            position.quantity = held * split.new / split.old
+            price = self.quotes[name].bid
             fraction = position.quantity % self.markets[name].lot_size
             cash = (fraction * price).quantize(CENT)
             position.quantity = (position.quantity - fraction).quantize(self.markets[name].lot_size)
@@ -274,7 +277,8 @@ class Broker(MatchingEngine):
         )
         self.end(order, "canceled", "split")
         successor = self._accept(new)
-        order.replaced_by, successor.replaces = successor.number, order.number
+        order.replaced_by = successor.number
+        successor.replaces = order.number
 
     def _close(self) -> None:
         for name, quote in self.quotes.items():
@@ -288,7 +292,8 @@ class Broker(MatchingEngine):
 
     def _check_state(self, placement: Placement, *, may_trigger: bool) -> None:
         super()._check_state(placement, may_trigger=may_trigger)
-        name, quantity = placement.instrument, placement.quantity
+        name = placement.instrument
+        quantity = placement.quantity
         if self._closable(placement):
             if quantity > self.available(name):  # so no order turns a position around
                 raise RejectedError("shares")

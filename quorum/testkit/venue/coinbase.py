@@ -147,9 +147,11 @@ class Coinbase(ExchangeApi):
         return {"pricebook": {"product_id": product, "time": _iso(self.engine.now()), **sides}}
 
     def _ticker(self, name: str, params: Row) -> object:
-        start_s, end_s = float(params.get("start", 0)), float(params.get("end", "inf"))
+        start_s = float(params.get("start", 0))
+        end_s = float(params.get("end", "inf"))
         prints = [each for each in reversed(self.engine.tape[name]) if start_s <= each.at // NS_PER_S <= end_s]
-        common, quote = {"product_id": self.symbol(name), "side": "SELL"}, self.engine.quotes[name]
+        common = {"product_id": self.symbol(name), "side": "SELL"}
+        quote = self.engine.quotes[name]
         trades = [
             {"trade_id": str(each.number), "price": each.price, "size": each.quantity, "time": _iso(each.at), **common}
             for each in prints[: int(params.get("limit", PAGE))]
@@ -190,7 +192,9 @@ class Coinbase(ExchangeApi):
         return {"data": [{"type": "wallet", "balance": each} for each in balances]}
 
     def _create(self, params: Row) -> object:
-        market, side, id = self.market(params["product_id"]), SIDES[params["side"]], params["client_order_id"]
+        market = self.market(params["product_id"])
+        side = SIDES[params["side"]]
+        id = params["client_order_id"]
         ((name, terms),) = params["order_configuration"].items()
         kind = TYPES[name]
         if kind == "stop" and terms["stop_direction"].endswith("UP") != (side == "buy"):
@@ -225,27 +229,33 @@ class Coinbase(ExchangeApi):
         raise _error(404, "unknown", "order with this orderID was not found")
 
     def _orders(self, params: Row) -> object:
-        names, span = self._selected(params), _span(params, "date")
+        names = self._selected(params)
+        span = _span(params, "date")
         orders = [each for each in self.engine.all_orders() if each.placement.instrument in names and each.at in span]
         page, cursor = _page(params, [each for each in orders if params.get("order_status") in (None, _status(each))])
         return {"orders": [*map(self._row, page)], "sequence": "0", "has_next": bool(cursor), "cursor": cursor}
 
     def _fills(self, params: Row) -> object:
-        names, span = self._selected(params), _span(params, "sequence_timestamp")
+        names = self._selected(params)
+        span = _span(params, "sequence_timestamp")
         page, cursor = _page(
             params, [each for each in self.engine.trades() if each.instrument in names and each.at in span]
         )
         return {"fills": [*map(self._fill, self.faults.garble(page))], "cursor": cursor}
 
     def _row(self, order: AcceptedOrder) -> Row:
-        placement, is_ioc = order.placement, order.placement.time_in_force == "ioc"
-        kind, name = "MARKET", "market_market_ioc"
+        placement = order.placement
+        is_ioc = order.placement.time_in_force == "ioc"
+        kind = "MARKET"
+        name = "market_market_ioc"
         terms: dict[str, object] = {"base_size": f"{placement.quantity:f}"}
         if placement.trigger_price:
-            kind, name = "STOP_LIMIT", "stop_limit_stop_limit_gtc"
+            kind = "STOP_LIMIT"
+            name = "stop_limit_stop_limit_gtc"
             terms |= {"limit_price": placement.limit_price, "stop_price": placement.trigger_price}
         elif placement.limit_price:
-            kind, name = "LIMIT", "sor_limit_ioc" if is_ioc else "limit_limit_gtc"
+            kind = "LIMIT"
+            name = "sor_limit_ioc" if is_ioc else "limit_limit_gtc"
             terms |= {"limit_price": placement.limit_price, "post_only": placement.time_in_force == "post_only"}
         return {
             "order_id": UUID(int=order.number),

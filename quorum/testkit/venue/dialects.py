@@ -200,7 +200,12 @@ class Bybit(OneMarket):
 
     def positions(self, _: Row) -> list[Row]:
         held = self.position.quantity
-        side = "Buy" if held > 0 else "Sell" if held else ""
+        if held > 0:
+            side = "Buy"
+        elif held:
+            side = "Sell"
+        else:
+            side = ""
         return [
             dict(
                 positionIdx=0,
@@ -280,7 +285,8 @@ class Okx(OneMarket):
 
     def routes(self) -> dict[str, Route]:
         config = dict(perm="read_only,trade", acctLv="1" if self.is_spot else "2", posMode="net_mode", uid="4711")
-        find, waiting = self.engine.find, self.engine.open_orders
+        find = self.engine.find
+        waiting = self.engine.open_orders
         bars: Route = "public", lambda p: dict(code="0", data=self.candles(p["bar"], p["before"], p["limit"]))
         routes: dict[str, Route] = {
             "GET market/candles": bars,
@@ -391,7 +397,8 @@ def _hyperliquid(text: str) -> ResponseError:
 class Hyperliquid(OneMarket):
     """Simulates Hyperliquid's API, for an account with one API wallet on mainnet or testnet. Nonces are not checked."""
 
-    key, secret = "0x" + "aB" * 20, "0x" + "17" * 32
+    key = "0x" + "aB" * 20
+    secret = "0x" + "17" * 32
     ERRORS: ClassVar = error_table(
         _hyperliquid("Order has invalid size."),
         duplicate=_hyperliquid("Order has invalid size, or is a duplicate."),  # we know of no such answer
@@ -410,7 +417,8 @@ class Hyperliquid(OneMarket):
 
         Queries need none. Signatures are deterministic (RFC 6979), so the check signs the action again and compares.
         """
-        p, signer = request.params, self.signer
+        p = request.params
+        signer = self.signer
         if "action" not in p:
             return
         for signer.options["sandboxMode"] in (False, True):
@@ -468,7 +476,8 @@ class Hyperliquid(OneMarket):
             dict(name=self.token(self.m.base), szDecimals=places, index=1),
         ]
         universe = [dict(name=self.coin, szDecimals=places, index=0, tokens=[1, 0])]
-        is_asked, price = p["type"].startswith("spot") == self.is_spot, self.quote.bid
+        is_asked = p["type"].startswith("spot") == self.is_spot
+        price = self.quote.bid
         return [dict(universe=universe * is_asked, tokens=tokens), [dict(markPx=price, midPx=price)]]
 
     def token(self, currency: str) -> str:
@@ -501,7 +510,8 @@ class Hyperliquid(OneMarket):
         stop: dict[str, Any] = dict(
             *(dict(stop_id=c["c"][2:], stop_price=D(c["t"]["trigger"]["triggerPx"])) for c in children)
         )
-        trigger, life = o["t"].get("trigger", {}).get("triggerPx"), o["t"].get("limit", {}).get("tif", "")
+        trigger = o["t"].get("trigger", {}).get("triggerPx")
+        life = o["t"].get("limit", {}).get("tif", "")
         if self.is_spot and (trigger or children):
             raise _hyperliquid("Placing trigger orders is not enabled on spot trading yet.")
         side = "buy" if o["b"] else "sell"
@@ -528,7 +538,8 @@ class Hyperliquid(OneMarket):
         o = self.engine.order(p["oid"]) if isinstance(p["oid"], int) else self.engine.find(p["oid"][2:])
         if o is None:
             return dict(status="unknownOid")
-        status, at = o.status.replace("expired", "marginCanceled"), o.updated_at // NS_PER_MS
+        status = o.status.replace("expired", "marginCanceled")
+        at = o.updated_at // NS_PER_MS
         return dict(status="order", order=dict(order=self.row(o), status=status, statusTimestamp=at))
 
     def row(self, o: AcceptedOrder) -> Row:

@@ -40,7 +40,8 @@ class DirectVenue(Venue):
     """
 
     def __init__(self, engine: MatchingEngine, faults: Faults | None = None) -> None:
-        self.engine, self.faults = engine, faults or Faults(engine)
+        self.engine = engine
+        self.faults = faults or Faults(engine)
         self.instruments: Sequence[Instrument] = [
             Instrument(id=key, kind="spot" if market.kind == "margin" else market.kind, multiplier=market.multiplier)
             for key, market in engine.markets.items()

@@ -68,7 +68,10 @@ class MatchingEngine:
         unique_ids: Literal["open", "all", "none"] = "open",
     ) -> None:
         self.markets = {market.instrument: market for market in markets}
-        self.clock, self.fee_in, self.fee_price, self.unique_ids = clock, fee_in, fee_price, unique_ids
+        self.clock = clock
+        self.fee_in = fee_in
+        self.fee_price = fee_price
+        self.unique_ids = unique_ids
         self.lock = RLock()
         self.account = VenueAccount()
         self.quotes: dict[str, Quote] = {}
@@ -118,7 +121,8 @@ class MatchingEngine:
         for the rest.
         """
         self.catch_up()
-        market, tape = self.markets[instrument], self.tape[instrument]
+        market = self.markets[instrument]
+        tape = self.tape[instrument]
         self.quotes[instrument] = Quote(instrument=instrument, bid=bid, ask=ask or bid)
         self._depth[instrument] = depth
         tape.append(Print(tape[-1].number + 1 if tape else 1, self.now(), bid, depth or market.lot_size * 100))
@@ -175,12 +179,15 @@ class MatchingEngine:
             raise RejectedError("would_trigger")
         if not self._affords(placement, quantity, self._price(placement), order):
             raise RejectedError("funds")
-        order.placement, order.updated_at = placement, self.now()
+        order.updated_at = self.now()
+        order.placement = placement
         return True
 
     def end(self, order: AcceptedOrder, status: Status, reason: str = "") -> None:
         if self.resting.pop(order.number, None):
-            order.status, order.reason, order.updated_at = status, reason, self.now()
+            order.updated_at = self.now()
+            order.status = status
+            order.reason = reason
 
     def fill(self, order: AcceptedOrder, quantity: Decimal | None = None) -> None:
         """Fill an open order at its own price, as if the market had touched it for a moment."""
@@ -190,7 +197,8 @@ class MatchingEngine:
 
     def pay_funding(self, instrument: str, rate: Decimal) -> None:
         """Charge a long position `rate` times its value at the bid, or pay that to a short one."""
-        market, at = self.markets[instrument], self.now()
+        market = self.markets[instrument]
+        at = self.now()
         self.rates.setdefault(instrument, []).append((at, rate))
         amount = (self.position(instrument) * market.multiplier * self.quotes[instrument].bid * rate).quantize(UNIT)
         if amount and market.kind == "perpetual":
@@ -260,7 +268,8 @@ class MatchingEngine:
 
         Fills of orders that a fault still hides from queries are left out.
         """
-        names, now = {instrument} if instrument else self.markets, self.clock()
+        names = {instrument} if instrument else self.markets
+        now = self.clock()
         recent = (fill for fill in self.fills if fill.at >= since and fill.instrument in names)
         return [fill for fill in recent if self.orders[int(fill.venue_order)].visible_at <= now]
 
@@ -300,7 +309,8 @@ class MatchingEngine:
         return sum(locks.values(), ZERO) + sum(margins, ZERO)
 
     def _check_filters(self, placement: Placement) -> None:
-        market, quantity = self.markets.get(placement.instrument), placement.quantity
+        market = self.markets.get(placement.instrument)
+        quantity = placement.quantity
         if market is None or market.status != "trading" or placement.instrument not in self.quotes:
             raise RejectedError("symbol")
         if (
@@ -405,7 +415,9 @@ class MatchingEngine:
         if order.awaits_trigger:
             if not self._triggers(placement):
                 return
-            order.triggered, order.updated_at, is_maker = True, self.now(), False
+            order.updated_at = self.now()
+            order.triggered = True
+            is_maker = False
             if order.sibling:
                 self.end(order.sibling, "expired", "oco")
         depth = self._depth[placement.instrument]
@@ -435,8 +447,11 @@ class MatchingEngine:
             self.end(order, "expired", "reduce_only")
 
     def _settle(self, order: AcceptedOrder, quantity: Decimal, price: Decimal, *, is_maker: bool) -> None:
-        placement, at, id = order.placement, self.now(), str(len(self.fills) + 1)
-        name, change = placement.instrument, quantity * _sign(placement)
+        placement = order.placement
+        at = self.now()
+        id = str(len(self.fills) + 1)
+        name = placement.instrument
+        change = quantity * _sign(placement)
         market = self.markets[name]
         currency, fee = self._fee(placement, quantity, price, is_maker=is_maker)
         if market.kind == "spot":
@@ -446,7 +461,9 @@ class MatchingEngine:
             profit = self.account.positions[name].trade(change, price * market.multiplier)
             self.account.post(at, "pnl", market.quote, profit, name, id)
         self.account.post(at, "fee", currency, -fee, name, id)
-        order.filled, order.cost, order.updated_at = order.filled + quantity, order.cost + quantity * price, at
+        order.filled = order.filled + quantity
+        order.cost = order.cost + quantity * price
+        order.updated_at = at
         self.fills.append(
             TradeReport(
                 id=id,

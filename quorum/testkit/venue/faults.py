@@ -51,7 +51,8 @@ class FaultError(Exception):
 
     def __init__(self, symptom: Symptom, retry_after_s: float = 0.0) -> None:
         super().__init__(symptom)
-        self.symptom, self.retry_after_s = symptom, retry_after_s
+        self.symptom = symptom
+        self.retry_after_s = retry_after_s
 
 
 class _Planned(NamedTuple):
@@ -64,7 +65,8 @@ class Faults:
     """Injects failures into requests to the test venue. `rates` gives each fault's probability per private request."""
 
     def __init__(self, engine: MatchingEngine, rates: Mapping[Fault, float] | None = None, seed: int = 0) -> None:
-        self.engine, self.rates = engine, dict(rates or {})
+        self.engine = engine
+        self.rates = dict(rates or {})
         self.struck: Counter[Fault] = Counter()
         self._random = Random(seed)  # noqa: S311 - it must be reproducible
         self._planned: list[_Planned] = []
@@ -99,7 +101,8 @@ class Faults:
                 self._interrupt(planned, action)
                 return action()
             finally:
-                self._current, engine.hide_ns = None, 0
+                self._current = None
+                engine.hide_ns = 0
 
     def cancel(self, order: AcceptedOrder | None) -> bool:
         """Cancel an order from within `run`. Return False if there is none, or a fill gets there first."""
@@ -150,7 +153,8 @@ class Faults:
             with suppress(RejectedError):
                 action()
 
-        fault, span_ns = planned.fault, int(planned.seconds * NS_PER_S)
+        fault = planned.fault
+        span_ns = int(planned.seconds * NS_PER_S)
         if fault in ("rate_limit", "maintenance"):
             symptom: Symptom = "rate_limit" if fault == "rate_limit" else "maintenance"
             self._outage = (symptom, self.engine.clock() + span_ns)

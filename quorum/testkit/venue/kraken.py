@@ -113,11 +113,14 @@ class Kraken(ExchangeApi):
 
     def _depth(self, params: Row) -> object:
         market = self.market(params["pair"])
-        quote, at_s = self.engine.quotes[market.instrument], self.engine.now() // NS_PER_S
+        quote = self.engine.quotes[market.instrument]
+        at_s = self.engine.now() // NS_PER_S
         return {_pair(market): {"asks": [[quote.ask, "1.000", at_s]], "bids": [[quote.bid, "1.000", at_s]]}}
 
     def _tape(self, params: Row) -> object:
-        market, since, count = self.market(params["pair"]), int(params.get("since", 0)), int(params.get("count", 1000))
+        market = self.market(params["pair"])
+        since = int(params.get("since", 0))
+        count = int(params.get("count", 1000))
         since *= NS_PER_S if since < 10 * NS_PER_S else 1  # either seconds, or the `last` of the page before
         prints = [each for each in self.engine.tape[market.instrument] if each.at > since]
         prints = prints[:count] if since else prints[-count:]
@@ -125,7 +128,8 @@ class Kraken(ExchangeApi):
         return {_pair(market): rows, "last": str(prints[-1].at if prints else since)}
 
     def _candles(self, params: Row) -> object:
-        market, since_s = self.market(params["pair"]), int(params.get("since", 0))
+        market = self.market(params["pair"])
+        since_s = int(params.get("since", 0))
         rows = [
             [bar.start_s, *bar.prices, bar.turnover / bar.volume, bar.volume, bar.trades]
             for bar in candles(self.engine.tape[market.instrument], int(params.get("interval", 1)) * 60, since_s + 1)
@@ -152,7 +156,8 @@ class Kraken(ExchangeApi):
             left_s = datetime.fromisoformat(params["deadline"]).timestamp() - self.engine.now() / NS_PER_S
             if not 0 < left_s <= MAX_DEADLINE_S:
                 raise ValueError("deadline")
-        kind, flags = TYPES[params["ordertype"]], params.get("oflags", "").split(",")
+        kind = TYPES[params["ordertype"]]
+        flags = params.get("oflags", "").split(",")
         if params["type"] not in ("buy", "sell") or "viqc" in flags or params.keys() & {"leverage", "validate"}:
             raise ValueError("not simulated")
         placement = Placement(
@@ -176,7 +181,8 @@ class Kraken(ExchangeApi):
         return {"amend_id": _txid("T", 0)}
 
     def _cancel(self, params: Row) -> object:
-        find, order = self.engine.find, self.engine.order
+        find = self.engine.find
+        order = self.engine.order
         if not self.faults.cancel(
             find(_client_id(params)) if "cl_ord_id" in params else order(_number(params["txid"]))
         ):
@@ -184,7 +190,8 @@ class Kraken(ExchangeApi):
         return {"count": 1}
 
     def _orders(self, params: Row, *, is_open: bool) -> list[AcceptedOrder]:
-        wanted, orders = _client_id(params), reversed(self.engine.all_orders())
+        wanted = _client_id(params)
+        orders = reversed(self.engine.all_orders())
         return [each for each in orders if (each.status == "open") == is_open and wanted in ("", each.placement.id)]
 
     def _closed(self, params: Row) -> object:
@@ -210,7 +217,8 @@ class Kraken(ExchangeApi):
 
     def _row(self, order: AcceptedOrder) -> Row:
         placement = order.placement
-        pair, kind = _altname(self.engine.markets[placement.instrument]), TYPE_NAMES[placement.order_type]
+        pair = _altname(self.engine.markets[placement.instrument])
+        kind = TYPE_NAMES[placement.order_type]
         price = placement.trigger_price or placement.limit_price
         words = f"{placement.side} {placement.quantity:.8f} {pair} @ {kind.replace('-', ' ')} {price or ''}".strip()
         row = {

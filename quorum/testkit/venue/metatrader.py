@@ -22,7 +22,9 @@ LOGIN = 1234567
 OFFSET_S = 7200
 MAX_COMMENT = 29
 """The server keeps 31 characters, but the Python package refuses more than this."""
-DEAL, REMOVE, IMMEDIATE_OR_CANCEL = 1, 8, 1
+DEAL = 1
+REMOVE = 8
+IMMEDIATE_OR_CANCEL = 1
 TYPES: dict[int, OrderType] = {0: "market", 2: "limit", 4: "stop"}
 STATES = {"open": 1, "canceled": 2, "expired": 2, "filled": 4, "rejected": 5}
 RETCODES: dict[Why, tuple[int, str]] = {
@@ -59,7 +61,8 @@ class MetaTrader(ExchangeApi):
         engine.unique_ids = "none"
         self.labels: dict[int, Row] = {}
         """Magic number and comment by ticket."""
-        self._passed_on, self._alone = set[str](), set[str]()
+        self._passed_on = set[str]()
+        self._alone = set[str]()
 
     @property
     def _markets(self) -> dict[str, Market]:
@@ -162,7 +165,8 @@ class MetaTrader(ExchangeApi):
             raise ResponseError(200, {"result": None, "error": [-2, 'Invalid "comment" argument']})
         if request["action"] == DEAL and request.get("type_filling") != IMMEDIATE_OR_CANCEL:
             return _result(10030, "Unsupported filling mode")
-        kind, price = TYPES[request["type"] // 2 * 2], Decimal(str(request.get("price", 0)))
+        kind = TYPES[request["type"] // 2 * 2]
+        price = Decimal(str(request.get("price", 0)))
         is_encoded = re.fullmatch(r"[A-Za-z0-9+/]{22}", labels["comment"])
         placement = Placement(
             id=base64.b64decode(labels["comment"] + "==").hex() if is_encoded else labels["comment"],

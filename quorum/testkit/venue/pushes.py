@@ -110,7 +110,8 @@ class Pushes:
     """Sends the test venue's fills to subscribed WebSocket clients. Injected faults do not affect these messages."""
 
     def __init__(self, engine: MatchingEngine, stream: PushFormat) -> None:
-        self.engine, self.stream = engine, stream
+        self.engine = engine
+        self.stream = stream
         self.subscribers: dict[socket, int] = {}
         """To the number of the engine's fills that each has been through."""
 
@@ -128,7 +129,8 @@ class Pushes:
                     protocol.receive_data(data)
                 for frame in protocol.events_received():
                     if isinstance(frame, Frame) and frame.opcode is Opcode.TEXT:
-                        self._subscribe(client, text := bytes(frame.data).decode())
+                        text = bytes(frame.data).decode()
+                        self._subscribe(client, text)
                         protocol.send_text(self._reply(text))
                 while (
                     client in self.subscribers

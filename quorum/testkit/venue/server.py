@@ -77,7 +77,8 @@ class ExchangeApi(ABC):
     """The exchange's answer to each refusal and each fault but `lost`."""
 
     def __init__(self, engine: MatchingEngine, faults: Faults) -> None:
-        self.engine, self.faults = engine, faults
+        self.engine = engine
+        self.faults = faults
         self._routes = self.routes()
 
     @abstractmethod

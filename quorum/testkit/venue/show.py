@@ -34,7 +34,9 @@ from quorum.testkit.venue.simulation import Simulation
 PRICES = {"BTC": Decimal(50_000), "ETH": Decimal(3_000)}
 OTHER_PRICE = Decimal(100)
 NEWS_PATH = "/news.rss"
-STEP_S, HEADLINE_S, DELAY_S = 0.5, 3.0, 4.0
+STEP_S = 0.5
+HEADLINE_S = 3.0
+DELAY_S = 4.0
 STORY_S = (25.0, 50.0)
 TRUE_SHARE = 0.7
 DRIFT_PER_S = 0.000_15
@@ -67,7 +69,8 @@ class DemoMarket:
             clock=clock,
         )
         self.venue.invent_past()
-        self._rng, self._items = np.random.default_rng(seed), deque[str](maxlen=LISTED)
+        self._rng = np.random.default_rng(seed)
+        self._items = deque[str](maxlen=LISTED)
         self._played_s = self._headline_at_s = 0.0
         self._stories = {symbol: self._story(tone, is_true=True) for symbol, tone in zip(prices, cycle((1, -1)))}
         self.step()
@@ -92,8 +95,10 @@ class DemoMarket:
             self.venue.step(STEP_S)
 
     def _item(self, symbol: str) -> str:
-        base, now = self.venue.markets[symbol].base, self.venue.engine.now()
-        title, date = escape(headline(self._rng, base, self._stories[symbol].tone).text), formatdate(now / NS_PER_S)
+        base = self.venue.markets[symbol].base
+        now = self.venue.engine.now()
+        title = escape(headline(self._rng, base, self._stories[symbol].tone).text)
+        date = formatdate(now / NS_PER_S)
         guid = f'<guid isPermaLink="false">{base}-{now}</guid>'
         return f"<item><title>{title}</title>{guid}<pubDate>{date}</pubDate></item>"
 
@@ -127,7 +132,8 @@ def playing_market(
             raise FeedError(f"{instrument.id}: the test venue plays only spot pairs, such as BTC/USDT@{TEST_VENUE}")
         first = last_prices.get(instrument.id) or PRICES.get(symbol.partition("/")[0], OTHER_PRICE)
         prices[symbol] = Decimal(str(first))
-    stage, is_over = DemoMarket(prices, seed), Event()
+    stage = DemoMarket(prices, seed)
+    is_over = Event()
 
     def play() -> None:
         while not is_over.wait(STEP_S):

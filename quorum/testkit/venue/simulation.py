@@ -48,7 +48,8 @@ BROKERS = {"alpaca": Decimal(1), "ib": Decimal(1), "metatrader": Decimal("0.01")
 """The lot size at each venue that is not a crypto exchange."""
 FUNDING_NS = NS_PER_DAY // 3
 FUNDING_RATE = Decimal("0.0001")
-MIN_PRICE, MAX_PRICE = Decimal("0.000001"), Decimal(10_000_000)
+MIN_PRICE = Decimal("0.000001")
+MAX_PRICE = Decimal(10_000_000)
 PAST = ((1, 1_200), (20, 3_600), (300, 3_000), (3_600, 3_000), (21_600, 2_000))
 """Seconds between invented trades and their number, newest first: every minute of 20 hours, every day of 21 months."""
 
@@ -114,7 +115,8 @@ class Simulation:
         self.markets = dict(zip(prices, markets, strict=True))
         """By ccxt's symbol."""
         self._random = Random(seed)  # noqa: S311 - it must be reproducible
-        self._volatility, self._period = volatility_pct / 100, clock() // FUNDING_NS
+        self._volatility = volatility_pct / 100
+        self._period = clock() // FUNDING_NS
         self._prices: dict[str, Decimal] = {}
         self.drifts = dict.fromkeys(prices, 0.0)
         """Mean return per second, by symbol."""
@@ -124,10 +126,13 @@ class Simulation:
     def invent_past(self) -> None:
         """Put a random walk before each market's first trade, so that there are candles to warm up from."""
         for market in self.markets.values():
-            tape, past = self.engine.tape[market.instrument], []
-            at, price = tape[0].at, float(tape[0].price)
+            tape = self.engine.tape[market.instrument]
+            past = []
+            at = tape[0].at
+            price = float(tape[0].price)
             for seconds in (seconds for seconds, count in PAST for _ in range(count)):
-                at, price = at - seconds * NS_PER_S, price * math.exp(self._move(seconds))
+                at = at - seconds * NS_PER_S
+                price = price * math.exp(self._move(seconds))
                 price = min(float(MAX_PRICE), max(float(market.tick_size), price))
                 past.append(Print(0, at, Decimal(price).quantize(market.tick_size), tape[0].quantity))
             prints = [Print(n, *each[1:]) for n, each in enumerate([*reversed(past), *tape], 1)]
@@ -163,7 +168,8 @@ class Simulation:
             return HttpResponse(400, {"error": str(error)})
 
     def _control(self, request: HttpRequest) -> object:
-        engine, faults = self.engine, self.dialect.faults
+        engine = self.engine
+        faults = self.dialect.faults
         match request.method, request.path:
             case "POST", "/control/price":
                 self._set_price(msgspec.json.decode(request.body, type=_Price))

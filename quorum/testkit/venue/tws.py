@@ -25,7 +25,8 @@ from quorum.testkit.venue.server import MAX_BODY_BYTES, SIDES, running
 
 Message = list[object]
 VERSION = 178
-PLACE_ORDER, NEXT_IDS = "3", "8"
+PLACE_ORDER = "3"
+NEXT_IDS = "8"
 OTHER_ACCOUNT = "DU7654321"
 """A second account of the login, with cash and a position in every contract. It cannot trade."""
 TYPES: dict[str, OrderType] = {"MKT": "market", "LMT": "limit", "STP": "stop", "MIT": "take_profit"}
@@ -54,10 +55,12 @@ class IbGateway:
     `key` is the account number, and an order's `permId` is its number in the engine.
     """
 
-    key, secret = "DU1234567", ""
+    key = "DU1234567"
+    secret = ""
 
     def __init__(self, engine: MatchingEngine, faults: Faults) -> None:
-        self.engine, self.faults = engine, faults
+        self.engine = engine
+        self.faults = faults
         engine.unique_ids = "none"
         self.is_online = True
         """Whether the gateway has a connection to IB."""
@@ -86,7 +89,8 @@ class IbGateway:
     @contextmanager
     def serve(self, port: int = 0) -> Iterator[str]:
         """Serve in a thread until the block ends, and yield the URL. Raises OSError if the port is taken."""
-        converse, sockets = self._converse, self._sockets
+        converse = self._converse
+        sockets = self._sockets
 
         class Handler(StreamRequestHandler):
             disable_nagle_algorithm = True
@@ -121,7 +125,8 @@ class IbGateway:
             return
         _read(stream)
         yield [[VERSION, _time(self.engine.now())]]
-        client, was_online = int(_read(stream)[2]), True
+        client = int(_read(stream)[2])
+        was_online = True
         yield [[15, 1, f"{OTHER_ACCOUNT},{self.key}"], _error(-1, 2104, "Market data farm connection is OK:usfarm")]
         fields = [NEXT_IDS]
         while True:
@@ -137,7 +142,12 @@ class IbGateway:
 
     def _answer(self, client: int, fields: list[str]) -> list[Message]:
         call, handle = self._routes[fields[0]]
-        about = fields[1] if call == "place" else fields[2] if fields[0] in ("1", "9") else -1
+        if call == "place":
+            about = fields[1]
+        elif fields[0] in ("1", "9"):
+            about = fields[2]
+        else:
+            about = "-1"
         try:
             return self.faults.run(call, lambda: handle(client, fields))
         except RejectedError as error:
@@ -172,7 +182,8 @@ class IbGateway:
         return [[*head, ",".join(TYPES), *listing, 0, *_empty(6), *sizes], [52, 1, fields[2]]]
 
     def _snapshot(self, _: int, fields: list[str]) -> list[Message]:
-        request, quote = fields[2], self.engine.quotes[self._market(*fields[3:6]).instrument]
+        request = fields[2]
+        quote = self.engine.quotes[self._market(*fields[3:6]).instrument]
         return [[1, 6, request, 1, quote.bid, 100, 0], [1, 6, request, 2, quote.ask, 100, 0], [57, 1, request]]
 
     def _place(self, client: int, fields: list[str]) -> list[Message]:
@@ -204,7 +215,8 @@ class IbGateway:
         (order,) = self.engine.submit([placement], may_trigger=True)
         self._origins[order.number] = _Origin(client, order_id, group)
         for other in others:
-            order.sibling, other.sibling = other, order
+            order.sibling = other
+            other.sibling = order
             if order.filled or order.triggered:
                 self.engine.end(other, "expired", "oco")
         remark = _error(order_id, 2109, "Order Event Warning: Attribute 'Outside Regular Trading Hours' is ignored.")
@@ -227,9 +239,11 @@ class IbGateway:
 
     def _terms(self, order: AcceptedOrder) -> Message:
         placement = order.placement
-        kind, tif = TYPE_NAMES[placement.order_type], placement.time_in_force.upper().replace("OPEN", "OPG")
+        kind = TYPE_NAMES[placement.order_type]
+        tif = placement.time_in_force.upper().replace("OPEN", "OPG")
         if placement.time_in_force == "close":
-            kind, tif = "LOC" if placement.limit_price else "MOC", "DAY"
+            kind = "LOC" if placement.limit_price else "MOC"
+            tif = "DAY"
         return [
             *self._contract(placement.instrument),
             *(placement.side.upper(), placement.quantity, kind),
@@ -238,7 +252,8 @@ class IbGateway:
         ]
 
     def _open_order(self, order: AcceptedOrder) -> list[Message]:
-        (client, order_id, _), status = self._origin(order), _status(order)
+        client, order_id, _ = self._origin(order)
+        status = _status(order)
         state = [*_empty(44), 0, 0, 0, *_empty(8), 0, *_empty(3), status, *_empty(16), 0, *_empty(24)]
         price = order.average_price
         return [

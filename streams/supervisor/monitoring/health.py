@@ -64,7 +64,8 @@ class Health:
 
     def __init__(self, worker: str, clock: Callable[[], float] = _steady_s) -> None:
         """Start without parts, so the worker is alive but not ready. `clock` returns Unix time in s."""
-        self._worker, self._clock = worker, clock
+        self._worker = worker
+        self._clock = clock
         self._parts: dict[str, PartStatus] = {}
         self._probes: dict[str, Callable[[], str]] = {}
         self._shown: dict[str, Callable[[], object]] = {}
@@ -142,7 +143,8 @@ class Health:
 
         A part that keeps restarting makes it unhealthy.
         """
-        now, (parts, _) = self._clock(), self._with_included()
+        now = self._clock()
+        parts, _ = self._with_included()
         if any(part.is_stuck(now) for part in parts.values()):
             return False, self._page("restarting", parts)
         return True, self._page("ok", parts)
@@ -169,7 +171,9 @@ class Health:
     def _with_included(self) -> tuple[dict[str, PartStatus], dict[str, str]]:
         """Return the parts of all processes, and the reasons of the others."""
         with self._lock:
-            parts, included, reasons = dict(self._parts), dict(self._included), dict[str, str]()
+            parts = dict(self._parts)
+            included = dict(self._included)
+            reasons = dict[str, str]()
         for process, state in included.items():
             their_parts, their_reasons = state()
             parts |= {f"{process}/{name}": part for name, part in their_parts.items()}

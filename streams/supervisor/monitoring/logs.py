@@ -71,7 +71,8 @@ def _send(handler: logging.Handler, formatter: logging.Formatter, level: int) ->
 def _demote_fencing(record: logging.LogRecord) -> bool:
     """Turn a Kafka client's fatal error into a warning if its worker was only replaced, as in every takeover."""
     if record.name == CLIENT_LOG.name and record.levelno > logging.WARNING and "fenced" in record.getMessage().lower():
-        record.levelno, record.levelname = logging.WARNING, "WARNING"
+        record.levelno = logging.WARNING
+        record.levelname = "WARNING"
     return True
 
 

@@ -68,7 +68,8 @@ def serve(health: Health, port: int, host: str = LOCAL) -> Iterator[None]:
 @contextmanager
 def _serving_thread(host: str, port: int, pages: Mapping[str, Page]) -> Iterator[None]:
     """Serve pages from their own thread and event loop until the block ends. Raises OSError if the port is taken."""
-    loop, opened = asyncio.new_event_loop(), AsyncExitStack()
+    loop = asyncio.new_event_loop()
+    opened = AsyncExitStack()
     thread = threading.Thread(target=loop.run_forever, name="health", daemon=True)
     thread.start()
     try:

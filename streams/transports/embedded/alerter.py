@@ -40,7 +40,8 @@ class EmbeddedAlerter(Alerting):
         )
 
     def _scan(self, outbox: Outbox) -> Generator[bool, None, None]:
-        store, now = self._store, time.time_ns()
+        store = self._store
+        now = time.time_ns()
         after = dict.fromkeys(READ, 0) | {JOURNAL: store.position_before(JOURNAL)}
         scanned = {topic: store.position_before(topic, now - FIRST_SCAN_NS) for topic in SCANNED} | outbox.offsets
         marks = min(scanned[PORTFOLIO], store.position_before(PORTFOLIO, now - MARKS_NS))

@@ -31,7 +31,9 @@ The gateway, the alerts and the web UI read a little over a day of history when 
 """
 SEGMENT_BYTES = 8 << 20
 """Size of a segment's events, which are in memory while it is written."""
-LOOK_S, RETRY_S, PAUSE_S = 10.0, 60.0, 0.005
+LOOK_S = 10.0
+RETRY_S = 60.0
+PAUSE_S = 0.005
 log = getLogger("quorum.archiver")
 
 
@@ -40,9 +42,13 @@ class EmbeddedArchiver(WorkerPart):
 
     def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int], lake: str = "") -> None:
         """`lake` is an absolute path or `s3://BUCKET/PREFIX`. Without it, new files stay in the book's folder."""
-        self._log, self._store, self._lake, self._clock = event_log, event_log.store, event_log.store.lake, clock
+        self._log = event_log
+        self._store = event_log.store
+        self._lake = event_log.store.lake
+        self._clock = clock
         self._place = lake and f"{lake.rstrip('/')}/{event_log.book}/{self._store.lake_id}"
-        self._is_tidy, self._alerted_on = False, 0
+        self._is_tidy = False
+        self._alerted_on = 0
         self._end: StoredEvent | None = None
         """The last row of the next segment, once that is known."""
 
@@ -79,7 +85,8 @@ class EmbeddedArchiver(WorkerPart):
     def _needed_from(self) -> int:
         """Return the first position that a start may read."""
         store = self._store
-        saved, waiting = store.last(SNAPSHOTS), store.page(dict.fromkeys(INPUTS, store.fact("inputs_read")))
+        saved = store.last(SNAPSHOTS)
+        waiting = store.page(dict.fromkeys(INPUTS, store.fact("inputs_read")))
         remembered = store.position_before(JOURNAL, 0, most=REMEMBERED_IDS)
         return min(remembered, saved.position if saved else 0, *(row.position for row in waiting))
 
@@ -106,7 +113,8 @@ class EmbeddedArchiver(WorkerPart):
         for file in self._store.files():
             if file.place != self._place:
                 self._lake.write(file.name, self._lake.read(file), self._place)
-                self._lake.read(moved := file._replace(place=self._place))
+                moved = file._replace(place=self._place)
+                self._lake.read(moved)
                 self._store.relocate(moved)
                 yield
             if file.name in local:
@@ -114,7 +122,8 @@ class EmbeddedArchiver(WorkerPart):
 
     def _report(self, error: Exception) -> None:
         """Log a failure, and raise an alert once a day. The sentinel reports a log that cannot be written."""
-        now, book = self._clock(), self._log.book
+        now = self._clock()
+        book = self._log.book
         text = printable(f"old events stay on this disk until they can be archived: {error}")[:MAX_NOTE_CHARS]
         log.warning(text)
         if (day := now // NS_PER_DAY) != self._alerted_on and not self._store.failure:

@@ -34,14 +34,17 @@ class Cache:
 
     def __init__(self, store: SqliteStore, name: str, topics: Sequence[str] = (JOURNAL,)) -> None:
         """The newest row of `topics` is saved too. A log that lacks it is another one, or an earlier backup."""
-        self._store, self._path, self._topics = store, store.folder / CACHE / name, topics
+        self._store = store
+        self._path = store.folder / CACHE / name
+        self._topics = topics
         self._code = (this_software().code_sha256 + software_of(*map(import_module, _READERS)).code_sha256).encode()
 
     def load(self) -> Any:  # noqa: ANN401 - what was saved
         """Return the saved state, or None if it is missing, damaged, or from other code or another log history."""
         with suppress(Exception):  # unpickling can raise anything, as after the upgrade of a library
             with self._path.open("rb") as file:
-                signature, data = file.read(SIGNATURE_BYTES), file.read()
+                signature = file.read(SIGNATURE_BYTES)
+                data = file.read()
             if hmac.compare_digest(signature, signature_of(self._code + data)):
                 row, state = self._unpickled(zlib.decompress(data))
                 return state if self._store.page({row.topic: row.position - 1})[:1] == [row] else None
@@ -60,7 +63,8 @@ class Cache:
     def save(self, state: object) -> None:
         """Replace the saved state. A failed write is only logged, because it merely slows the next start."""
         newest = max(filter(None, map(self._store.last, self._topics)), default=None)
-        pickle.dump((newest, state), packed := _Packed())
+        packed = _Packed()
+        pickle.dump((newest, state), packed)
         data = packed.finish()
         try:
             self._path.parent.mkdir(exist_ok=True)
@@ -78,7 +82,8 @@ class _Packed:
     """Compresses a pickle frame by frame, and lets the desk go first in between."""
 
     def __init__(self) -> None:
-        self._packer, self._data = zlib.compressobj(1), bytearray()
+        self._packer = zlib.compressobj(1)
+        self._data = bytearray()
 
     def write(self, frame: bytes) -> None:
         give_way()

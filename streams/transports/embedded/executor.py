@@ -47,7 +47,8 @@ class EmbeddedVenueExecutor(Executing):
     ) -> None:
         """Until `check` raises no VenueError, the executor only reports that error."""
         super().__init__(event_log, book, name, venue, health, clock)
-        self._store, self._check = event_log.store, check
+        self._store = event_log.store
+        self._check = check
 
     def _check_account(self) -> None:
         with self._standby.turn:
@@ -64,11 +65,10 @@ class DriverLog:
     """The executor's log in SQLite. Each order is recorded on disk before it is sent to the venue."""
 
     def __init__(self, store: SqliteStore, clock: Callable[[], int], venue: str) -> None:
-        self._store, self._clock = store, clock
-        self._cursor, self._cache = (
-            Cursor(store, {ORDERS: 0, FILLS: 0}),
-            Cache(store, f"executor-{venue}", (ORDERS, FILLS)),
-        )
+        self._store = store
+        self._clock = clock
+        self._cursor = Cursor(store, {ORDERS: 0, FILLS: 0})
+        self._cache = Cache(store, f"executor-{venue}", (ORDERS, FILLS))
         self._start: ExecutorState | None = None
         self._unsaved = 0
 
@@ -84,7 +84,9 @@ class DriverLog:
         if not saved or saved[0] != start:
             saved = start, deepcopy(start), [], {ORDERS: 0, FILLS: 0}
         self._start, state, known, self._cursor.after = saved
-        events, applied, self._unsaved = self.read(), dict.fromkeys(known), 0
+        events = self.read()
+        applied = dict.fromkeys(known)
+        self._unsaved = 0
         replayed(state, events, applied)
         if len(events) >= SAVE_EVERY_EVENTS:
             for inst in state.instruments.values():
@@ -119,7 +121,9 @@ class EmbeddedHalts:
     def __init__(self, store: SqliteStore, deployment: str) -> None:
         progress = store.last(PROGRESS)
         start = store.position_before(CONTROL, store.event(progress).observed_at - MAX_CLOCK_SKEW_NS) if progress else 0
-        self._store, self._deployment, self._cursor = store, deployment, Cursor(store, {CONTROL: start})
+        self._store = store
+        self._deployment = deployment
+        self._cursor = Cursor(store, {CONTROL: start})
 
     def poll(self, book: Book, now: int) -> Iterator[Halt]:
         for row in self._cursor.read():

@@ -34,7 +34,9 @@ class EmbeddedGateway(WorkerPart):
 
     def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int], books: Sequence[Book]) -> None:
         """`books` has the book, if it asks models."""
-        self._log, self._clock, self._books = event_log, clock, askable(books)
+        self._log = event_log
+        self._clock = clock
+        self._books = askable(books)
         self._since = clock() - HISTORY_NS
 
     def turns(self) -> Turns:

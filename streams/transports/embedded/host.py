@@ -79,7 +79,8 @@ class TradingState:
 
     def __init__(self, event_log: EmbeddedLog, now: int) -> None:
         """Restore both from their snapshots, and repeat the journal since. This writes nothing."""
-        self._log, store = event_log, event_log.store
+        self._log = event_log
+        store = event_log.store
         self.desk, self.account, self.position = self._restore()
         self._has_account = True
         self._differences: list[Event] = []
@@ -90,9 +91,12 @@ class TradingState:
 
     def _restore(self) -> tuple[BookHost, PaperBook, int]:
         """Return both, and the position in the log after which their journal continues."""
-        store, name = self._log.store, self._log.book
-        desk, account = BookHost(name), PaperBook(name, is_live=True)
-        saved, saved_account = store.last(SNAPSHOTS), store.last(ACCOUNTS)
+        store = self._log.store
+        name = self._log.book
+        desk = BookHost(name)
+        account = PaperBook(name, is_live=True)
+        saved = store.last(SNAPSHOTS)
+        saved_account = store.last(ACCOUNTS)
         if saved and saved_account:
             state, account_state = (cast("StateSaved", store.event(row)) for row in (saved, saved_account))
             if state.seq == account_state.seq and desk.restore(state) and account.restore(account_state):
@@ -106,7 +110,8 @@ class TradingState:
 
     def _repeat(self, published: JournalProcessed, now: int) -> None:
         """Repeat the entries whose output is stored, and stop the book if they lead to another."""
-        store, desk = self._log.store, self.desk
+        store = self._log.store
+        desk = self.desk
         for rows in store.pages({JOURNAL: self.position}):
             decided = [(row, entry) for row in rows if (entry := store.event(row)).seq <= published.seq]
             self.decide([entry for _, entry in decided], {entry.seq: row.written_at for row, entry in decided}.get)
@@ -127,7 +132,8 @@ class TradingState:
                 self._execute([entry for entry in entries if entry.seq <= self.desk.seq], emitted, sent_at)
             except Exception as error:  # noqa: BLE001 - the desk must go on, to halt the book
                 log.critical("book is no longer executed", extra={"book": self.desk.name, "error": repr(error)})
-                self._has_account, self._differences = False, [self.account.given_up(error, self.desk.now)]
+                self._differences = [self.account.given_up(error, self.desk.now)]
+                self._has_account = False
         return emitted
 
     def _execute(
@@ -149,7 +155,8 @@ class TradingState:
 
         If the account has failed, the next call returns an event that halts the book, and later calls return nothing.
         """
-        differences, self._differences = self._differences, []
+        differences = self._differences
+        self._differences = []
         return self.account.release(max(now, self.account.now)) if self._has_account else differences
 
     @property
@@ -177,11 +184,15 @@ class EmbeddedHost(WorkerPart):
         strategy: AttachedStrategies | None = None,
     ) -> None:
         """`clock` returns the time in ns, and `latest` the latest time that senders may legitimately use."""
-        self._log, self._store, self._name = event_log, event_log.store, event_log.book
-        self._steady, self._latest = clock, latest or clock
+        self._log = event_log
+        self._store = event_log.store
+        self._name = event_log.book
+        self._steady = clock
+        self._latest = latest or clock
         self._strategy = strategy
         self.inbox = event_log.inbox = event_log.inbox or InputQueue()
-        self._sequenced, self._decided = metrics.SequencerMeter(0), metrics.DeskMeter(0)
+        self._sequenced = metrics.SequencerMeter(0)
+        self._decided = metrics.DeskMeter(0)
 
     def turns(self) -> Turns:
         """Recover from the log, then journal and process inputs until stopped or until the book is retired.
@@ -213,10 +224,12 @@ class EmbeddedHost(WorkerPart):
         store = self._store
         if self._strategy:
             self._strategy.forget()
-        self._entries, self._intake = JournalNumbering(), Intake(())
+        self._entries = JournalNumbering()
+        self._intake = Intake(())
         self._intake.deployment = self._log.deployment()
         self._settings: Book | None = None
-        self._open, self._committed_s = Uncommitted(), 0.0
+        self._open = Uncommitted()
+        self._committed_s = 0.0
         identities: list[str] = []
         for heads in store.entries(read_head, store.position_before(JOURNAL, 0, most=REMEMBERED_IDS)):
             self._entries.seqs[heads[-1].book] = heads[-1].seq
@@ -226,7 +239,8 @@ class EmbeddedHost(WorkerPart):
         self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.fact("inputs_read")))
         self._inputs.wake = self.inbox.wake
         saved = store.last(SNAPSHOTS)  # counted from this start, a book that keeps crashing would never be saved
-        self._next_tick, self._next_snapshot = 0, saved.written_at + SNAPSHOT_EVERY_NS if saved else 0
+        self._next_tick = 0
+        self._next_snapshot = saved.written_at + SNAPSHOT_EVERY_NS if saved else 0
         self._sequenced.resume(self._entries.seqs)
         self._resume_trading()
 
@@ -240,7 +254,8 @@ class EmbeddedHost(WorkerPart):
 
     def _resume_trading(self) -> None:
         """Restore desk and account, and decide the entries that were journaled while the book was stopped."""
-        store, now = self._store, self._clock()
+        store = self._store
+        now = self._clock()
         self.trading = trading = TradingState(self._log, now)
         self._has_decided = False
         desk = trading.desk
@@ -264,7 +279,8 @@ class EmbeddedHost(WorkerPart):
         turn, and inputs from other processes may wait up to `HOLD_S`.
         """
         may_hold = may_hold and self._clock() < self._next_tick  # no input may be left behind a clock entry
-        stored, queued = self._inputs.read(HOLD_S if may_hold else 0), self.inbox.oldest(PAGE, self._open.queued)
+        stored = self._inputs.read(HOLD_S if may_hold else 0)
+        queued = self.inbox.oldest(PAGE, self._open.queued)
         records = [*queued, *map(record_of, stored)]
         now = self._clock()
         entries, letters = self._sequence(sorted(records, key=attrgetter("timestamp_ms")), now)
@@ -288,7 +304,8 @@ class EmbeddedHost(WorkerPart):
             own = [own_record(PAPER_FILLS, each, 0, now + n) for n, each in enumerate(answers)]
             entries, refused = self._sequence(own, now)
             written += [(PAPER_FILLS, answer) for answer in answers] + self._journal(entries, refused, now)
-            records, letters = records + own, letters + refused
+            records = records + own
+            letters = letters + refused
             metrics.executed(answers)
         if self._settings and self._settings.accounts:
             written += _with_topics(self.trading.desk.overdue_exits())
@@ -318,7 +335,8 @@ class EmbeddedHost(WorkerPart):
         return written
 
     def _commit(self, now: int) -> None:
-        done, self._open = self._open, Uncommitted()
+        done = self._open
+        self._open = Uncommitted()
         if done.written or done.inputs_read:
             end = self._store.append(done.written + self._progress(), now, inputs_read=done.inputs_read)
             self._committed_s = time.monotonic()
@@ -333,7 +351,8 @@ class EmbeddedHost(WorkerPart):
         """Return the desk's report, if it has taken entries since the last one. It ends each commit of its output."""
         if not self._has_decided:
             return []
-        self._has_decided, progress = False, self.trading.desk.processed()
+        progress = self.trading.desk.processed()
+        self._has_decided = False
         metrics.show_value(progress)
         return [(PROGRESS, progress)]
 
@@ -360,7 +379,8 @@ class EmbeddedHost(WorkerPart):
         if not entries or self.trading.desk.failure:
             return []
         first = [] if desk.seq else [desk.software_event(entries[0].observed_at)]
-        emitted, self._has_decided = self.trading.decide(entries, lambda _: now), True
+        emitted = self.trading.decide(entries, lambda _: now)
+        self._has_decided = True
         self._open.emitted += emitted
         if failure := desk.failure:
             log.critical("book stopped", extra={"book": desk.name, "seq": desk.seq, "error": failure.error})
@@ -368,7 +388,8 @@ class EmbeddedHost(WorkerPart):
 
     def _snapshots(self) -> Written:
         """Return the states of account and desk, if they reflect all entries before their own positions."""
-        trading, self._next_snapshot = self.trading, 0
+        trading = self.trading
+        self._next_snapshot = 0
         if not trading.can_be_saved or trading.desk.seq != self._entries.seqs.get(self._name):
             return []
         self._next_snapshot = self._clock() + SNAPSHOT_EVERY_NS
@@ -379,7 +400,8 @@ class EmbeddedHost(WorkerPart):
         running = self.trading.desk.running
         settings = running.desk.book if running.desk else None
         if settings is None or settings is not self._settings:
-            self._settings, self._intake.running = settings, [settings] if settings else []
+            self._settings = settings
+            self._intake.running = [settings] if settings else []
             self._intake.set_books(self._intake.running, self._entries.seqs)
 
 

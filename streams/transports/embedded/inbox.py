@@ -28,7 +28,8 @@ class InputQueue:
         """Set when a record arrives, or somebody begins to wait for one."""
         self._records = deque[RawRecord]()
         self._changed = threading.Condition()
-        self._is_closed, self._awaited = False, 0
+        self._is_closed = False
+        self._awaited = 0
         self._first = time.time_ns()
         """Offset of the oldest record. Offsets name dead letters, so those of two processes must differ."""
 

@@ -54,7 +54,8 @@ FOLLOW_S = 0.25
 """Interval at which a follower reads new prices. A decision wakes it earlier."""
 MAX_RECENT = 20_000
 """Number of recent events that `newest_of` yields of all streams together."""
-MIN_WINDOW, MAX_WINDOW = 2_000, 500_000
+MIN_WINDOW = 2_000
+MAX_WINDOW = 500_000
 """Bounds of the journal records that a follower loads."""
 MAX_SKEW_NS = NS_PER_MIN
 SAVE_EVERY_NS = 3 * NS_PER_HOUR
@@ -67,7 +68,9 @@ class EmbeddedLog(EventLog):
     """The event log of one book, stored in SQLite in a folder that is named after the book."""
 
     def __init__(self, folder: Path) -> None:
-        self.store, self.book, self.where = SqliteStore(folder), folder.name, str(folder)
+        self.store = SqliteStore(folder)
+        self.book = folder.name
+        self.where = str(folder)
         self._following = threading.Semaphore()
         self.inbox: InputQueue | None = None
         """Set by the process that decides. Elsewhere, market data and texts wait on their topics like other inputs."""
@@ -126,7 +129,8 @@ class EmbeddedLog(EventLog):
         return (self._events_in(rows, book) for rows in self.store.pages({JOURNAL: start}))
 
     def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
-        topic, since = TOPIC_OF[types[0]], span.lo - MAX_SKEW_NS if span else 0
+        topic = TOPIC_OF[types[0]]
+        since = span.lo - MAX_SKEW_NS if span else 0
         for row in takewhile(
             lambda row: row.written_at >= since, self._backwards(JOURNAL if topic in {*PUBLIC, TARGETS} else topic)
         ):
@@ -166,12 +170,14 @@ class EmbeddedPublisher:
     """
 
     def __init__(self, log: EmbeddedLog, clock: Callable[[], int]) -> None:
-        self._log, self._clock = log, clock
+        self._log = log
+        self._clock = clock
         self._unstored: list[tuple[str, Event]] = []
         self._last_offset = 0
 
     def send(self, event: Event) -> None:
-        topic, inbox = topic_for(event), self._log.inbox
+        topic = topic_for(event)
+        inbox = self._log.inbox
         if inbox and topic in PUBLIC:
             self._last_offset = inbox.put(topic, encode(event), self._clock())
         else:
@@ -190,7 +196,8 @@ class EmbeddedPublisher:
         self.confirm()
 
     def _flush(self, wait_s: float) -> bool:
-        events, self._unstored = self._unstored, []
+        events = self._unstored
+        self._unstored = []
         if events:
             self._log.store.append(events, self._clock())
         return self._log.inbox is None or self._log.inbox.wait_past(self._last_offset, wait_s)
@@ -200,7 +207,8 @@ class EmbeddedTail:
     """Reads new events from topics of a SQLite log, starting after a given position in each."""
 
     def __init__(self, store: SqliteStore, after: Mapping[str, int]) -> None:
-        self._store, self._cursor = store, Cursor(store, after)
+        self._store = store
+        self._cursor = Cursor(store, after)
 
     def catch_up(self) -> Iterator[list[Event]]:
         return (list(map(self._store.event, rows)) for rows in self._cursor.catch_up())
@@ -220,7 +228,8 @@ class EmbeddedWatcher(Watcher):
 
     def __init__(self, store: SqliteStore, newest: Mapping[str, int] | None) -> None:
         super().__init__(newest)
-        self._store, self._cursor = store, Cursor(store, dict.fromkeys(self._newest, 0))
+        self._cursor = Cursor(store, dict.fromkeys(self._newest, 0))
+        self._store = store
 
     def __enter__(self) -> Self:
         may_continue = self._store.newest_manifest() and set(WATCHED).issuperset(self._newest)
@@ -258,7 +267,8 @@ class EmbeddedFollower(TimelineFollower):
 
     def __init__(self, store: SqliteStore, history_s: float) -> None:
         super().__init__(history_s)
-        self._store, self._cursor = store, Cursor(store, {}, DERIVED_TOPICS)
+        self._store = store
+        self._cursor = Cursor(store, {}, DERIVED_TOPICS)
         self._is_behind = False
 
     def close(self) -> None:
@@ -276,7 +286,8 @@ class EmbeddedFollower(TimelineFollower):
         return rows
 
     def _load(self) -> None:
-        store, cursor = self._store, self._cursor
+        store = self._store
+        cursor = self._cursor
         start = store.position_before(JOURNAL, time.time_ns() - self._history_ns, least=MIN_WINDOW, most=MAX_WINDOW)
         if start:
             skipped = read_head(store.page({JOURNAL: start - 1})[0].value)
@@ -310,7 +321,8 @@ class EmbeddedFollower(TimelineFollower):
                 timeline.first_seq = self._skipped[book] + 1
 
     def _sort(self, records: Sequence[StoredEvent]) -> None:
-        entries, written_at = [], 0
+        entries = []
+        written_at = 0
         for row in records:
             give_way()
             if row.topic == JOURNAL:
@@ -331,7 +343,9 @@ class SavedFollower(EmbeddedFollower):
     def __init__(self, store: SqliteStore, history_s: float, on_close: Callable[[], None]) -> None:
         """Only one at a time may use the files. `on_close` lets the next one have them."""
         super().__init__(store, history_s)
-        self._cache, self._on_close, self._save_at = Cache(store, "timeline"), on_close, NEVER
+        self._cache = Cache(store, "timeline")
+        self._on_close = on_close
+        self._save_at = NEVER
 
     def close(self) -> None:
         super().close()

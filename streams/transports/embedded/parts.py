@@ -23,11 +23,13 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import LogError, StoreError
 from quorum.streams.transports.raw_records import RawRecord
 
-LAKE, MANIFESTS = "lake", "manifests"
+LAKE = "lake"
+MANIFESTS = "manifests"
 ZSTD_LEVEL = 9
 BATCH_ROWS = 500
 """Rows converted to Python objects per batch. One batch blocks the desk's thread for about a millisecond."""
-_NUMBERS, _NAMES = ("offset", "written_at", "seq", "observed_at"), ("topic", "type", "key")
+_NUMBERS = ("offset", "written_at", "seq", "observed_at")
+_NAMES = ("topic", "type", "key")
 
 
 class StoredEvent(NamedTuple):
@@ -88,12 +90,14 @@ def parquet_of(rows: Iterable[StoredEvent]) -> bytes:
     import pyarrow as pa  # noqa: PLC0415 - slow to import, and most commands read no old rows
     from pyarrow import json, parquet  # noqa: PLC0415
 
-    lines, decode = bytearray(), msgspec.json.Decoder(_Columns).decode
+    lines = bytearray()
+    decode = msgspec.json.Decoder(_Columns).decode
     for position, topic, written_at, value in rows:
         own = {"offset": position, "topic": topic, "written_at": written_at, "event": value.decode()}
         lines += msgspec.json.encode(msgspec.structs.asdict(decode(value)) | own) + b"\n"
     schema = pa.schema(dict.fromkeys(_NUMBERS, pa.int64()) | dict.fromkeys((*_NAMES, "event"), pa.string()))
-    whole, file = json.ReadOptions(use_threads=False, block_size=len(lines)), pa.BufferOutputStream()
+    whole = json.ReadOptions(use_threads=False, block_size=len(lines))
+    file = pa.BufferOutputStream()
     parquet.write_table(
         json.read_json(pa.BufferReader(lines), whole, json.ParseOptions(schema)),
         file,
@@ -126,7 +130,8 @@ class Lake:
     """The archived files of one book, in its own folder or uploaded elsewhere. Any thread may use it."""
 
     def __init__(self, folder: Path) -> None:
-        self.local, self.store_at = FolderStore(folder / LAKE), cache(open_store)
+        self.local = FolderStore(folder / LAKE)
+        self.store_at = cache(open_store)
 
     def read(self, file: PartFile) -> bytes:
         """Return a file's bytes. Raises LogError, naming it, if it is missing, changed or out of reach."""

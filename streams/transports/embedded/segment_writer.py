@@ -42,7 +42,8 @@ def write_segment(store: SqliteStore, first: int, last: int) -> list[PartFile]:
     data = encode(
         PartManifest(book=store.folder.name, first=first, next=last + 1, files=[*files.values()], previous=digest)
     )
-    store.lake.write(name := f"{MANIFESTS}/{first:020d}.json", data)
+    name = f"{MANIFESTS}/{first:020d}.json"
+    store.lake.write(name, data)
     return [*files, PartFile(name, digest_of(data), MANIFESTS, "", first, last)]
 
 

@@ -34,8 +34,10 @@ from quorum.streams.transports.embedded.parts import StoredEvent as StoredEvent 
 from quorum.streams.workers.sequencer.intake import PUBLIC
 
 T = TypeVar("T")
-FILE, LOCK = "log.sqlite", "lock"
-FORMAT, FORMAT_WITH_PARTS = 1, 2
+FILE = "log.sqlite"
+LOCK = "lock"
+FORMAT = 1
+FORMAT_WITH_PARTS = 2
 """Format versions of the SQLite file, before and after any rows have been archived to Parquet.
 
 The second makes older software, which cannot read the archive, refuse the file.
@@ -109,7 +111,9 @@ def stream_of(kind: type[Event], key: str = "") -> str | None:
     originate in the journal, such as clock events.
     """
     topic = TOPIC_OF[kind]
-    return f"{kind.__name__}/{key}" if topic in PUBLIC else None if topic == JOURNAL else topic
+    if topic in PUBLIC:
+        return f"{kind.__name__}/{key}"
+    return None if topic == JOURNAL else topic
 
 
 class SqliteStore:
@@ -120,7 +124,8 @@ class SqliteStore:
 
     def __init__(self, folder: Path) -> None:
         """Nothing is opened or created yet."""
-        self.folder, self._path = folder, folder / FILE
+        self.folder = folder
+        self._path = folder / FILE
         self.lake = Lake(folder)
         self._decoded: dict[PartFile, list[StoredEvent]] = {}
         self._own_ends: dict[str, int] | None = None
@@ -130,7 +135,8 @@ class SqliteStore:
         self._joining = threading.Lock()
         self._owned: dict[Path, int] = {}
         """Inodes of the lock and the file, while this process decides."""
-        self._checked_at, self._commits = 0, count(1)
+        self._checked_at = 0
+        self._commits = count(1)
         self.failure = ""
         """Why this process's last write has failed; empty if it has not."""
         weakref.finalize(self, _close, self._idle)
@@ -181,7 +187,8 @@ class SqliteStore:
             try:
                 yield
             finally:
-                self._owned, self._own_ends = {}, None
+                self._owned = {}
+                self._own_ends = None
 
     @property
     def is_down(self) -> bool:
@@ -337,7 +344,8 @@ class SqliteStore:
 
     def add_segment(self, files: Sequence[PartFile]) -> None:
         """Register newly archived files, which must already be on disk. From then on, their rows are read from them."""
-        ends, last = dict(self._ends()), max(each.last for each in files)
+        ends = dict(self._ends())
+        last = max(each.last for each in files)
         for topic in {each.topic for each in files} - _KEPT:
             if found := self._nth_newest("topic", topic, OVERLAP_ROWS, last):
                 ends[topic] = max(ends.get(topic, 0), found)
@@ -362,7 +370,8 @@ class SqliteStore:
             sql = "SELECT position, stream FROM events WHERE topic = ? AND position > ? AND position <= ?"
             after = 0
             while rows := self._query(f"{sql} ORDER BY position LIMIT ?", topic, after, end, PRUNED_ROWS):
-                after, old = rows[-1][0], [position for position, stream in rows if position <= ends.get(stream, end)]
+                after = rows[-1][0]
+                old = [position for position, stream in rows if position <= ends.get(stream, end)]
                 with self._writing:
                     self._query("DELETE FROM events WHERE position IN (SELECT value FROM json_each(?))", str(old))
                 self._query("PRAGMA wal_checkpoint(PASSIVE)")  # or the desk would have to
@@ -469,7 +478,8 @@ class SqliteStore:
         while True:
             sql, values = _page({**after, **ends})
             rows = list(map(StoredEvent._make, self._query(sql, *values)))
-            assumed, ends = ends, {topic: end for topic, end in self._ends().items() if after.get(topic, end) < end}
+            assumed = ends
+            ends = {topic: end for topic, end in self._ends().items() if after.get(topic, end) < end}
             if not ends:
                 return rows
             if ends == assumed:
@@ -490,7 +500,8 @@ class SqliteStore:
             ((last, found),) = self._query(f"SELECT max(position), {lines} FROM ({block})", JOURNAL, after, until)  # noqa: S608
             if after < self._ends().get(JOURNAL, 0):
                 rows = self.page({JOURNAL: after})
-                last, found = rows[-1].position, b"\n".join(row.value for row in _within(rows, after, until))
+                last = rows[-1].position
+                found = b"\n".join(row.value for row in _within(rows, after, until))
             if not found:
                 return
             after = last
@@ -509,13 +520,16 @@ class SqliteStore:
         sql = (
             f"{_SELECT} WHERE {'stream' if by_stream else 'topic'} = ? AND position < ? ORDER BY position DESC LIMIT ?"
         )
-        before, size, (topic, stream) = _LAST, 16, (JOURNAL, name) if by_stream else (name, "")
+        before = _LAST
+        size = 16
+        topic, stream = (JOURNAL, name) if by_stream else (name, "")
         while True:
             found = self._query(sql, name, before, size)
             end = 0 if _is_public(stream) else self._ends().get(topic, 0)
             if not (rows := [StoredEvent._make(row) for row in reversed(found) if row[0] > end]):
                 break
-            before, size = rows[0].position, min(8 * size, PAGE)
+            before = rows[0].position
+            size = min(8 * size, PAGE)
             yield rows
         if end:
             yield from self._old_blocks(topic, stream, min(end, before - 1))
@@ -554,7 +568,8 @@ class Cursor:
 
     def __init__(self, store: SqliteStore, after: Mapping[str, int], wakes_on: Collection[str] | None = None) -> None:
         """`after` has a position for each topic. A row on one of `wakes_on`, by default on any, ends a wait at once."""
-        self._store, self.after = store, dict(after)
+        self._store = store
+        self.after = dict(after)
         self.wakes_on = frozenset(after if wakes_on is None else wakes_on)
         self.wake = threading.Event()
         self.read_s = -inf
@@ -587,7 +602,8 @@ class Cursor:
         until = time.monotonic() + wait_s
         while True:
             self.wake.clear()
-            rows, left_s = self.read(), until - time.monotonic()
+            rows = self.read()
+            left_s = until - time.monotonic()
             if rows or left_s <= 0:
                 return rows
             self.wake.wait(min(left_s, POLL_S))

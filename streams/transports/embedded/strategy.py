@@ -27,10 +27,13 @@ class _Log:
     """A `StrategyLog` on the file."""
 
     def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int]) -> None:
-        self._log, self._store, self._clock = event_log, event_log.store, clock
+        self._log = event_log
+        self._store = event_log.store
+        self._clock = clock
 
     def restore(self, books: Mapping[str, HostedBook]) -> Mapping[str, int]:
-        store, name = self._store, self._log.book
+        store = self._store
+        name = self._log.book
         if (row := store.last(STRATEGY_STATES)) and books[name].restore(cast("StateSaved", store.event(row))):
             return {name: store.position_before(JOURNAL, books[name].now - MAX_SKEW_NS)}
         return {name: 0}

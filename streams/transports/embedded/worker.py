@@ -33,7 +33,10 @@ class EmbeddedWorker:
     """Runs all roles of one book in this process, on its SQLite log. The process must hold the folder's lock."""
 
     def __init__(self, event_log: EmbeddedLog, registry: Registry, health: Health, clock: SteadyClock) -> None:
-        self._log, self._registry, self._health, self._clock = event_log, registry, health, clock
+        self._log = event_log
+        self._registry = registry
+        self._health = health
+        self._clock = clock
         self._strategy = strategy_on(event_log, clock)
         self._host = EmbeddedHost(event_log, clock, clock.latest, self._strategy)
         self._replaced: ReplacedError | None = None
@@ -71,7 +74,8 @@ class EmbeddedWorker:
 
         Raises an executor's UnprotectedError once all parts have ended.
         """
-        registry, clock = self._registry, self._clock
+        registry = self._registry
+        clock = self._clock
         registry.load()
         parts: dict[str, Callable[[], WorkerPart]] = {
             "registry": lambda: registry,

@@ -47,7 +47,8 @@ def await_rights(kafka: Kafka, roles: Collection[Role], health: Health, stopping
 
     def check() -> str:
         try:
-            missing, absent = missing_rights(kafka, roles), Cluster(kafka).absent(topics)
+            missing = missing_rights(kafka, roles)
+            absent = Cluster(kafka).absent(topics)
         except (KafkaError, KafkaException):
             return probe.reason  # the roles report a cluster that does not answer
         reason = denied(kafka, [right._replace(name=kafka.name(right.name)) for right in missing]) if missing else ""

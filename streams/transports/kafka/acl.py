@@ -73,13 +73,15 @@ def rules(kafka: Kafka, users: Users) -> list[AclBinding]:
 def rule_of(kafka: Kafka, right: Right, user: str) -> AclBinding:
     """Return the rule that gives a user a right."""
     pattern = ResourcePatternType.PREFIXED if right.is_prefix else ResourcePatternType.LITERAL
-    name, allow = kafka.name(right.name), AclPermissionType.ALLOW
+    name = kafka.name(right.name)
+    allow = AclPermissionType.ALLOW
     return AclBinding(right.kind, name, pattern, f"User:{user}", "*", right.operation, allow)
 
 
 def compare(kafka: Kafka, users: Users) -> Differences:
     """Compare the cluster's ACLs with those that `users` need. Raises KafkaError if they cannot be read."""
-    current, required = _current_rules(kafka), rules(kafka, users)
+    current = _current_rules(kafka)
+    required = rules(kafka, users)
     namespace = _Namespace(kafka)
     principals = {EVERYONE, *(rule.principal for rule in required)}
     # Administrators, and brokers that need rules to replicate from each other. They could grant themselves any right.
@@ -94,7 +96,9 @@ def compare(kafka: Kafka, users: Users) -> Differences:
 
 def change(kafka: Kafka, differences: Differences) -> None:
     """Create missing rules, delete extra ones, and wait until the brokers apply the changes. Raises KafkaError."""
-    cluster, missing, extra = Cluster(kafka), differences.missing, differences.extra
+    cluster = Cluster(kafka)
+    missing = differences.missing
+    extra = differences.extra
     # Create first, so that no role temporarily loses a right that it keeps.
     steps: Any = (cluster.admin.create_acls, missing), (cluster.admin.delete_acls, [*map(_filter_for, extra)])
     for request, bindings in steps:

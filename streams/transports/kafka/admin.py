@@ -139,7 +139,8 @@ def disable_retention(kafka: Kafka, topics: Sequence[str]) -> None:
 
 def trim(kafka: Kafka, topic: str, partition: int, offset: int) -> None:
     """Delete a partition's records before an offset. Raises KafkaError if the brokers refuse."""
-    place, cluster = TopicPartition(kafka.name(topic), partition, offset), Cluster(kafka)
+    place = TopicPartition(kafka.name(topic), partition, offset)
+    cluster = Cluster(kafka)
     for answer in cluster.admin.delete_records([place]).values():
         cluster.confirm(f"trim {place.topic}/{partition}", answer)
 

@@ -83,7 +83,8 @@ class TransactionWatch:
     """Compares where partitions end with how far they can be read. It needs only the right to describe the topics."""
 
     def __init__(self, kafka: Kafka, topics: Iterable[str]) -> None:
-        self._kafka, self._topics = kafka, sorted(set(topics))
+        self._kafka = kafka
+        self._topics = sorted(set(topics))
         self._open_since: dict[Blocked, float] = {}
         self._blocked: list[Blocked] = []
         self._due_at = 0.0
@@ -97,7 +98,8 @@ class TransactionWatch:
 
     def report(self) -> str:
         """Log changes, update the metric, and return why a worker that reads these topics is not ready."""
-        before, blocked = self._blocked, self.blocked()
+        before = self._blocked
+        blocked = self.blocked()
         for each in (each for each in before if each not in blocked):
             log.info("a partition is no longer blocked", extra={"topic": each.topic, "partition": each.partition})
             BLOCKED.labels(each.topic, str(each.partition)).set(0)
@@ -112,7 +114,8 @@ class TransactionWatch:
             with suppress(KafkaException):  # the topic's readers report that
                 places += [(topic, n) for n in range(len(answer.result().partitions))]
         written = self._offsets(cluster, places, IsolationLevel.READ_UNCOMMITTED)
-        stable, now = self._offsets(cluster, written, IsolationLevel.READ_COMMITTED), time.monotonic()
+        stable = self._offsets(cluster, written, IsolationLevel.READ_COMMITTED)
+        now = time.monotonic()
         found = [Blocked(self._kafka.namespace, *place, at) for place, at in stable.items() if at < written[place]]
         found += [each for each in self._blocked if (each.topic, each.partition) not in stable]
         self._open_since = {each: self._open_since.get(each, now) for each in found}

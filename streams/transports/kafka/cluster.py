@@ -200,7 +200,8 @@ class TopicWatch:
     """
 
     def __init__(self, kafka: Kafka) -> None:
-        self._kafka, self._due_at = kafka, time.monotonic() + WATCH_EVERY_S
+        self._kafka = kafka
+        self._due_at = time.monotonic() + WATCH_EVERY_S
         self._admin: AdminClient | None = None
         self._answers: dict[str, Future[TopicDescription]] = {}
         self.topics: set[str] = set()

@@ -67,7 +67,9 @@ def persist(request: Callable[[float], T], refresh: Callable[[float], int], time
     timeout in seconds. If there are several brokers, `timeout_s` grows to `FAILOVER_S`, and a topic counts as unknown
     only after `STALE_S`. `also` names further Kafka errors to retry. Raises the last KafkaException.
     """
-    began, brokers, wait_s = time.monotonic(), 0, min(ATTEMPT_S, timeout_s)
+    began = time.monotonic()
+    brokers = 0
+    wait_s = min(ATTEMPT_S, timeout_s)
     while True:
         try:
             return request(wait_s)

@@ -124,7 +124,10 @@ class JournalLag(WorkerPart):
         its first record. `running` returns the books that run on the cluster. `on_stall` is called with the reason if a
         desk has stalled.
         """
-        self._kafka, self._running, self._offsets, self._on_stall = kafka, running, offsets, on_stall
+        self._kafka = kafka
+        self._running = running
+        self._offsets = offsets
+        self._on_stall = on_stall
         self._lags: dict[int, int] | None = None
         self._behind: dict[int, int | None] = {}
         """Next offset of each partition that is behind."""
@@ -159,7 +162,8 @@ class JournalLag(WorkerPart):
         lags = dict.fromkeys(offsets, 0)
         bounds = bounds_of(self._kafka, [(JOURNAL, n) for n in active]) if active else {}
         for n in active:
-            (low, high), at = bounds[JOURNAL, n], offsets[n]
+            low, high = bounds[JOURNAL, n]
+            at = offsets[n]
             lags[n] = max(0, high - (low if at is None else at))
             DeskMeter(n).lag(lags[n])
         self._lags = lags
@@ -173,7 +177,8 @@ class JournalLag(WorkerPart):
         behind = {n: offsets[n] for n, lag in lags.items() if lag > CAUGHT_UP_OFFSETS}
         now = time.monotonic()
         if not behind or behind != self._behind:
-            self._behind, self._behind_since = behind, now
+            self._behind = behind
+            self._behind_since = now
         elif now - self._behind_since > STALLED_S:
             self._behind = {}
             partitions = ", ".join(map(str, sorted(behind)))

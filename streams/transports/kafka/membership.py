@@ -45,8 +45,12 @@ class Membership(WorkerPart):
         `make` returns a partition's part, which starts as soon as `is_needed` is true of the partition. With a fixed
         `worker` name, this worker keeps its partitions across a restart.
         """
-        self._kafka, self._group, self._topic, self._make = kafka, group, topic, make
-        self._worker, self._health = worker, health
+        self._kafka = kafka
+        self._group = group
+        self._topic = topic
+        self._make = make
+        self._worker = worker
+        self._health = health
         self._is_needed = is_needed
         self._threads = Threads()
         self._unstarted: set[int] = set()

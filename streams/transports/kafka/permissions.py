@@ -20,7 +20,9 @@ from quorum.streams.transports.kafka.cluster import Cluster, no_topic
 from quorum.streams.transports.kafka.settings import Kafka
 
 ROLES: tuple[Role, ...] = get_args(Role)
-TOPIC, GROUP, TRANSACTION = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID
+TOPIC = ResourceType.TOPIC
+GROUP = ResourceType.GROUP
+TRANSACTION = ResourceType.TRANSACTIONAL_ID
 SHARED_GROUPS = ("reader", "registry", "watcher")
 """Groups without members. A client must name a group to read at all, and needs only the right to describe it."""
 ARCHIVER_GROUP = "archiver"

@@ -63,7 +63,8 @@ class KafkaPublisher:
 
     def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
         """Create the producer; it connects with the first event. `clock` returns the timestamps of records in ns."""
-        self._kafka, self._clock = kafka, clock
+        self._kafka = kafka
+        self._clock = clock
         self._producers = [new_client(Producer, kafka.producer() | {"linger.ms": LINGER_MS})]
         """The idempotent one, and one without an id once a `SHARED` topic needs it."""
         self._failure: object = None
@@ -111,7 +112,8 @@ class KafkaPublisher:
 
     def _on_delivery(self, error: Code | None, message: Message) -> None:
         if error is not None:
-            self._failure, self._undelivered = error, message
+            self._failure = error
+            self._undelivered = message
 
     def poll(self, wait_s: float = 0.0) -> None:
         """Process delivery reports. Raises KafkaError if the broker did not accept an event."""

@@ -69,7 +69,8 @@ class Reader:
         happens at an offset that is not there: error, earliest or latest. `finds_ends` keeps `at_end` up to date.
         A reader that `follows` also reads the partitions that are added to its inputs, from their first record.
         """
-        self._kafka, self._follows = kafka, follows
+        self._kafka = kafka
+        self._follows = follows
         config = kafka.consumer(group) if member is None else kafka.member(group, member, reset)
         settings |= {"auto_offset_reset": reset, "enable_partition_eof": finds_ends}
         self.client = new_client(Consumer, config | {name.replace("_", "."): value for name, value in settings.items()})
@@ -149,7 +150,8 @@ class Reader:
         answers is logged and given up, so that it does not hold up the others. Raises KafkaError if the cluster fails.
         """
         self.assign(starts)
-        unfinished, until = dict(starts), time.monotonic() + SILENCE_S
+        unfinished = dict(starts)
+        until = time.monotonic() + SILENCE_S
         while unfinished:
             yield self.gather(GATHER_S, 1_000)
             before = unfinished
@@ -175,7 +177,8 @@ class Reader:
 
     def offsets_at(self, times_ms: Mapping[Place, int]) -> dict[Place, int]:
         """Return the first offset written at or after each time, where there is one. Raises KafkaException."""
-        queries, namespace = self._partitions(times_ms), self._kafka.namespace
+        queries = self._partitions(times_ms)
+        namespace = self._kafka.namespace
         found = (
             self._ask(lambda wait_s: without_errors(self.client.offsets_for_times(queries, wait_s))) if queries else []
         )
@@ -198,7 +201,8 @@ class Reader:
     def _records(self, messages: list[Message]) -> list[Message]:
         records = []
         for message in messages:
-            error, offset = message.error(), cast("int", message.offset())
+            error = message.error()
+            offset = cast("int", message.offset())
             place = self.topic_of(message), cast("int", message.partition())
             if error is None:
                 if not is_filler(message.key(), message.value()):
@@ -315,7 +319,8 @@ def newest_first(kafka: Kafka, topic: str, partition: int) -> Iterator[list[Mess
     while high > low:
         start = max(low, high - size)
         yield list(read_back(kafka, topic, partition, start, high, reached=high))
-        high, size = start, min(size * 8, MAX_BLOCK_OFFSETS)
+        high = start
+        size = min(size * 8, MAX_BLOCK_OFFSETS)
 
 
 MAX_PROGRESS_BLOCKS = 4

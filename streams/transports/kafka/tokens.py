@@ -48,8 +48,11 @@ class Tokens:
 
     def __init__(self, fetch: Callable[[], BearerToken], clock: Callable[[], float] = time.time) -> None:
         """`fetch` returns a new token, or raises KafkaError."""
-        self._fetch, self._clock, self._fetching = fetch, clock, threading.Lock()
-        self._token, self._renew_at = BearerToken("", 0.0), 0.0
+        self._fetch = fetch
+        self._clock = clock
+        self._fetching = threading.Lock()
+        self._token = BearerToken("", 0.0)
+        self._renew_at = 0.0
 
     def current(self) -> BearerToken:
         """Return a valid token. Waits only if there is none, and raises KafkaError if none can be had."""
@@ -68,7 +71,8 @@ class Tokens:
         token = self._fetch()
         if not (self._is_valid(token) and _BEARER.fullmatch(token.value)):
             raise KafkaError("the new token for Kafka is malformed or has expired; check its issuer and this clock")
-        self._token, self._renew_at = token, (self._clock() + token.expires_at) / 2
+        self._renew_at = (self._clock() + token.expires_at) / 2
+        self._token = token
 
     def _renew_early(self) -> None:
         try:

@@ -73,7 +73,8 @@ def check_topics(kafka: Kafka) -> TopicFindings:
         with suppress(KafkaException):  # each answer has its own error
             cluster.ask(describe, DESCRIBE_TIMEOUT_S)
     unsafe: list[Unsafe] = []
-    lacking, failure = [], ""
+    lacking = []
+    failure = ""
     for resource, answer in answers.items():
         name = resource.name
         replicas = min((len(each.replicas) for each in metadata.topics[name].partitions.values()), default=wanted)
@@ -115,7 +116,8 @@ class TopicSettingsWatch(WorkerPart):
     """
 
     def __init__(self, kafka: Kafka) -> None:
-        self._kafka, self._findings = kafka, TopicFindings()
+        self._kafka = kafka
+        self._findings = TopicFindings()
 
     def turns(self) -> Turns:
         """Check now, and then regularly."""
@@ -129,7 +131,8 @@ class TopicSettingsWatch(WorkerPart):
     def _report(self, findings: TopicFindings) -> None:
         metrics.UNCHECKED_TOPICS.set(bool(findings.unchecked))
         metrics.UNSAFE_SETTINGS.set(len(findings.unsafe))
-        known, lines = self._findings.lines(), findings.lines()
+        known = self._findings.lines()
+        lines = findings.lines()
         for line in (each for each in lines if each not in known):
             (log.warning if line == findings.unchecked else log.error)(line)
         if known and not lines:

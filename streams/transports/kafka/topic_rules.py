@@ -15,7 +15,8 @@ import msgspec
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, STRATEGY_STATES, TOPICS, Topic
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, MIN_MESSAGE_BYTES, Kafka
 
-MS_PER_HOUR, MS_PER_DAY = 3_600_000, 86_400_000
+MS_PER_HOUR = 3_600_000
+MS_PER_DAY = 86_400_000
 ANY_AGE_MS = 50 * 365 * MS_PER_DAY
 """An age limit of at least this many milliseconds (50 years) counts as unlimited."""
 NO_LIMIT = 2**63 - 1

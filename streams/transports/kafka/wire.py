@@ -84,7 +84,8 @@ def read_frame(
     In a sequencer's record, headers and value agree: one line for each counted entry, books of this partition only,
     and no entry beyond the position.
     """
-    named, lines = dict(headers), unpack(value)
+    named = dict(headers)
+    lines = unpack(value)
     if named.get("count") != b"%d" % len(lines):
         return None
     try:

@@ -37,7 +37,8 @@ from quorum.streams.workers.sequencer.registry import Registry
 if TYPE_CHECKING:
     from quorum.streams.workers.alerts.chat_listener import ChatListener
 
-NOTICES, PORTFOLIO = TOPIC_OF[NoticeQueued], TOPIC_OF[EquityMarked]
+NOTICES = TOPIC_OF[NoticeQueued]
+PORTFOLIO = TOPIC_OF[EquityMarked]
 SCANNED = ("alerts", "risk-decisions", PORTFOLIO)
 """Topics whose events are reported. A new worker continues where the last one stopped."""
 FIRST_SCAN_NS = 60 * NS_PER_MIN
@@ -62,7 +63,8 @@ class Alerting(WorkerPart):
     """Base class of the alerts role, which scans the event log for problems and fills and sends notifications."""
 
     def __init__(self, event_log: EventLog, dispatch: Dispatch) -> None:
-        self._event_log, self._dispatch = event_log, dispatch
+        self._event_log = event_log
+        self._dispatch = dispatch
         self._conditions = ConditionWatch(dispatch.routes.loss_pct)
         self._offsets: dict[str, int] = {}
         """How far `SCANNED` has been read. It is saved with the notices."""
@@ -88,10 +90,12 @@ class Alerting(WorkerPart):
 
         Raises if the log fails or another worker has taken over.
         """
-        routes, outbox = self._dispatch.routes, self._open_outbox()
+        routes = self._dispatch.routes
+        outbox = self._open_outbox()
         for name in outbox.unreachable():
             log.warning("alerts wait for a channel that the routes no longer have", extra={"channel": name})
-        incidents, checked_at = Incidents(outbox, routes.grace_s), 0.0
+        incidents = Incidents(outbox, routes.grace_s)
+        checked_at = 0.0
         with (
             closing(self._scan(outbox)) as scan,
             closing(Registry(self._event_log)) as registry,
@@ -109,7 +113,8 @@ class Alerting(WorkerPart):
                 outbox.commit(time.time_ns(), self._offsets)
                 if is_current and time.monotonic() - checked_at >= CHECK_S:
                     registry.refresh()
-                    now, known = time.time_ns(), outbox.open_incidents()
+                    now = time.time_ns()
+                    known = outbox.open_incidents()
                     problems = list(self._conditions.problems(registry.books, known, now))
                     problems += [*self._own_problems(known), *self._failing(couriers, outbox), *_deaf(listeners)]
                     problems += misrouted(routes, {book.name for book in registry.books} | registry.retired)
@@ -192,7 +197,10 @@ class Sentinel(WorkerPart):
 
     def __init__(self, where: str, check: Callable[[], str], dispatch: Dispatch, kind: NoticeKind = "broker") -> None:
         """`check` returns why the log cannot be used, or an empty string. `where` names it, and `kind` the alert."""
-        self._where, self._check, self._dispatch, self._kind = where, check, dispatch, kind
+        self._where = where
+        self._check = check
+        self._dispatch = dispatch
+        self._kind = kind
         self.reason = f"{where} has not answered yet"
         """The last result. Any thread may read it."""
 

@@ -55,7 +55,9 @@ class ChatCommands:
 
     def __init__(self, event_log: EventLog, registry: Registry, operators: dict[int, str]) -> None:
         """`operators` has the name of each user."""
-        self._log, self._registry, self._operators = event_log, registry, operators
+        self._log = event_log
+        self._registry = registry
+        self._operators = operators
         self._questions: dict[int, _KillQuestion] = {}
         """Each user's open question. A restart voids them."""
 
@@ -93,7 +95,8 @@ class ChatCommands:
         return first
 
     def _send(self, request: BotRequest, verb: str, book: str, **fields: Any) -> tuple[CommandOutcome, ChatReply]:  # noqa: ANN401
-        now, (kind, _) = time.time_ns(), COMMANDS[verb]
+        now = time.time_ns()
+        kind, _ = COMMANDS[verb]
         fields |= {"operator": self._operators[request.user], "reason": f"sent by Telegram user {request.user}"}
         event = kind(id=f"telegram/{request.id}", key=book, occurred_at=now, observed_at=now, **fields)
         outcome = command(self._log, event, WAIT_S)

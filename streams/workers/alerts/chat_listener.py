@@ -49,7 +49,9 @@ class ChatListener(WorkerPart):
     """Reads the messages of one bot, and replies to its users."""
 
     def __init__(self, settings: Telegram, event_log: EventLog, registry: Registry, outbox: Outbox) -> None:
-        self._bot, self._chat, self._outbox = TelegramBot(settings.token_env), settings.alerts_chat, outbox
+        self._bot = TelegramBot(settings.token_env)
+        self._chat = settings.alerts_chat
+        self._outbox = outbox
         self._operators = {user: name for name, user in settings.users.items()}
         self._commands = ChatCommands(event_log, registry, self._operators)
         self._errors: tuple[type[Exception], ...] = (QuorumError, *event_log.errors)
@@ -72,10 +74,12 @@ class ChatListener(WorkerPart):
             except DeliveryError as error:
                 if str(error) != self.failure:
                     log.warning("commands from Telegram do not arrive; retrying", extra={"error": str(error)})
-                self.failure, failures = str(error), failures + 1
+                self.failure = str(error)
+                failures = failures + 1
                 yield backoff_s(failures, 1.0, LONGEST_PAUSE_S, asked_s=error.retry_after_s)
                 continue
-            self.failure, failures = "", 0
+            self.failure = ""
+            failures = 0
             for request in filter(self._is_from_user, requests):
                 yield 0  # the worker may have been stopped during the poll
                 self._handle(request)
@@ -124,7 +128,8 @@ class ChatListener(WorkerPart):
 
     def _objection(self, request: BotRequest, verb: str) -> str:
         """Return why a user's request is not followed. Otherwise record it, and return an empty string."""
-        now, text = time.time_ns(), f"{self._operators[request.user]} sent {request.text!a}"
+        now = time.time_ns()
+        text = f"{self._operators[request.user]} sent {request.text!a}"
         if not request.is_original:
             return NOT_ORIGINAL
         try:

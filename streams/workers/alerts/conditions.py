@@ -58,7 +58,8 @@ class ConditionWatch:
     """Tracks each book's prices, progress and equity, in order to find problems that no event reports."""
 
     def __init__(self, loss_pct: float) -> None:
-        self._loss_pct, self._overview = loss_pct, Overview()
+        self._loss_pct = loss_pct
+        self._overview = Overview()
         self._priced_at: dict[tuple[str, str], int] = {}
         self._expected_since: dict[tuple[str, str], int] = {}
         self._marks: dict[str, deque[EquityPoint]] = defaultdict(deque)
@@ -108,7 +109,8 @@ class ConditionWatch:
 
     def _loss(self, book: Book, view: BookView) -> Iterator[OpenProblem]:
         """Measure the fall in profit, so that a withdrawal is no loss. Skip a book whose own breaker reports it."""
-        marks, limit = list(self._marks[book.name]), book.breakers.max_rolling_loss_pct
+        marks = list(self._marks[book.name])
+        limit = book.breakers.max_rolling_loss_pct
         if not marks or (limit and limit <= self._loss_pct):
             return
         last = marks[-1]
@@ -126,7 +128,8 @@ class ConditionWatch:
     def _stale_prices(self, book: Book, incidents: Collection[str], now: int) -> Iterator[OpenProblem]:
         limit_s = max(book.risk.max_price_age_s, 2 * book.features.bar_s)
         for instrument, *hours in zip(book.instruments, calendars(book), entry_hours(book), strict=True):
-            place, incident = (book.name, instrument.id), f"{book.name}/stale/{instrument.id}"[:255]
+            place = (book.name, instrument.id)
+            incident = f"{book.name}/stale/{instrument.id}"[:255]
             is_closed = any(each and not each.closes_at(now) for each in hours)
             if (
                 is_closed
@@ -161,7 +164,8 @@ class Incidents:
     """
 
     def __init__(self, outbox: Outbox, grace_s: int) -> None:
-        self._outbox, self._grace_ns = outbox, grace_s * NS_PER_S
+        self._outbox = outbox
+        self._grace_ns = grace_s * NS_PER_S
         self._changed_at: dict[str, int] = {}
 
     def update(self, problems: Iterable[OpenProblem], now: int) -> None:
@@ -190,7 +194,8 @@ class Incidents:
         One worker serves many books. Those with the same new problem and the same channels get silent incidents, which
         name this one as their `cause` and keep it open.
         """
-        first, channels = self._notice(found.pop(name)), self._outbox.routes.channels_for
+        first = self._notice(found.pop(name))
+        channels = self._outbox.routes.channels_for
         new = (found[each] for each in self._changed_at if each in found) if first.kind in ("worker", "venue") else ()
         same = (self._notice(each) for each in new if each.book and each.text == first.text)
         if others := [each for each in same if channels(each) == channels(first)]:
@@ -203,7 +208,8 @@ class Incidents:
             self._changed_at[other.incident] = first.occurred_at  # its wait is over too
 
     def _notice(self, problem: OpenProblem) -> NoticeQueued:
-        (name, kind, severity, text, book), since = problem, self._changed_at[problem.incident]
+        name, kind, severity, text, book = problem
+        since = self._changed_at[problem.incident]
         return notice_of(f"{name}/{since}", kind, severity, text, at=since, book=book, incident=name)
 
 

@@ -43,7 +43,10 @@ class Courier(WorkerPart):
     """Delivers alerts to one channel, and retries each until the channel accepts it."""
 
     def __init__(self, name: str, dispatch: Dispatch, outbox: Outbox, clock: Callable[[], int] = time.time_ns) -> None:
-        self.name, self._dispatch, self._outbox, self._clock = name, dispatch, outbox, clock
+        self.name = name
+        self._dispatch = dispatch
+        self._outbox = outbox
+        self._clock = clock
         self.failure = ""
         """Why the last attempt failed; empty if it succeeded."""
         self._failures: Counter[str] = Counter()
@@ -89,7 +92,8 @@ class Courier(WorkerPart):
 
     def _failed(self, notice: NoticeQueued, error: DeliveryError) -> None:
         self._failures[notice.id] += 1
-        self.failure, asked_s = str(error), min(error.retry_after_s, LONGEST_RETRY_AFTER_S)
+        self.failure = str(error)
+        asked_s = min(error.retry_after_s, LONGEST_RETRY_AFTER_S)
         wait_s = backoff_s(self._failures.total(), 1.0, LONGEST_PAUSE_S, asked_s=asked_s)
         self._resume_at = self._clock() + int(wait_s * NS_PER_S)
         ATTEMPTS.labels(self.name, "failed").inc()

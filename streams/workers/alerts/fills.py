@@ -33,7 +33,8 @@ def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[Posit
     `book` is None if its settings are unknown. The details of all fills are looked up in one pass over each topic, and
     a notification says so if a detail cannot be found.
     """
-    name, causes = changes[0].book, {each.cause for each in changes if each.reason is None}
+    name = changes[0].book
+    causes = {each.cause for each in changes if each.reason is None}
 
     def find(kind: type[E], ids: Iterable[str], topic: str = "") -> dict[str, E]:
         return _find(event_log, topic or TOPIC_OF[kind], name, kind, set(ids))
@@ -45,7 +46,8 @@ def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[Posit
     proposals = find(TradeProposed, (each.proposal for each in approvals.values()))
     trail = {**orders, **approvals, **proposals}
     for change in _netted(changes):
-        fill, why = fills.get(change.cause), OrderReason.of(change.order, lambda _, id: trail.get(id)).why()
+        fill = fills.get(change.cause)
+        why = OrderReason.of(change.order, lambda _, id: trail.get(id)).why()
         if change.order.startswith(EXTERNAL) and not forced_by(change.order):
             why = "someone else has traded at the venue"
         why = why.replace(".py ", " ")  # a chat would take a rule's file for a host name

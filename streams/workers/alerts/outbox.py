@@ -51,7 +51,9 @@ class Outbox:
         self, routes: Routes, record: Callable[[Sequence[Change]], None], history: Iterable[Change | None] = ()
     ) -> None:
         """`record` stores changes atomically or raises; `history` is what it has stored so far."""
-        self.routes, self._record, self._lock = routes, record, threading.Lock()
+        self.routes = routes
+        self._record = record
+        self._lock = threading.Lock()
         self._recording = threading.Lock()
         self.offsets: dict[str, int] = {}
         """Next offset to scan, by `topic/partition`."""
@@ -102,7 +104,8 @@ class Outbox:
         """Queue the end of an open incident for the channels that got its alert. `seq` is the entry that ended it."""
         began = self.latest.get(incident)
         if began and not began.resolves and not 0 < seq < began.seq:
-            id, text = derived_id(began.id, "resolved", 0), f"This no longer applies: {began.text}"[:MAX_NOTE_CHARS]
+            id = derived_id(began.id, "resolved", 0)
+            text = f"This no longer applies: {began.text}"[:MAX_NOTE_CHARS]
             ended = replace(began, id=id, key=id, occurred_at=at, seq=seq, text=text, resolves=True)
             self._stage(replace(ended, observed_at=max(at, began.observed_at)))  # or it could be deleted first
 

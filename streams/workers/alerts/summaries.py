@@ -47,10 +47,13 @@ def add_summaries(event_log: EventLog, registry: Registry, outbox: Outbox, now: 
 
 def _activity(event_log: EventLog, status: BookStatus, since: int) -> str:
     """Return the profit, fills and fees since the last equity mark up to `since`, or else since the book began."""
-    start, profit_before, fees = "the start", Decimal(0), dict[str, Decimal]()
+    start = "the start"
+    profit_before = Decimal(0)
+    fees = dict[str, Decimal]()
     for event in chain.from_iterable(map(reversed, event_log.newest(PORTFOLIO, status.book))):
         if isinstance(event, EquityMarked) and event.observed_at <= since + MARK_DELAY_NS:
-            start, profit_before = f"{formats.moment(event.observed_at)} UTC", EquityPoint.of(event).profit
+            start = f"{formats.moment(event.observed_at)} UTC"
+            profit_before = EquityPoint.of(event).profit
             break
         if isinstance(event, PositionChanged) and event.reason is None:
             fees[event.id] = event.fee  # by id, because a restarted desk repeats its last events

@@ -80,8 +80,10 @@ class Alerter(Alerting):
         self._topics_due_at = 0.0
 
     def _open_outbox(self) -> Outbox:
-        kafka, routes = self._kafka, self._dispatch.routes
-        self._producer, self._cluster = open_transactions(kafka, "alerts-0"), Cluster(kafka)
+        kafka = self._kafka
+        routes = self._dispatch.routes
+        self._producer = open_transactions(kafka, "alerts-0")
+        self._cluster = Cluster(kafka)
         outbox = Outbox(routes, self._record, map(_change_of, read_back(kafka, NOTICES, 0, 0)))
         self._lake = LakeLag(routes.lake_lag_min, is_late=INCIDENT in outbox.open_incidents())
         return outbox
@@ -109,7 +111,8 @@ class Alerter(Alerting):
         An offset beyond the end belongs to a topic that was deleted or restored. That topic is read again as far back
         as the outbox remembers.
         """
-        now, bounds = time.time_ns(), bounds_of(self._kafka, _PLACES)
+        now = time.time_ns()
+        bounds = bounds_of(self._kafka, _PLACES)
         starts = {place: 0 if place[0] == BOOKS else high for place, (_, high) in bounds.items()}
         names = {place: f"{place[0]}/{place[1]}" for place in places_of(SCANNED)}
         back_ns = {place: KEEP_NS if name in saved else FIRST_SCAN_NS for place, name in names.items()}
@@ -124,7 +127,8 @@ class Alerter(Alerting):
         if topic == JOURNAL:
             self._conditions.on_journal(message.value() or b"", message.timestamp()[1] * NS_PER_MS)
         elif event := read_own(message, Event):
-            name, offset = f"{topic}/{message.partition()}", message.offset() or 0
+            name = f"{topic}/{message.partition()}"
+            offset = message.offset() or 0
             if is_new := topic in SCANNED and offset >= self._offsets[name]:
                 self._offsets[name] = offset + 1
             self._on_event(event, outbox, is_new=is_new)
@@ -197,7 +201,8 @@ class LakeLag:
 
     def __init__(self, limit_min: int, *, is_late: bool) -> None:
         """`is_late` is whether the incident is open. It then lasts until the archivers are in time again."""
-        self._limit_min, self._is_late = limit_min, is_late
+        self._limit_min = limit_min
+        self._is_late = is_late
         self._goals: dict[Place, int] = {}
         self._set_at = 0
 
@@ -213,7 +218,8 @@ class LakeLag:
         elif progress:  # it is empty while an archiver restarts
             if self._goals:
                 self._is_late &= is_overdue
-            self._goals, self._set_at = {place: end for place, (_, end) in progress.items()}, now
+            self._goals = {place: end for place, (_, end) in progress.items()}
+            self._set_at = now
         if not self._is_late:
             return []
         names = ", ".join(f"{topic}/{n}" for topic, n in sorted(behind)[:MAX_NAMED]) or "some partitions"

@@ -158,8 +158,10 @@ class BookHost:
 
     def _process(self, entry: Event) -> list[Event]:
         before = self.running.desk
-        events, desk = self.running.process(entry), self.running.desk
-        self.seq, self.now = entry.seq, entry.observed_at
+        events = self.running.process(entry)
+        desk = self.running.desk
+        self.seq = entry.seq
+        self.now = entry.observed_at
         if events:
             self._unheard |= {each.id: each for each in events if type(each) is OrderRequested}
         if self._unheard and isinstance(entry, OrderAnswer):
@@ -202,7 +204,8 @@ class BookHost:
 
     def switch_software(self) -> list[SoftwareChanged]:
         """Switch the book to the running software and return the events that record this for audits."""
-        previous, self.software = self.software, this_software()
+        previous = self.software
+        self.software = this_software()
         state = zlib.compress(self.running.snapshot(), COMPRESSION)
         change = msgspec.structs.replace(
             self.software_event(self.now),
@@ -260,9 +263,15 @@ class BookHost:
                 return False
         except (msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error):
             return False
-        self.running, self.software, self._strategy_needs = running, state.software, state.strategy_needs
-        self.orders, self.requests, self.outputs = state.orders, state.requests, state.outputs
-        self.seq, self.now, self.unanswered = saved.seq, saved.observed_at, state.unanswered
+        self.running = running
+        self.software = state.software
+        self._strategy_needs = state.strategy_needs
+        self.orders = state.orders
+        self.requests = state.requests
+        self.outputs = state.outputs
+        self.seq = saved.seq
+        self.now = saved.observed_at
+        self.unanswered = state.unanswered
         self._unheard = {order.id: order for order in state.unheard}
         return True
 
@@ -271,7 +280,8 @@ class BookHost:
 
         The event's id contains the hash of all emitted event ids, so equal events mean equal output.
         """
-        needed, desk = self.bars_needed, self.running.desk
+        needed = self.bars_needed
+        desk = self.running.desk
         held, listed = (positions_in(desk), desk.listed) if desk else ({}, [])
         return processed(
             derived_id(f"{self.name}/{self.outputs.hex()}", "desk", self.seq),

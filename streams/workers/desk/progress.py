@@ -26,5 +26,6 @@ def processed(
     reached, and `due` is when it next has something to do, both in ns.
     """
     fields: Any = more
-    key, due = part_key(book, part), 0 if due == NEVER else due
+    key = part_key(book, part)
+    due = 0 if due == NEVER else due
     return JournalProcessed(id=name, key=key, occurred_at=at, observed_at=at, book=book, seq=seq, due=due, **fields)

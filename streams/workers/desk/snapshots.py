@@ -74,8 +74,10 @@ def restore(
         if PIECE.encode() in (message.key() or b""):
             pieces[message.key() or b""] = message
             continue
-        name, at = (message.key() or b"").removesuffix(UPGRADE.encode()), resume_offset(header_of(message, OFFSET))
-        key, is_in_reach = pending.get(name), before is None or 0 <= at <= before
+        name = (message.key() or b"").removesuffix(UPGRADE.encode())
+        at = resume_offset(header_of(message, OFFSET))
+        key = pending.get(name)
+        is_in_reach = before is None or 0 <= at <= before
         if key is None or not (is_in_reach or (since_upgrade and name != message.key())):
             continue
         saved = read_own(message, StateSaved)

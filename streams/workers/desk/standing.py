@@ -62,5 +62,10 @@ def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:
         ]
         if prices:
             account = desk.book.accounts.get(venue_of(instrument.name))
-            kept = "simulated" if account is None else "own" if account.kind == "own" else "unknown"
+            if account is None:
+                kept = "simulated"
+            elif account.kind == "own":
+                kept = "own"
+            else:
+                kept = "unknown"
             yield (instrument.name, kept), float(min(prices) if instrument.position.quantity > 0 else max(prices))

@@ -74,7 +74,8 @@ def _opens_at(instrument: InstrumentState, at: int) -> int:
 
 
 def _is_stale(desk: Desk, instrument: InstrumentState) -> bool:
-    priced_at, limit_s = instrument.market.priced_at, max(desk.limits.max_price_age_s, 2 * desk.bar_s)
+    priced_at = instrument.market.priced_at
+    limit_s = max(desk.limits.max_price_age_s, 2 * desk.bar_s)
     return not priced_at or instrument.clock.age(priced_at, desk.now) > limit_s * NS_PER_S
 
 

@@ -62,7 +62,9 @@ class DeskPartition:
 
         `books` are books whose settings are not in their journals, as in a rehearsal.
         """
-        self._kafka, self._partition, self._publisher = kafka, partition, publisher
+        self._kafka = kafka
+        self._partition = partition
+        self._publisher = publisher
         self._books = {book.name: book for book in books if partition_of(book.name) == partition}
         self.hosts: dict[str, BookHost] = {}
         """The books by name; empty before the first record."""
@@ -103,7 +105,8 @@ class DeskPartition:
         self._report(sent)
         self._snapshots.poll()
         if not self._unsaved and time.monotonic_ns() >= self._next_snapshot:
-            self._unsaved, self._next_snapshot = list(self.hosts), time.monotonic_ns() + SNAPSHOT_EVERY_NS
+            self._unsaved = list(self.hosts)
+            self._next_snapshot = time.monotonic_ns() + SNAPSHOT_EVERY_NS
         self._save(self._unsaved[:SNAPSHOTS_AT_ONCE])
         del self._unsaved[:SNAPSHOTS_AT_ONCE]
 
@@ -123,7 +126,8 @@ class DeskPartition:
             if host.seq > before.get(name, 0):
                 self._progress[name] = host.processed()
                 show_value(self._progress[name])
-                desk, value = host.running.desk, self._progress[name].valuation
+                desk = host.running.desk
+                value = self._progress[name].valuation
                 if desk and value and not host.running.is_retired and is_blind(desk, value):
                     self.blind[name] = value
                 else:
@@ -211,14 +215,16 @@ class DeskPartition:
         newest, position = newest_record(self._kafka, self._partition)
         names = sorted({*self._books, *position.seqs})
         published = newest_progress(self._kafka, self._partition, names)
-        self.hosts, self._resume_at = {}, {}
+        self.hosts = {}
+        self._resume_at = {}
         self._load(names)
         self._recall_software({name for name in published if not self.hosts[name].seq})
         end = max(offset, max(self._resume_at.values(), default=newest))
         differing = self._replay(names, end, published)
         self._load([host.name for host in differing])
         for host in differing:
-            progress, reloaded = published[host.name], self.hosts[host.name]
+            progress = published[host.name]
+            reloaded = self.hosts[host.name]
             if host.software != this_software():
                 self._publisher.send(reloaded.stop(host.takeover_error(progress), reloaded.now or time.time_ns()))
             else:
@@ -255,7 +261,9 @@ class DeskPartition:
         for name in names:
             if name not in silent:
                 self._take_over(self.hosts[name])
-        following, start, records = set(names), min(self._resume_at[name] for name in names), 0
+        following = set(names)
+        start = min(self._resume_at[name] for name in names)
+        records = 0
         for message in read_back(self._kafka, JOURNAL, self._partition, start):
             at = cast("int", message.offset())
             if not following or (at >= end and not silent):
@@ -327,7 +335,9 @@ def _joined(records: Iterable[JournalRecord]) -> Iterator[tuple[JournalRecord, i
     Feeding a book costs more than a few prices do, so small records are joined if they continue the
     same books with nothing but prices and the clock. Any other record is a run by itself.
     """
-    first, last, run = None, 0, dict[str, list[Event]]()
+    first = None
+    last = 0
+    run = dict[str, list[Event]]()
     for record in records:
         by_book = _by_book(record.entries() or ())
         if run and run.keys() == by_book.keys() and all(_continues(run[name], by_book[name]) for name in run):
@@ -336,7 +346,8 @@ def _joined(records: Iterable[JournalRecord]) -> Iterator[tuple[JournalRecord, i
         else:
             if first:
                 yield first, last, run
-            first, run = record, by_book
+            first = record
+            run = by_book
         last = record.offset
     if first:
         yield first, last, run

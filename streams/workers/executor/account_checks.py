@@ -51,7 +51,8 @@ def _found(subject: str, fact: str, otherwise: Verdict, advice: str, *, is_ok: b
 
 def check_account(book: Book, name: str, venue: Venue, *, cannot_withdraw: bool) -> Iterator[AccountFinding]:
     """Run all checks of the account `name`. Raises VenueError."""
-    access, markets = venue.access(), {market.instrument: market for market in venue.markets()}
+    access = venue.access()
+    markets = {market.instrument: market for market in venue.markets()}
     yield from check_access(access, cannot_withdraw=cannot_withdraw)
     for each in venue.instruments:
         yield from check_instrument(book, each, markets.get(each.id))
@@ -122,7 +123,8 @@ def _check_costs(book: Book, market: Market) -> Iterator[AccountFinding]:
             market.instrument, verdict, f"is quoted in {market.quote}; set the book's `currency` to that"
         )
     for setting in ("maker_bps", "taker_bps"):
-        ours, theirs = Decimal(str(getattr(book.venue.at(market.instrument), setting))), getattr(market, setting)
+        ours = Decimal(str(getattr(book.venue.at(market.instrument), setting)))
+        theirs = getattr(market, setting)
         fact = f"{setting} is {_shown(ours)}, at the venue {_shown(theirs)}"
         advice = "backtests may look too good"
         yield _found(market.instrument, fact, "warning", advice, is_ok=theirs is not None and ours >= theirs)
@@ -133,14 +135,16 @@ def check_holdings(book: Book, name: str, venue: Venue, markets: Iterable[Market
 
     The book's log is not read, so only an order at the venue can show that the book has traded before.
     """
-    holdings, account = venue.holdings(), book.accounts[name]
+    holdings = venue.holdings()
+    account = book.accounts[name]
     markets = [market for market in markets if market.status == "trading"]
     for currency in sorted({market.quote for market in markets}):
         balance = holdings.balances.get(currency, Decimal(0))
         fact = f"{_shown(balance)} {currency}, the book's cash at its start is {_shown(book.cash)}"
         yield _found("balance", fact, "warning", "sizes and limits follow from `cash`", is_ok=balance >= book.cash)
     for market in markets:
-        id, orders = market.instrument, venue.open_orders(market.instrument)
+        id = market.instrument
+        orders = venue.open_orders(market.instrument)
         own = sum(sealed(book.name, order.id) == order.id for order in orders)
         yield AccountFinding(id, "ok", f"open orders: {own} of the book, {len(orders) - own} of others")
         held = holdings.positions.get(id, Decimal(0))
@@ -185,10 +189,12 @@ def _terms(book: Book, name: str) -> object:
 
 def reconciliation(book: Book, name: str, venue: Venue, event_log: EventLog) -> tuple[list[str], bool]:
     """Compare a book's log with its account. Return remarks with advice, and whether the two agree."""
-    account, (events, orphans) = book.accounts[name], event_log.executions(book.name)
+    account = book.accounts[name]
+    events, orphans = event_log.executions(book.name)
     differences, missed = compare(book.name, account, venue, events, time.time_ns)
     state = restore(book.name, account, venue.instruments, venue.markets(), [*events, *missed])
-    unbooked, remarks = list(filter(None, map(_unbooked, missed))), []
+    unbooked = list(filter(None, map(_unbooked, missed)))
+    remarks = []
     for key, inst in state.instruments.items():
         if (quantity := unprotected(inst)) and not inst.has_lost_orders:  # a lost stop may well rest
             remarks.append(f"warning: no stop rests at the venue for {quantity:f} {key}")

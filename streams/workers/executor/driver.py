@@ -58,7 +58,8 @@ class Standby(WorkerPart):
     """Keeps placing protective stops from a second thread, while the executor waits for the event log or recovers."""
 
     def __init__(self, venue: Venue, clock: Callable[[], int]) -> None:
-        self._venue, self._clock = venue, clock
+        self._venue = venue
+        self._clock = clock
         self.turn = threading.Semaphore()
         """Held while calling the venue or changing the driver's state, but never while waiting for the log."""
         self.unsent: Sequence[m.Command] = ()
@@ -79,8 +80,11 @@ class Standby(WorkerPart):
         """
         self._starts_at = NEVER
         with self.turn:
-            sent, self._sent = self._sent, []
-            self._state, self._copy, self.unsent = state, None, ()
+            sent = self._sent
+            self._sent = []
+            self._state = state
+            self._copy = None
+            self.unsent = ()
             if sent:
                 unlogged.suspect(state, sent)
             yield bool(sent)
@@ -150,7 +154,9 @@ class Driver:
         standby: Standby | None = None,
     ) -> None:
         """Rebuild the state from the log. `clock` returns ns. Raises VenueError if the markets cannot be read."""
-        self._venue, self._log, self._clock = venue, log, clock
+        self._venue = venue
+        self._log = log
+        self._clock = clock
         self.standby = standby or Standby(venue, clock)
         with self.standby.turn:
             markets = venue.markets()
@@ -158,7 +164,8 @@ class Driver:
             self.state = resumed(log.replayed(blank(book, account, venue.instruments, markets)))
         else:
             self.state = restore(book, account, venue.instruments, markets, log.read())
-        self.failure, self.failed_at = "", 0
+        self.failure = ""
+        self.failed_at = 0
         """The last error of a call to the venue, and its time."""
 
     def submit(self, request: m.Request | m.Halt) -> None:

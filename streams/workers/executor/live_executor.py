@@ -120,7 +120,8 @@ def turn(driver: Driver, orders: OrderSource) -> None:
 
 def wind_down(driver: Driver, orders: OrderSource, clock: Callable[[], int]) -> None:
     """Cancel the entries whose fills would need a stop, and place the stops that are lacking, for a limited time."""
-    state, deadline = driver.state, clock() + WIND_DOWN_NS
+    state = driver.state
+    deadline = clock() + WIND_DOWN_NS
     state.is_stopping = True
     entries = [placed.order for inst in state.instruments.values() for placed in exposed(inst)]
     for entry in entries:
@@ -183,7 +184,11 @@ class Executing(WorkerPart):
     ) -> None:
         """`venue` must use the same `clock`. One that jumped ahead and back would hide the trades in between."""
         self._clock = clock
-        self._event_log, self._book, self._name, self._venue, self._health = event_log, book, name, venue, health
+        self._event_log = event_log
+        self._book = book
+        self._name = name
+        self._venue = venue
+        self._health = health
         self._registry = Registry(event_log)
         self._standby = Standby(venue, clock)
         self._id = secrets.token_hex(8)
@@ -216,7 +221,8 @@ class Executing(WorkerPart):
             threads.start("pushes", partial(self._venue.listen, self._standby.turn))
             leaving = Threads()
             leaving.start("wind-down", self._await_safety, stopping)
-            work, only = partial(super().run, stopping), (*self._event_log.errors, VenueError)
+            work = partial(super().run, stopping)
+            only = (*self._event_log.errors, VenueError)
             explain = self._event_log.why_failed
             restart_on_failure(explain, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)
             leaving.stop("wind-down")  # sets `stopping`
@@ -226,7 +232,8 @@ class Executing(WorkerPart):
     def _await_safety(self, stopping: threading.Event) -> None:
         """Have the standby wind down too, and log the result in time: a call to the log may outlast the process."""
         stopping.wait()
-        self._standby.is_stopping, deadline = True, time.monotonic_ns() + WIND_DOWN_NS
+        self._standby.is_stopping = True
+        deadline = time.monotonic_ns() + WIND_DOWN_NS
         while (danger := self._danger()) and time.monotonic_ns() < deadline:
             time.sleep(IDLE_S)
         if danger:
@@ -302,7 +309,8 @@ class Executing(WorkerPart):
     def _vet_instruments(self, driver: Driver) -> None:
         """Allow entries only in instruments that fit the venue's rules and have the book's leverage."""
         for instrument in self._venue.instruments:
-            inst, now = driver.state.instruments[instrument.id], self._clock()
+            inst = driver.state.instruments[instrument.id]
+            now = self._clock()
             market, ban, at = self._vetted.get(instrument.id, (None, "", 0))
             if inst.is_listed and (market != inst.market or (ban and now - at > RECONCILE_NS)):
                 ban = self._objection(instrument, inst.market)
@@ -321,7 +329,8 @@ class Executing(WorkerPart):
         return next((each.text for each in findings if each.verdict == "unsafe"), "")
 
     def _report(self, fenced: OwnLog, problem: str, driver: Driver | None = None) -> None:
-        book, now = self._book.name, self._clock()
+        book = self._book.name
+        now = self._clock()
         text = printable(problem)[:MAX_NOTE_CHARS]
         fields: dict[str, object] = {"venue": self._name, "cause": self._id, "problem": text}
         if driver:
@@ -336,7 +345,9 @@ class Executing(WorkerPart):
         fenced.report(derived_event(ExecutorReported, self._id, PART, now, book=book, at=now, **fields))
         if problem != self._problem:
             log.info(problem or "ready: book and venue agree")
-        self._problem, self._reported_at, self._silent_s = problem, time.monotonic(), 0
+        self._problem = problem
+        self._reported_at = time.monotonic()
+        self._silent_s = 0
 
     def _report_age_s(self) -> float:
         return 0.0 if self._reported_at is None else time.monotonic() - self._reported_at

@@ -95,7 +95,8 @@ def records_of(
     Nothing is written or sent. Raises QuorumError if any trade does not fit the log or the account, and VenueError if
     the account cannot be read.
     """
-    markets, listed = venue.markets(), compare(book, account, venue, history, clock)[1]
+    markets = venue.markets()
+    listed = compare(book, account, venue, history, clock)[1]
     state = restore(book, account, venue.instruments, markets, history)
     state.now = clock()
     with localcontext(CONTEXT):
@@ -142,7 +143,9 @@ def _is_booked(trade: MissedTrade, name: str, placed: Placed, events: Iterable[E
 
 
 def _objection(trade: MissedTrade, inst: TradedInstrument, placed: Placed, venue: Venue, now: int) -> str:
-    sent, earliest = placed.placement, placed.order.request.observed_at - NS_PER_MIN  # the venue's clock may differ
+    # The venue's clock may differ.
+    sent = placed.placement
+    earliest = placed.order.request.observed_at - NS_PER_MIN
     if not earliest <= trade.at <= now:
         return "is dated before its order or in the future"
     if trade.quantity > placed.left or trade.quantity % inst.market.lot_size:

@@ -25,7 +25,8 @@ class Copier:
     """Collects the order requests for one venue that have not yet been copied to topic `fills`."""
 
     def __init__(self, venue: str, copied: Iterable[str] = ()) -> None:
-        self._venue, self._noted = venue, set(copied)
+        self._venue = venue
+        self._noted = set(copied)
         self._waiting: list[Request] = []
 
     def is_new(self, request: Request) -> bool:
@@ -40,7 +41,8 @@ class Copier:
 
     def take(self, now: int) -> list[RequestCopied]:
         """Empty the queue, and return a `RequestCopied` event for each request that was in it."""
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         return [_derived(RequestCopied, each, now, request=encode(each)) for each in waiting]
 
 

@@ -48,7 +48,8 @@ class Signer:
         """
         records = _once(each for each in fills if each.key.partition("@")[2] == self._venue)
         own = {n for n, each in enumerate(records) if self._is_own(each)}
-        first_own, last_own = min(own, default=len(records)), max(own, default=len(records))
+        first_own = min(own, default=len(records))
+        last_own = max(own, default=len(records))
         if strange := next((each for each in records[last_own + 1 :] if each.signature), None):
             raise KafkaError(
                 f"{_described(strange)} is signed with another secret than the records before it; start the executor"
@@ -57,7 +58,8 @@ class Signer:
         first_signed = next((n for n, each in enumerate(records) if each.signature), len(records))
         if records and not own:
             log.warning("this secret has signed nothing yet, so %d records are taken on trust", len(records))
-        believed, forged = [], []
+        believed = []
+        forged = []
         for n, record in enumerate(records):
             is_inherited = n < (first_own if record.signature else first_signed)
             if n in own or (is_inherited and not isinstance(record, RequestCopied)):
@@ -111,6 +113,7 @@ def _described(record: Event) -> str:
 
 
 def _report(forged: ExecutorRecord, now: int) -> DifferenceFound:
-    cause, text = _fingerprint(forged), f"{_described(forged)} was not written by the book's executor"
+    cause = _fingerprint(forged)
+    text = f"{_described(forged)} was not written by the book's executor"
     fields = {"key": forged.key, "cause": cause, "about": "forgery", "text": text, "advice": FORGED}
     return derived_event(DifferenceFound, cause, "forgery", now, book=forged.book, at=now, **fields)

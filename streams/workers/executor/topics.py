@@ -96,7 +96,8 @@ def history(kafka: Kafka, book: str, signer: Signer | None = None) -> OrderHisto
     # Fills first, so that none answers an order that is not read.
     fills = [event for event in read_events(kafka, FILLS, partition, Event) if _belongs(event, FILLS, book)]
     orders = list(read_back(kafka, ORDERS, partition, 0))
-    requests, landmarks = list(_requests(orders, book)), position.landmarks.get(book, ())
+    requests = list(_requests(orders, book))
+    landmarks = position.landmarks.get(book, ())
     if requests and not fills and not landmarks:  # a book's first executor, or a journal that has no landmarks
         landmarks = _newest_placement(kafka, book, requests[0].seq, position.seqs.get(book, 0))
     if lost := set(landmarks).difference(each.id for each in fills):
@@ -209,7 +210,10 @@ class KafkaOrders:
 
     def __init__(self, kafka: Kafka, book: str, past: OrderHistory, copier: Copier | None = None) -> None:
         """Start where `past` ends."""
-        self._book, self._orphaned, self._copier, self._decided_at = book, past.orphaned, copier, past.decided_at
+        self._book = book
+        self._orphaned = past.orphaned
+        self._copier = copier
+        self._decided_at = past.decided_at
         self._reader = Reader(kafka, {(ORDERS, partition_of(book)): past.orders_end})
 
     def poll(self, wait_s: float) -> list[Request]:
@@ -238,9 +242,13 @@ class FencedLog:
     """The driver's log. Opening it fences off every earlier executor of the book and venue."""
 
     def __init__(self, kafka: Kafka, book: str, venue: str, secret: str) -> None:
-        self._kafka, self._book, self._venue, self._signer = kafka, book, venue, Signer(venue, secret)
+        self._kafka = kafka
+        self._book = book
+        self._venue = venue
+        self._signer = Signer(venue, secret)
         self._producer = open_transactions(kafka, f"execute-orders-{book}@{venue}")
-        self._past, self._copier = OrderHistory([], 0), Copier(venue)
+        self._past = OrderHistory([], 0)
+        self._copier = Copier(venue)
 
     def read(self) -> list[Event]:
         found = history(self._kafka, self._book, self._signer)

@@ -48,7 +48,8 @@ class KafkaHalts:
         except RecreatedError:
             self._reader.close()
             self._reader = Reader(self._kafka, {(CONTROL, 0): 0}, reset="earliest")
-        messages, self._waiting = self._waiting + self._reader.client.consume(MAX_POLL_RECORDS, 0), []
+        messages = self._waiting + self._reader.client.consume(MAX_POLL_RECORDS, 0)
+        self._waiting = []
         for message in messages:  # an error on this topic must not stop orders
             command = None if message.error() else read_own(message, Command)
             if command is None or ((message.offset() or 0) < self._end and command.occurred_at < self._decided_at):
@@ -68,7 +69,8 @@ class VenueExecutor(Executing):
     ) -> None:
         """`secret` is the account's, and signs what the executor writes to `fills`."""
         super().__init__(KafkaLog(kafka), book, name, venue, health, clock)
-        self._kafka, self._secret = kafka, secret
+        self._kafka = kafka
+        self._secret = secret
 
     def _take_over(self) -> FencedLog:
         self._yield_to_successor()

@@ -114,7 +114,10 @@ class BookFeeds(WorkerPart):
         health: Health,
         operator: str,
     ) -> None:
-        self._log, self._registry, self._names, self._plan = event_log, registry, names, plan
+        self._log = event_log
+        self._registry = registry
+        self._names = names
+        self._plan = plan
         self._health = health
         self._operator = operator
         self._alerts = SimpleQueue[FeedAlert]()
@@ -153,7 +156,8 @@ class BookFeeds(WorkerPart):
                 for name in feeds.keys() - threads.running.keys():
                     make = partial(self._host, name, feeds[name], dict(ends))
                     threads.start(name, partial(supervise, self._log.why_failed, self._health, f"feed {name}", make))
-                known, running = books, feeds
+                known = books
+                running = feeds
 
     def _pause_s(self) -> float:
         """Report this part's health, and return the seconds until a missing history is requested again."""
@@ -201,7 +205,8 @@ class BookFeeds(WorkerPart):
 
     def _warm_up(self, book: Book, feeds: Mapping[str, Kind], ends: dict[Stream, Newest]) -> Turns:
         """Send the book its history if it lacks bars, and note in `ends` where that ends. Or else note the outage."""
-        streams, outage = _bar_streams(book, feeds.values()), self._outages.pop(book.name, None)
+        streams = _bar_streams(book, feeds.values())
+        outage = self._outages.pop(book.name, None)
         progress = next(filter(None, self._log.newest(PROGRESS, book.name)), [None])[-1]
         lacks_bars = outage or (isinstance(progress, JournalProcessed) and progress.bars_needed)
         if not lacks_bars and self._fed(streams).issuperset(streams):

@@ -139,8 +139,11 @@ class Measurer:
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
         """`published` returns, by id, the published results for hours that ended at a given time or later."""
-        self._scorer, self._cap, self._spending = scorer, per_day_usd, spending
-        self._published, self._clock = published, clock
+        self._scorer = scorer
+        self._cap = per_day_usd
+        self._spending = spending
+        self._published = published
+        self._clock = clock
         self._circuit = Circuit(NAME)
         self._budget: CappedBudget | None = None
         self._known: Published = {}

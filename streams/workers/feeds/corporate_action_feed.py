@@ -33,12 +33,14 @@ class ActionsFile:
 
     def __init__(self, name: str, settings: ActionsFeed) -> None:
         """Raises FeedError if the file cannot be used."""
-        self._name, self._settings = name, settings
+        self._name = name
+        self._settings = settings
         self._published: set[str] = set()
         self._read()
 
     def _read(self) -> list[CorporateActionTaken]:
-        path, zone = Path(self._settings.path), self._settings.tz
+        path = Path(self._settings.path)
+        zone = self._settings.tz
         settings = ImportSettings(kind="actions", instrument=self._settings.instrument, tz=zone)
         try:
             check_options(settings)

@@ -87,7 +87,10 @@ class HostSink:
     ) -> None:
         """`send` publishes an event; `now` returns the time in ns."""
         self._check_split = check_split
-        self._send, self._meter, self._now, self._on_alert = send, meter, now, on_alert
+        self._send = send
+        self._meter = meter
+        self._now = now
+        self._on_alert = on_alert
         self._recent_ids = RecentIds()
         self.since: dict[Stream, Newest] = {}
         """Newest event of each stream."""
@@ -161,8 +164,13 @@ class FeedHost(WorkerPart):
         check_split: CheckSplit = lambda *_: "no shares",
     ) -> None:
         """`stale_s` is the silence after which the source is called again, 0 for never; `jitter` returns 0 to 1."""
-        self._event_log, self._name, self._feed, self._health = event_log, name, feed, health
-        self._part, self._stale_s, self._jitter = f"feed {name}", stale_s, jitter
+        self._event_log = event_log
+        self._name = name
+        self._feed = feed
+        self._health = health
+        self._part = f"feed {name}"
+        self._stale_s = stale_s
+        self._jitter = jitter
         self._meter = FeedMeter(
             name, [each for each in feed.streams if each[0] is not CorporateActionTaken]
         )  # they are rare
@@ -193,7 +201,8 @@ class FeedHost(WorkerPart):
     def _call_source(self, runner: asyncio.Runner) -> Turns:
         """Run the feed until the machine has slept, or until it fails or falls silent, which is followed by a wait."""
         self._sink.heartbeat()
-        began, self._suspension = self._sink.last_received_at, Suspension(self._sink.now)
+        began = self._sink.last_received_at
+        self._suspension = Suspension(self._sink.now)
         call = runner.get_loop().create_task(self._feed.run(self._sink, dict(self._sink.since)))
         try:
             while not call.done():
@@ -230,7 +239,8 @@ class FeedHost(WorkerPart):
     def _note_success(self) -> None:
         if self._has_alerted:
             self._alert("info", f"the feed {self._name} works again")
-        self._failing_since, self._has_alerted = None, False
+        self._failing_since = None
+        self._has_alerted = False
 
     def _alert(self, severity: Severity, text: str) -> None:
         for key in dict.fromkeys(key for _, key in self._feed.streams):

@@ -55,7 +55,9 @@ class Files:
     """A feed that follows JSON-lines or CSV files, and publishes their rows as tweets or news under the feed's keys."""
 
     def __init__(self, name: str, settings: FilesFeed) -> None:
-        self._name, self._settings, self._path = name, settings, Path(settings.path)
+        self._name = name
+        self._settings = settings
+        self._path = Path(settings.path)
         self._publisher = TextPublisher(
             EVENT_TYPES[settings.publish], settings.keys or ({settings.key: ()} if settings.key else {})
         )
@@ -74,7 +76,8 @@ class Files:
         self._publisher.resume(since)
         if not self._path.exists():
             raise FeedError(f"feed {self._name}: {self._path}: there is no such file or folder")
-        is_folder, files = self._path.is_dir(), dict[tuple[int, int], _File]()
+        is_folder = self._path.is_dir()
+        files = dict[tuple[int, int], _File]()
         try:
             await self._poll(sink, files, self._paths(is_folder=is_folder), is_first=True)
             async for _ in watchfiles.awatch(
@@ -122,7 +125,8 @@ class Files:
         for file_id, file in list(files.items()):
             if file.tail.is_rewritten():
                 self._publisher.mark()
-                file.first_key, file.resent_size = {}, file.tail.size
+                file.resent_size = file.tail.size
+                file.first_key = {}
             begin = file.tail.offset
             for lines in file.tail.blocks():
                 if rows := dict(_rows(sink, file, lines)):
@@ -148,13 +152,15 @@ class Files:
                     sink.refuse(f"{file.path}:{number}: {reason}", printable(str(record)))
             return
         for row in batch.table.drop_columns("observed_at").to_pylist():
-            number, row["ts"] = row.pop(ROW), row.pop("occurred_at")
+            number = row.pop(ROW)
+            row["ts"] = row.pop("occurred_at")
             if missing := [name for name in ("key", "ts", "title") if row.get(name, "") is None]:
                 sink.refuse(
                     f"{file.path}:{number}: {missing[0]} is missing or cannot be read", printable(str(rows[number]))
                 )
             else:
-                key, at = row.pop("key"), row.pop("ts")
+                key = row.pop("key")
+                at = row.pop("ts")
                 event = text_event(EVENT_TYPES[self._settings.publish], sink, at, **row)
                 self._publisher.publish(sink, event, None if self._settings.keys else [key], is_resent=is_resent)
         while len(file.first_key) > _REMEMBERED_IDS:

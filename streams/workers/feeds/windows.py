@@ -94,8 +94,12 @@ class Windows:
         An interval's rows begin `empty`, and are extended by what `row` keeps of each event. `results` receives them
         with their key and the interval's length.
         """
-        self._intervals, self._kinds, self._time = intervals, kinds, time
-        self._row, self._empty, self._results = row, empty, results
+        self._intervals = intervals
+        self._kinds = kinds
+        self._time = time
+        self._row = row
+        self._empty = empty
+        self._results = results
         self._open: dict[tuple[int, str, int], _Open] = {}
         self._next_end = NEVER
         self.mark = Watermark()
@@ -162,5 +166,6 @@ def sentiment_windows(extra_measure: Measure | None = None) -> Windows:
 
     The results of `extra_measure`, a further scorer, follow the built-in ones.
     """
-    kinds, results = (TweetPosted, NewsPublished), partial(_sentiment, extra_measure)
+    kinds = (TweetPosted, NewsPublished)
+    results = partial(_sentiment, extra_measure)
     return Windows((INTERVAL_NS,), kinds, "observed_at", lambda event: [text_row(event)], list, results)

@@ -48,7 +48,8 @@ MAX_CATCH_UP_NS = NS_PER_DAY
 """Age of the oldest inputs that a worker without offsets goes back to."""
 MAX_RESULT_BLOCKS = 4
 """Number of blocks, about 8,800 offsets, searched for a partition's newest result."""
-MARGIN_NS, MARGIN_OFFSETS = 5 * NS_PER_MIN, 64
+MARGIN_NS = 5 * NS_PER_MIN
+MARGIN_OFFSETS = 64
 """How far before an interval such a worker starts. Only an older record shows that none of the interval is missing."""
 log = getLogger("quorum.processing")
 
@@ -92,7 +93,9 @@ class Processor:
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
         """Continue from the committed offsets; `start` applies if there are none."""
-        self._role, self._windows, self._clock = role, windows, clock
+        self._role = role
+        self._windows = windows
+        self._clock = clock
         self.next_offsets: dict[Place, int] = {}
         """Next offset to read in each partition."""
         self._seen: dict[Place, int] = {}
@@ -103,7 +106,8 @@ class Processor:
         """Time of the newest record before `_earlier`. All that were sent before it lie before `_ends`."""
         self._truncated: set[Place] = set()
         """Partitions whose beginning is lost: intervals that began before their first record are incomplete."""
-        marks, now = [state.mark for state in states.values()], clock()
+        marks = [state.mark for state in states.values()]
+        now = clock()
         windows.mark = Watermark(max(mark.finished_at for mark in marks), max(mark.complete_from for mark in marks))
         skips_old = start == "latest" and all(state.position < 0 for state in states.values())
         for place, state in states.items():
@@ -149,7 +153,9 @@ class Processor:
 
     def set_ends(self, earlier: Mapping[Place, int], ends: Mapping[Place, int]) -> Iterator[Event]:
         """Take the partitions' end offsets, now and a moment `earlier`, and yield the results of complete windows."""
-        self._earlier, self._ends, self._covered = earlier, ends, self.newest
+        self._covered = self.newest
+        self._earlier = earlier
+        self._ends = ends
         return self._emit()
 
     def process(self, place: Place, fetched: Fetched) -> Iterator[Event]:
@@ -236,7 +242,9 @@ class WindowHandler(Handler):
         async with self.turn:
             places = sorted((self._topics[topic], n) for topic, n in assigned)
             if not places or generation not in (self._generation, self._generation + 1):
-                self._processor, self._has_published = None, False  # another worker may have published more
+                # Another worker may have published more.
+                self._processor = None
+                self._has_published = False
             self._generation = generation
             if not places:
                 return {}
@@ -247,7 +255,9 @@ class WindowHandler(Handler):
 
     def _resume(self, places: list[Place]) -> Processor:
         """Continue from the offsets, or else from the newest result. Raises KafkaException, KafkaError."""
-        windows, states, start = self._windows(), self._read_states(places), self._start
+        windows = self._windows()
+        states = self._read_states(places)
+        start = self._start
         is_lost = start == "latest" and all(state.position < 0 for state in states.values())
         if is_lost and (end := max(self._result_ends(), default=0)):
             log.warning(
@@ -255,7 +265,8 @@ class WindowHandler(Handler):
                 extra={"role": self._role, "from": iso(end)},
             )
             mark = windows.mark_before(end)  # a crash may have left that moment's results half published
-            states, start = self._rewound(states, mark), "earliest"
+            states = self._rewound(states, mark)
+            start = "earliest"
         return Processor(self._role, windows, states, start, self._clock.latest)
 
     def _result_ends(self) -> Iterator[int]:

@@ -33,7 +33,8 @@ REMEMBERED_ANSWERS = 20_000
 """Number of answered requests remembered, so that one sent again is recognized."""
 MAX_VERSIONS = 20
 """Alerts about changed versions stop once a model has shown this many. A router may name another in every reply."""
-BUSY_WAIT_S, IDLE_WAIT_S = 0.01, 0.2
+BUSY_WAIT_S = 0.01
+IDLE_WAIT_S = 0.2
 DRAIN_S = 10.0
 """How long shutdown waits for calls under way, which are already paid for."""
 log = getLogger("quorum.gateway")
@@ -57,7 +58,9 @@ class Answering:
         `publish` returns once events are stored, and `on_finished` gets the id of each request whose verdict is.
         `voters` returns a book's offline voters, `outside` its other models.
         """
-        self._store, self._clock, self._on_finished = publish, clock, on_finished
+        self._store = publish
+        self._clock = clock
+        self._on_finished = on_finished
         self._alerts: SimpleQueue[AlertRaised] = SimpleQueue()
         self.accounts = {book.name: BudgetAccount(book, self._alerts.put, clock) for book in books if book.asks_outside}
         self.outside = {
@@ -130,7 +133,8 @@ class Answering:
         """Start the calls that are possible now, and publish what has been answered or has failed."""
         if found := self.searching.answers():
             self._store(found)
-        deferred, self._deferred = self._deferred, []
+        deferred = self._deferred
+        self._deferred = []
         for request in deferred:
             self._ask_outside(request)
         for account in self.accounts.values():

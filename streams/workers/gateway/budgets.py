@@ -45,7 +45,8 @@ class BudgetAccount:
         """Start closed, with nothing spent. `alert` may be called from any thread."""
         self.book = book
         self.log: CallWriter | None = None
-        self._alert, self._clock = alert, clock
+        self._alert = alert
+        self._clock = clock
         self.budget = CappedBudget(book.budget, self._on_cap_alert)
         self._retries: SimpleQueue[ModelCallStarted] = SimpleQueue()
 
@@ -76,7 +77,8 @@ class BudgetAccount:
             metrics.CAP_USED.labels(self.book.name, cap.model, cap.span).set(share)
 
     def _on_cap_alert(self, alert: CapAlert) -> None:
-        now, span_ns = self._clock(), SPAN_NS.get(alert.span, 0)
+        now = self._clock()
+        span_ns = SPAN_NS.get(alert.span, 0)
         window = alert.at // span_ns if span_ns else 0
         if span_ns and window != now // span_ns:
             return  # a past hour or day, which raised its own alert

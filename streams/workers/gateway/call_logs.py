@@ -55,7 +55,8 @@ class CallLog:
 
     def __init__(self, kafka: Kafka, partition: int, writer: str) -> None:
         """Take over the log and fence its previous writer. Raises KafkaException if the cluster fails."""
-        self._kafka, self._partition = kafka, partition
+        self._kafka = kafka
+        self._partition = partition
         self._writer = writer
         self._queue: SimpleQueue[_PendingWrite | None] = SimpleQueue()
         self.failure = ""
@@ -135,7 +136,9 @@ class CallLogs:
 
     def __init__(self, kafka: Kafka, accounts: Mapping[str, BudgetAccount], clock: Callable[[], int]) -> None:
         """`accounts` are those of all books, by name. Each gets its partition's log while this gateway has that."""
-        self._kafka, self._books, self._clock = kafka, accounts, clock
+        self._kafka = kafka
+        self._books = accounts
+        self._clock = clock
         self._writer = secrets.token_hex(8)
         self._partitions = set(map(partition_of, accounts))
         self._logs: dict[int, CallLog] = {}
@@ -237,7 +240,8 @@ class CallLogs:
             start = offset_at(self._kafka, CALLS, partition, since_ms)
         started: list[ModelCallStarted] = []
         for message in read_back(self._kafka, CALLS, partition, start):
-            call, offset = read_own(message, Event), cast("int", message.offset())
+            call = read_own(message, Event)
+            offset = cast("int", message.offset())
             if not isinstance(call, CallEvent):
                 place = f"{CALLS}/{partition}/{offset}"
                 raise KafkaError(f"{place}: not a model call, so past spending is unknown; delete this record")

@@ -38,7 +38,8 @@ class _Model:
     """Requests waiting, running and hanging for one model."""
 
     def __init__(self, voter: Voter, terms: ModelLimits) -> None:
-        self.voter, self.terms = voter, terms
+        self.voter = voter
+        self.terms = terms
         self.waiting: deque[VerdictRequested] = deque()
         self.running: set[str] = set()
         self.hanging = 0
@@ -111,7 +112,8 @@ class Asking:
         self._expire()
         for model in self._models.values():
             self._start(model)
-        ready, self._ready = self._ready, []
+        ready = self._ready
+        self._ready = []
         return ready
 
     def _accept_result(self, request: VerdictRequested, verdict: Verdict, worked: bool | None) -> None:  # noqa: FBT001
@@ -154,7 +156,8 @@ class Asking:
         """Start the calls that the model's terms allow now; fail those that they will not allow in time."""
         terms = model.terms
         while model.waiting:
-            now, request = self._clock(), model.waiting[0]
+            now = self._clock()
+            request = model.waiting[0]
             if request.id in self._open:
                 if reason := _refusal(terms, request, now):
                     del self._open[request.id]

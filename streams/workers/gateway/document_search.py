@@ -20,7 +20,8 @@ class Searching:
 
     def __init__(self, books: Sequence[Book], clock: Callable[[], int]) -> None:
         """Begin to load the models. If that fails, the first search says why."""
-        self._books, self._clock = {book.name: book for book in books if book.retrieves}, clock
+        self._books = {book.name: book for book in books if book.retrieves}
+        self._clock = clock
         self._pool = ThreadPoolExecutor(1, "documents")
         self.open: list[Future[PassagesRetrieved | None]] = []
         for book in self._books.values():

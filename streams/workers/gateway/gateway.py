@@ -100,7 +100,9 @@ class KafkaGateway(WorkerPart):
         With `rehearsal`, even an empty one, the gateway runs on the archive's time: it answers as a replay does, with
         the latency from the recording or the book. Deadlines do not apply, and no outside model is called.
         """
-        self._kafka, self._worker, self._clock = kafka, worker, clock
+        self._kafka = kafka
+        self._worker = worker
+        self._clock = clock
         self._replays = {
             book.name: ReplayGateway(book, rehearsal, voters(book)) for book in books if rehearsal is not None
         }

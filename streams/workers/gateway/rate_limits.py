@@ -18,12 +18,14 @@ CONCURRENT_CALLS = 16
 """Limit for an offline voter. For a model called over a network, the book sets the limit."""
 FAILURES_IN_A_ROW = 5
 """Number of consecutive failures that opens a circuit."""
-FAILED_SHARE, MIN_CALLS = 0.5, 20
+FAILED_SHARE = 0.5
+MIN_CALLS = 20
 """Share of failed calls in the window that opens a circuit, and the minimum number of calls for it to count."""
 WINDOW_NS = NS_PER_MIN
 OPEN_NS = 30 * NS_PER_S
 """How long an open circuit blocks every call before it allows a trial call."""
-UNUSABLE_IN_A_ROW, UNUSABLE_OPEN_NS = 20, 60 * NS_PER_MIN
+UNUSABLE_IN_A_ROW = 20
+UNUSABLE_OPEN_NS = 60 * NS_PER_MIN
 """Number of consecutive refusals and invalid answers that pause one model, and for how long: each was paid for."""
 
 
@@ -108,11 +110,14 @@ class Circuit:
             self._open(now, f"{failed} of {len(self._results)} calls in {WINDOW_NS // NS_PER_S} s failed")
 
     def _open(self, now: int, reason: str) -> None:
-        self._opened_at, self.reason = now, reason
+        self._opened_at = now
+        self.reason = reason
 
     def _close(self, now: int) -> None:
         self.closed_at = now
-        self._opened_at, self.reason, self._consecutive_failures = 0, "", 0
+        self._opened_at = 0
+        self.reason = ""
+        self._consecutive_failures = 0
         self._results.clear()
 
 

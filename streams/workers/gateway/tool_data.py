@@ -43,4 +43,5 @@ class _Reader:
         for decision in self._decisions:
             known.derived(decision)
         known.forget(request.observed_at - known.reach_ns - NS_PER_DAY)  # earlier questions may still be open
-        self._decisions, self._read_for = [], request.seq
+        self._decisions = []
+        self._read_for = request.seq

@@ -66,8 +66,11 @@ class Archiver(WorkerPart):
         worker: str = "",
     ) -> None:
         """`topics` defaults to all topics; `worker` is a stable name that keeps its partitions over a restart."""
-        self._kafka, self._store, self._health = kafka, store, health
-        self._worker, self._every_s = worker, every_s
+        self._kafka = kafka
+        self._store = store
+        self._health = health
+        self._worker = worker
+        self._every_s = every_s
         self._topics = {kafka.name(name): name for name in topics or PARTITIONS_OF}
         self._archivers: dict[Place, PartitionArchiver] = {}
         self._held_bytes = 0
@@ -238,7 +241,8 @@ class Archiver(WorkerPart):
         archiver = self._archivers[place]
         self._held_bytes -= archiver.held_bytes
         fresh = self._archivers[place] = PartitionArchiver(archiver.topic, archiver.partition)
-        fresh.oldest_ms, fresh.has_failed = archiver.oldest_ms, True
+        fresh.oldest_ms = archiver.oldest_ms
+        fresh.has_failed = True
         fresh.retry_at = time.monotonic() + self._health.restarting(archiver.name, str(error))
         log.warning("partition not archived", extra={"part": archiver.name, "error": str(error)})
 
@@ -285,9 +289,11 @@ def fields_of(messages: Sequence[Message], expected: int) -> Fields:
     offsets = cast("list[int]", [*map(Message.offset, messages)])
     if not all(map(lt, [expected - 1, *offsets], offsets)):
         rises = [*map(lt, accumulate([expected - 1, *offsets], max), offsets)]
-        messages, offsets = [*compress(messages, rises)], [*compress(offsets, rises)]
+        messages = [*compress(messages, rises)]
+        offsets = [*compress(offsets, rises)]
     stamps = [*chain.from_iterable(map(Message.timestamp, messages))]
-    keys, values = [*map(Message.key, messages)], [*map(Message.value, messages)]
+    keys = [*map(Message.key, messages)]
+    values = [*map(Message.value, messages)]
     if None in values and any(fillers := [*map(is_filler, keys, values)]):
         return fields_of([*compress(messages, map(not_, fillers))], expected)
     return Fields(offsets, stamps[1::2], stamps[::2], keys, all_packed(headers_in(messages)), values)

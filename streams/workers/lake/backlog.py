@@ -36,7 +36,9 @@ def backlogs(kafka: Kafka, store: Store, chains: Sequence[Partition]) -> list[Ba
     bounds = bounds_of(kafka, current_places(kafka, sorted(PARTITIONS_OF.keys() & {chain.topic for chain in chains})))
 
     def compare(place: Place) -> Backlog | None:
-        (low, high), chain, name = bounds[place], archived.get(place), "{}/{}".format(*place)
+        low, high = bounds[place]
+        chain = archived.get(place)
+        name = "{}/{}".format(*place)
         end = chain.links[-1].manifest.next if chain else low
         if low > end:
             return Backlog(name, obstacle="Kafka has deleted records before they were archived")

@@ -86,7 +86,8 @@ def _complete(kafka: Kafka, n: int, books: Mapping[str, Book], progress: Callabl
     low, high = bounds_of(kafka, [(FILLS, n)])[FILLS, n]
     if low:
         raise DivergedError(f"`{FILLS}` has lost its first records, and nothing can be written before the others")
-    present, read = _present(kafka, n, books), newest_position(kafka, n).fills_read(n)
+    present = _present(kafka, n, books)
+    read = newest_position(kafka, n).fills_read(n)
     oldest = next(filter(None, map(position_of, read_back(kafka, JOURNAL, n, 0))), None)
     if oldest is None or (journal_low and (oldest.fills_read(n) > high or _lacks_landmark(oldest, books, present))):
         raise DivergedError(f"the journal does not reach back to the end of `{FILLS}`")
@@ -127,7 +128,10 @@ def _find_lost(journaled: Iterable[_Journaled], present: _Ids) -> list[_Journale
     No executor starts while a landmark is missing. Events after a loss are therefore from one that has outlived it,
     and they continue the history.
     """
-    seen, lost, lacking, is_in_order = set[tuple[str, str]](), list[_Journaled](), set[str](), True
+    seen = set[tuple[str, str]]()
+    lost = list[_Journaled]()
+    lacking = set[str]()
+    is_in_order = True
     for each in journaled:
         if (name := (each.event.book, each.event.id)) in seen:
             continue

@@ -41,7 +41,8 @@ from quorum.streams.workers.sequencer.intake import ADDRESSED
 
 OnProgress = Callable[[str, int, int], None]
 """Receives the name of a step, the amount done and the total."""
-CHECKING, READING = "checking the lake's files", "reading the lake"
+CHECKING = "checking the lake's files"
+READING = "reading the lake"
 _CHECKED = JOURNAL, *DERIVED_TOPICS, PROGRESS, DEAD_LETTERS, *ADDRESSED
 _READ = *FileLog.topics, DEAD_LETTERS
 """The topics whose rows count for the progress."""
@@ -79,7 +80,10 @@ class LakeLog(BookLog):
     """What this kind of lake cannot show, or is not read for a book."""
 
     def __init__(self, store: Store, book: str, on_progress: OnProgress) -> None:
-        self.where, self.book, self._store, self._on_progress = store.where, book, store, on_progress
+        self.where = store.where
+        self.book = book
+        self._store = store
+        self._on_progress = on_progress
         self.files = 0
         """Number of files that match their manifests."""
         self.skipped: Counter[str] = Counter()
@@ -106,7 +110,8 @@ class LakeLog(BookLog):
     def _decoded(self, topic: str, book: str, values: Iterable[bytes | None]) -> Iterator[Event]:
         for value in filter(None, values):
             try:
-                check_bounds(event := decode_own(value))
+                event = decode_own(value)
+                check_bounds(event)
             except (*UNREADABLE, RefusedError):
                 self.skipped[topic] += 1
                 continue
@@ -172,7 +177,8 @@ class ClusterLake(LakeLog):
 
     def lacking_inputs(self) -> Iterator[Lacking]:
         for name, topics in _ORIGINS.items():
-            lacking, newest = dict(self._journaled[name]), Point()
+            lacking = dict(self._journaled[name])
+            newest = Point()
             batches = (batch for chain in self._of(*topics) for batch in records_in(self._store, chain))
             for record in (record for batch in batches for record in batch):
                 with suppress(RefusedError):  # the sequencer has refused it too
@@ -271,7 +277,9 @@ class EmbeddedLake(LakeLog):
         return sorted(rows)
 
     def _chain(self) -> Iterator[parts.PartManifest]:
-        first, previous, previous_key = 1, "", ""
+        first = 1
+        previous = ""
+        previous_key = ""
         for key in [each.key for each in self._store.list(f"{parts.MANIFESTS}/") if each.key.endswith(".json")]:
             data = self._store.get(key) or b""
             try:
@@ -284,7 +292,9 @@ class EmbeddedLake(LakeLog):
                 self._fail(f"{key} was changed")
             if manifest.previous != previous:
                 self._fail(f"{previous_key or key} was changed")
-            first, previous, previous_key = manifest.next, digest_of(data), key
+            first = manifest.next
+            previous = digest_of(data)
+            previous_key = key
             yield manifest
 
     def _check_newest(self, manifest: parts.PartManifest) -> None:

@@ -62,7 +62,8 @@ def _skip_old_questions(kafka: Kafka) -> None:
     starts = {place: high for place, (_, high) in bounds_of(kafka, places_of([REQUESTS])).items() if high}
     if not starts:
         return
-    (group,), refusals = GROUPS["gateway"], list[str]()
+    (group,) = GROUPS["gateway"]
+    refusals = list[str]()
     with Reader(kafka, group=group) as reader:
         starts |= reader.offsets_at(dict.fromkeys(starts, (time.time_ns() - OPEN_NS) // NS_PER_MS))
         offsets = [TopicPartition(kafka.name(topic), n, at) for (topic, n), at in starts.items()]

@@ -86,7 +86,8 @@ def restore(
     chains = _verified(store, topics)
     _abort_transactions(kafka)
     create_topics(kafka)
-    places, restored = [(chain.topic, chain.partition) for chain in chains], set(topics or PARTITIONS_OF)
+    places = [(chain.topic, chain.partition) for chain in chains]
+    restored = set(topics or PARTITIONS_OF)
     add_partitions(kafka, places)
     bounds = bounds_of(kafka, places)
     ranges = [bounds[place] for place in places]

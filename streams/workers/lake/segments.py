@@ -49,7 +49,8 @@ class PartitionArchiver:
     """One partition and its buffered records. Only the archiver's own thread changes it."""
 
     def __init__(self, topic: str, partition: int) -> None:
-        self.topic, self.partition = topic, partition
+        self.topic = topic
+        self.partition = partition
         self.position: ArchiveOffset | None = None
         """None while it is looked up."""
         self._tables: list[pa.Table] = []
@@ -95,7 +96,8 @@ class PartitionArchiver:
         size = RECORD_BYTES * len(offsets) + self._loose.extend(records)
         if self._loose.rows >= LOOSE_ROWS:
             self._move_loose()
-        self.rows, self.reached = self.rows + len(offsets), offsets[-1] + 1
+        self.rows = self.rows + len(offsets)
+        self.reached = offsets[-1] + 1
         self.held_bytes += size
         return size
 
@@ -104,7 +106,8 @@ class PartitionArchiver:
         table = self._table()
         dropped = _before(table, end)
         left = table.slice(len(dropped))
-        self._tables, self.rows = [left] if len(left) else [], len(left)
+        self._tables = [left] if len(left) else []
+        self.rows = len(left)
         self.oldest_ms = left["timestamp_ms"][0].as_py() if len(left) else None
         freed = RECORD_BYTES * len(dropped) + int(_sizes(dropped).sum())
         self.held_bytes -= freed
@@ -168,7 +171,8 @@ def locate(
 
 def check_history(kafka: Kafka, chain: ManifestChain, topic: str, partition: int) -> None:
     """Raise StoreError unless Kafka has the lake's last records."""
-    if not has_records(kafka, topic, partition, last := chain.newest_records(COMPARED_ROWS)):
+    last = chain.newest_records(COMPARED_ROWS)
+    if not has_records(kafka, topic, partition, last):
         raise StoreError(
             f"{topic}/{partition}: Kafka has other records than the lake up to offset {last[-1].offset:,}: it was "
             "recreated or truncated, and has grown since; keep this lake, and see docs/runbook/lost-topic.md"

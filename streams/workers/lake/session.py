@@ -53,7 +53,8 @@ class ExportedSession(NamedTuple):
 
     def qualify(self, audited: Audited) -> Audited:
         """Return the audit's result, extended by which of the lake's files were checked and what was left out."""
-        lake, extent = self.lake, self.extent
+        lake = self.lake
+        extent = self.extent
         files = f"{lake.files:,} files of the lake with the log of {lake.book}, against their chained manifests"
         skipped = (
             f"records on `{topic}` that are not Quorum's, and were skipped: {n:,}" for topic, n in lake.skipped.items()
@@ -107,7 +108,9 @@ def read_session(where: str, book: str, out: Path) -> ExportedSession:
     with staged_progress() as show, TemporaryDirectory(prefix="quorum-lake-") as scratch:
         lake = open_lake(where, book, show)
         whole, _ = copy_log(lake, lake.book, Path(scratch), NEVER)
-        run, entries, progress = RunDir(Path(scratch)), whole.journal_entries, lake.newest_progress()
+        run = RunDir(Path(scratch))
+        entries = whole.journal_entries
+        progress = lake.newest_progress()
         extent = extent_of(run, lake.book, entries, progress, lambda seq: show("finding its end", seq, entries))
         extent = extent._replace(rest="; ".join(filter(None, (extent.rest, lake.unfinished))))
         if not extent.last.seq:
@@ -129,7 +132,8 @@ def measure(session: ExportedSession, folder: Path) -> None:
     versions = [book_of(change.settings) for change in run.events(BOOKS, BookChanged)]
     instruments = {each.id: each for version in versions for each in version.instruments}
     book = replace(run.book(), instruments=tuple(instruments.values()))
-    prices, rows = PriceSampler(book, report=True), 0
+    prices = PriceSampler(book, report=True)
+    rows = 0
     market = (event for event in run.events(JOURNAL, *MARKET_EVENTS) if event.key in instruments)
     while batch := list(islice(market, BATCH_ROWS)):
         rows += len(batch)

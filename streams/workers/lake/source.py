@@ -49,7 +49,8 @@ def open_source(source: str, book: str = "", *, measured: bool = True) -> Iterat
     from quorum.streams.workers.lake.session import measure, read_session  # noqa: PLC0415 - a server starts without Arrow
 
     with TemporaryDirectory(prefix="quorum-session-") as scratch:
-        session = read_session(source, book, unnamed := Path(scratch, ".run"))
+        unnamed = Path(scratch, ".run")
+        session = read_session(source, book, unnamed)
         folder = unnamed.rename(Path(scratch, session.lake.book))  # pages call a run by its folder's name
         try:
             if measured:

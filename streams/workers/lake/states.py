@@ -54,7 +54,8 @@ If the lake has all of a book's events for this long, it is assumed to have the 
 """
 STRETCH_NS = 5 * NS_PER_MIN
 """Minimum time that is checked at once. Each stretch costs several connections and downloads."""
-KEPT_NS, MIN_KEPT = NS_PER_HOUR, 3
+KEPT_NS = NS_PER_HOUR
+MIN_KEPT = 3
 """Which snapshots are restored: those up to `KEPT_NS` older than the newest usable one, and `MIN_KEPT` at least."""
 E = TypeVar("E", bound=Event)
 
@@ -82,7 +83,9 @@ class StateChoice:
         self, kafka: Kafka, store: Store, chains: Sequence[Partition], topics: Collection[str], partition: int
     ) -> None:
         """`topics` are being restored from `chains`, even those that have none. All others count as complete."""
-        self._kafka, self._store, self._topics = kafka, store, topics
+        self._kafka = kafka
+        self._store = store
+        self._topics = topics
         self._chains = {x.topic: x for x in chains if x.partition == (partition if PARTITIONS_OF[x.topic] > 1 else 0)}
         self._journaled = newest_position(kafka, partition).seqs if partition < PARTITIONS else {}
         self._states, self._left_out = cache(self._read_states), cache(self._find_left_out)
@@ -138,17 +141,21 @@ class StateChoice:
         complete = until = self._journaled[book]
         whole_until = 0
         for host, offset in self._starts(book):
-            seq, at = host.seq, host.now
+            seq = host.seq
+            at = host.now
             if missing := self._first_missing(host, offset, until):
-                complete, whole_until = missing.seq - 1, missing.observed_at
-            until, whole_until = seq, whole_until or host.now
+                complete = missing.seq - 1
+                whole_until = missing.observed_at
+            until = seq
+            whole_until = whole_until or host.now
             if whole_until - at >= CHECKED_NS:
                 break
         return complete
 
     def _starts(self, book: str) -> Iterator[tuple[BookHost, int]]:
         """Yield a book at ever earlier states, with their journal offsets, as far back as this software has decided."""
-        software, before = this_software(), NEVER
+        software = this_software()
+        before = NEVER
         for state in reversed(self._states(SNAPSHOTS)):
             is_near = state.at > before and not state.key.endswith(UPGRADE)
             if state.book != book or state.seq > self._journaled[book] or is_near:
@@ -166,7 +173,8 @@ class StateChoice:
 
     def _first_missing(self, host: BookHost, offset: int, until: int) -> Event | None:
         """Feed a book up to the entry `until`, and return its first event that the lake lacks."""
-        since, emitted = host.now, list[Event]()
+        since = host.now
+        emitted = list[Event]()
         for entries in read_journal(self._kafka, host.name, offset):
             emitted += (each for each in host.feed(entries) if each is not host.failure)
             if host.seq >= until or host.failure:
@@ -190,7 +198,8 @@ class StateChoice:
         for batch in records_in(self._store, self._chains[topic], start, end) if topic in self._chains else ():
             for record in batch:
                 with suppress(*UNREADABLE):
-                    if isinstance(event := decode_own(record.value or b""), kind):
+                    event = decode_own(record.value or b"")
+                    if isinstance(event, kind):
                         yield record, event
 
     def _read_states(self, topic: str) -> list[_State]:

@@ -53,7 +53,8 @@ def runs(records: Sequence[KafkaRecord], first: int, end: int) -> Iterator[Offse
         while missing:
             part = missing if missing <= MAX_FILLERS + 1 else MAX_FILLERS  # never leaves a single offset
             yield OffsetRun(records[lo:hi], part)
-            lo, missing = hi, missing - part
+            lo = hi
+            missing = missing - part
     if lo < len(records):
         yield OffsetRun(records[lo:], 0)
 
@@ -68,7 +69,8 @@ def transactions(found: Iterator[OffsetRun], max_gaps: int) -> Iterator[list[Off
     for run in found:
         if group and (len(group) == max_gaps or missing >= MAX_FILLERS or not run.missing):
             yield group
-            group, missing = [], 0
+            group = []
+            missing = 0
         group.append(run)
         missing += run.missing
     if group:
@@ -82,7 +84,9 @@ class Writer:
     """
 
     def __init__(self, kafka: Kafka, topic: str, partition: int, at: int) -> None:
-        self._kafka, self._topic, self._partition = kafka, topic, partition
+        self._kafka = kafka
+        self._topic = topic
+        self._partition = partition
         self._name = kafka.name(topic)
         self._plain = self._producer(queue_buffering_max_messages=1_000_000)
         self._ends = Reader(kafka, group="restore", isolation_level="read_uncommitted")
@@ -160,7 +164,9 @@ class Writer:
 
     def _send(self, producer: Producer, records: Iterable[KafkaRecord]) -> None:
         """Write records and wait until the broker has them, so that another producer's come after them."""
-        produce, name, partition = producer.produce, self._name, self._partition
+        produce = producer.produce
+        name = self._name
+        partition = self._partition
         for record in records:
             at_ms = self._last_ms = self._last_ms if record is _FILLER else max(0, record.timestamp_ms)
             headers = unpacked(record.headers)

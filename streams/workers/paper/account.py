@@ -102,7 +102,9 @@ class PaperBook:
 
         The orders of a live book with accounts are only counted: a real venue fills them.
         """
-        self.name, self._is_live, self._is_real = name, is_live, False
+        self.name = name
+        self._is_live = is_live
+        self._is_real = False
         self._exchange: SimulatedExchange | None = None
         self._settings = ""
         if book is not None:
@@ -141,10 +143,12 @@ class PaperBook:
 
     def _apply_settings(self, book: Book) -> None:
         """Switch to these settings, keeping the exchange's state."""
-        before, self._exchange = self._exchange, SimulatedExchange(book)
+        before = self._exchange
+        self._exchange = SimulatedExchange(book)
         if before is not None:
             self._exchange.restore(before.snapshot())
-        self._settings, self._is_real = settings_of(book), self._is_live and bool(book.accounts)
+        self._settings = settings_of(book)
+        self._is_real = self._is_live and bool(book.accounts)
         self._instruments = tuple(instrument.id for instrument in book.instruments)
 
     @property
@@ -184,7 +188,8 @@ class PaperBook:
     def update_progress(self, processed: JournalProcessed | BookHost) -> None:
         """Note the last journal record that the desk has processed, and its order count. Older reports are ignored."""
         if processed.seq > self._desk_seq:
-            self._desk_seq, self._desk_orders = processed.seq, processed.orders
+            self._desk_seq = processed.seq
+            self._desk_orders = processed.orders
 
     def advance_exchange(self, now: int, row: Event | None) -> None:
         """Advance the simulated exchange to `now`, in ns. If `row` is given, process that market event instead.
@@ -276,7 +281,8 @@ class PaperBook:
                 self._rows.append(entry)
             else:
                 self._follow_entry(entry)
-            self.seq, self.now = entry.seq, entry.observed_at
+            self.seq = entry.seq
+            self.now = entry.observed_at
             if entry.seq in orders:
                 self._process_rows()
                 self._execute(orders.pop(entry.seq))
@@ -317,12 +323,15 @@ class PaperBook:
 
     def _process_rows(self) -> None:
         """Show the exchange the market events that it has not seen, and emit the answers that fall due in between."""
-        rows, self._rows = self._relevant_rows(self._rows) if self._rows else [], []
+        rows = self._relevant_rows(self._rows) if self._rows else []
+        self._rows = []
         if not rows:
             return
-        exchange, frame = self.exchange, Frame.of_events(rows, self._instruments)
+        exchange = self.exchange
+        frame = Frame.of_events(rows, self._instruments)
         times = frame.observed_at
-        lo, n = 0, len(rows)
+        lo = 0
+        n = len(rows)
         while lo < n:
             self._emit_due(int(times[lo]))
             end = n if exchange.due > times[-1] else int(times.searchsorted(exchange.due, "left"))
@@ -340,7 +349,8 @@ class PaperBook:
         It also keeps which kind of row fills orders. A quote resets both, and of consecutive trades the first and the
         last decide. No order arrives while these rows are processed.
         """
-        with_orders, instruments = self.exchange.asked, self._instruments
+        with_orders = self.exchange.asked
+        instruments = self._instruments
         relevant = [row for row in rows if row.key in with_orders]
         quotes: dict[str, Event] = {}
         since_quote: dict[str, list[Event]] = {}
@@ -493,14 +503,18 @@ class PaperBook:
         self._exchange = None
         self._apply_settings(book)
         self._exchange = exchange
-        self.seq, self.now, self.orders = saved.seq, saved.observed_at, state.orders
-        self._desk_seq, self._desk_orders = state.desk_seq, state.desk_orders
+        self.seq = saved.seq
+        self.now = saved.observed_at
+        self.orders = state.orders
+        self._desk_seq = state.desk_seq
+        self._desk_orders = state.desk_orders
         held = cast("Iterable[Answer]", map(decode_own, state.held))
         self._pending_answers = [(answer.observed_at, number, answer) for number, answer in enumerate(held)]
         self._answer_count = len(state.held)
         self.unbooked = state.unbooked or {each.id: _checksum(each) for _, _, each in self._pending_answers}
         self._knows_unbooked = state.knows_unbooked
-        self._produced, self._ended = set(state.produced), set(state.ended)
+        self._produced = set(state.produced)
+        self._ended = set(state.ended)
         self.offsets = state.offsets
         self._commanded_at = state.commanded_at
         return True
@@ -514,8 +528,11 @@ class PaperBook:
         if desk is None or host.failure is not None:
             raise KafkaError(f"book {self.name}: its account cannot be rebuilt while the book is stopped")
         self._apply_settings(desk.book)
-        self.seq, self.now, self.orders = host.seq, host.now, host.orders
-        self._desk_seq, self._desk_orders = host.seq, host.orders
+        self.seq = host.seq
+        self.now = host.now
+        self.orders = host.orders
+        self._desk_seq = host.seq
+        self._desk_orders = host.orders
         if not self._is_real:
             snapshot, canceled = exchange_of(desk, orders, now)
             self.exchange.restore(snapshot)

@@ -81,7 +81,9 @@ class PaperExecutor(WorkerPart):
 
         `clock`, in ns, decides when an answer is due.
         """
-        self._kafka, self._partition, self._clock = kafka, partition, clock
+        self._kafka = kafka
+        self._partition = partition
+        self._clock = clock
         self._snapshot_every_s = snapshot_every_s
         self._preset_books = {book.name: book for book in books if partition_of(book.name) == partition}
         self.books = {name: PaperBook(name, book) for name, book in self._preset_books.items()}
@@ -170,7 +172,9 @@ class PaperExecutor(WorkerPart):
 
     def _diverged(self) -> list[str]:
         """Return the books whose state, or the desk's progress since, reflects entries that the journal lacks."""
-        kafka, partition, start = self._kafka, self._partition, self._first_needed()
+        kafka = self._kafka
+        partition = self._partition
+        start = self._first_needed()
         reported: set[tuple[str, int, int]] = set()
         for message in read_back(kafka, PROGRESS, partition, start.progress) if self.books else ():
             progress = read_own(message, JournalProcessed)
@@ -188,7 +192,8 @@ class PaperExecutor(WorkerPart):
 
     def _rebuild(self, names: Sequence[str]) -> Turns:
         """Replace accounts by what their books hold at the end of the journal, once that contains all fills."""
-        kafka, partition = self._kafka, self._partition
+        kafka = self._kafka
+        partition = self._partition
         log.warning("topics were restored; accounts are rebuilt once the journal has all fills", extra={"books": names})
         while self._has_unjournaled_fills():
             yield JOURNAL_POLL_S
@@ -259,7 +264,8 @@ class PaperExecutor(WorkerPart):
             self._save()
 
     def _process(self, message: Message) -> None:
-        topic, offset = self._topics[cast("str", message.topic())], cast("int", message.offset())
+        topic = self._topics[cast("str", message.topic())]
+        offset = cast("int", message.offset())
         self._next_offsets[topic] = offset + 1
         for event in _events(topic, message):
             book = self._book_of(event, topic)
@@ -312,7 +318,8 @@ class PaperExecutor(WorkerPart):
         self, topic: str, is_waiting: Callable[[PaperBook], bool], derive: Callable[[PaperBook, int], None]
     ) -> None:
         """Derive the records that books wait for, once their topic has been silent for `LOST_AFTER_S`."""
-        waiting, offset = list(filter(is_waiting, self.books.values())), self._next_offsets[topic]
+        waiting = list(filter(is_waiting, self.books.values()))
+        offset = self._next_offsets[topic]
         awaited, since = self._awaited.get(topic, (None, 0.0))
         if waiting and offset == awaited:
             if time.monotonic() - since < LOST_AFTER_S:
@@ -358,7 +365,8 @@ class PaperExecutor(WorkerPart):
 
     def _derive(self, book: PaperBook) -> Iterator[Event]:
         """Return the events that the journal leads to, from at or before the first entry not yet processed."""
-        name, host = book.name, BookHost(book.name, self._preset_books.get(book.name))
+        name = book.name
+        host = BookHost(book.name, self._preset_books.get(book.name))
         at = book.resume_offsets(self._current_offsets()).journal
         return self._events_from(host, restore(self._kafka, self._partition, {name: host}, at)[name])
 
@@ -412,7 +420,8 @@ class PaperExecutor(WorkerPart):
 
     def _write(self, topic: str, events: Sequence[Event]) -> None:
         """Write events in one transaction, which fails if another executor has taken over."""
-        name, report = self._kafka.name(topic), self._on_fill if topic == PAPER_FILLS else None
+        name = self._kafka.name(topic)
+        report = self._on_fill if topic == PAPER_FILLS else None
         with transaction(self._producer) as producer:
             for event in events:
                 produce(producer, name, event, self._partition, on_delivery=report)

@@ -37,15 +37,19 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
     by id, including any that the desk does not know because their journal records were lost. `now`, in ns, makes new
     ids differ from all that were used before.
     """
-    book, accounts = desk.book, desk.accounts
+    book = desk.book
+    accounts = desk.accounts
     state = empty_state(list(desk.instrument_ids))
     ended = [id for each in desk.listed for id in (*each.orders.ended, *each.orders.lots)]
     state.net_outflow, state.known = subtract(book.cash, accounts.cash), dict.fromkeys([*ended, *orders_in(desk)])
     state.foreign_cash = {currency: each.cash for currency, each in accounts.balances.items()}
     state.seen = columns_of([Seen(last_price=each.market.price) for each in desk.listed])
     for holding, held in zip(desk.listed, state.held, strict=True):
-        position, lots = holding.position, holding.orders.lots
-        held.quantity, held.cost, held.last_fill = position.quantity, position.cost, f"{book.name}/{holding.name}/{now}"
+        position = holding.position
+        lots = holding.orders.lots
+        held.quantity = position.quantity
+        held.cost = position.cost
+        held.last_fill = f"{book.name}/{holding.name}/{now}"
         held.lots = {
             id: SimulatedLot(holding.entry_price(), lot.held) for id, lot in lots.items() if lot.held and held.quantity
         }

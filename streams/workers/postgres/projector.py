@@ -40,7 +40,10 @@ class Following(WorkerPart):
     """Copies new events from Kafka to PostgreSQL continuously."""
 
     def __init__(self, dsn: str, kafka: Kafka, health: Health, *, allow_gaps: bool) -> None:
-        self._dsn, self._kafka, self._health, self._allow_gaps = dsn, kafka, health, allow_gaps
+        self._dsn = dsn
+        self._kafka = kafka
+        self._health = health
+        self._allow_gaps = allow_gaps
 
     def turns(self) -> Turns:
         with connect(self._dsn) as connection:
@@ -68,7 +71,8 @@ class Projector:
 
     def __init__(self, connection: psycopg.Connection, kafka: Kafka, *, allow_gaps: bool = False) -> None:
         """`allow_gaps`: continue even if Kafka has deleted records that the tables lack."""
-        self._kafka, self._allow_gaps = kafka, allow_gaps
+        self._kafka = kafka
+        self._allow_gaps = allow_gaps
         bounds_of(kafka, ALL_PARTITIONS)  # raises a readable error if the cluster cannot be used
         self._origin = _topic_ids(kafka)
         self.tables = Tables(connection, f"live:{kafka.namespace}".rstrip(":"), self._origin)
@@ -126,7 +130,9 @@ class Projector:
         events: list[Event] = []
         with self.tables.transaction():
             for message in records:
-                topic, number, offset = reader.topic_of(message), message.partition(), message.offset()
+                topic = reader.topic_of(message)
+                number = message.partition()
+                offset = message.offset()
                 if message.value():
                     entries = [each for each in events_of(message, topic) if each.book and each.seq]
                     if not entries:
@@ -138,6 +144,7 @@ class Projector:
 
 def _topic_ids(kafka: Kafka) -> str:
     """Return the ids of the projected topics. A topic that is created again has a new id, and other offsets."""
-    cluster, names = Cluster(kafka), [kafka.name(topic) for topic in PROJECTED_TOPICS]
+    cluster = Cluster(kafka)
+    names = [kafka.name(topic) for topic in PROJECTED_TOPICS]
     answers = cluster.admin.describe_topics(TopicCollection(names), request_timeout=REQUEST_TIMEOUT_S)
     return " ".join(str(answers[name].result().topic_id) for name in names)

@@ -79,7 +79,9 @@ class Tables:
 
     def __init__(self, connection: psycopg.Connection, source: str, origin: str) -> None:
         """`origin` identifies the log behind the source, so that rows of two logs never mix."""
-        self._connection, self.source, self._origin = connection, source, origin
+        self._connection = connection
+        self.source = source
+        self._origin = origin
 
     @contextmanager
     def transaction(self, *, replace: bool = False) -> Iterator[None]:

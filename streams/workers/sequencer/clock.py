@@ -16,7 +16,8 @@ from quorum.streams.supervisor.monitoring import metrics
 
 JUMP_NS = NS_PER_S // 2
 """Largest difference in ns that is not a jump. Clocks synchronized by a time server differ by milliseconds."""
-MIN_JUMP_AGE_NS, MAX_JUMP_AGE_NS = 150 * NS_PER_S, 3_600 * NS_PER_S
+MIN_JUMP_AGE_NS = 150 * NS_PER_S
+MAX_JUMP_AGE_NS = 3_600 * NS_PER_S
 """Minimum and maximum time in ns that a jump must last to be followed. In between, it is a tenth of the jump's size.
 
 After following a wrong jump forward, the clock runs at half speed for twice the jump's size. Time servers are polled
@@ -41,8 +42,10 @@ class SteadyClock:
 
     def __init__(self, wall: Callable[[], int] = time.time_ns, uptime: Callable[[], int] = _uptime_ns) -> None:
         """Start at the wall clock's time, which may be wrong."""
-        self._wall, self._uptime = wall, uptime
-        self._now, self._at = wall(), uptime()
+        self._wall = wall
+        self._uptime = uptime
+        self._now = wall()
+        self._at = uptime()
         self._reading = self._now, self._at
         """The last complete result, with its uptime."""
         self._latest = self._now
@@ -65,8 +68,10 @@ class SteadyClock:
             self._lock.release()
 
     def _advance(self) -> None:
-        at, jump_before = self._uptime(), self._jump_ns
-        elapsed, self._at = at - self._at, at
+        at = self._uptime()
+        jump_before = self._jump_ns
+        elapsed = at - self._at
+        self._at = at
         self._now += elapsed
         self._latest += elapsed
         ahead = self._wall() - self._now
@@ -133,7 +138,9 @@ class JournalClock:
 
     def __init__(self, clock: Callable[[], int], last: int) -> None:
         """`last` is the time of the journal's newest entry, in ns."""
-        self._clock, self._last, self._seen = clock, last, clock()
+        self._clock = clock
+        self._last = last
+        self._seen = clock()
         self.is_ahead = last > self._seen + JUMP_NS
         """Whether the journal is still ahead of the clock, so that the true time is unknown."""
         if self.is_ahead:
@@ -145,7 +152,8 @@ class JournalClock:
     def __call__(self) -> int:
         """Return the time in ns."""
         now = self._clock()
-        passed, self._seen = now - self._seen, now
+        passed = now - self._seen
+        self._seen = now
         self._last = max(now, self._last + min(passed, NS_PER_S) // 2)
         self.is_ahead = self._last > now + JUMP_NS
         return self._last

@@ -44,7 +44,8 @@ def deletion_alert(topic: str, book: str, now: int) -> AlertRaised:
 
     It is dated `now`, in ns. A `deletion_halt` causes an alert too, but that one is dated before the outage.
     """
-    severity, text = "critical" if topic in _REMEDIES else "warning", f"{_problem(topic)}. {_advice(topic)}"
+    severity = "critical" if topic in _REMEDIES else "warning"
+    text = f"{_problem(topic)}. {_advice(topic)}"
     return derived_event(AlertRaised, book, f"deleted-{topic}", now, book=book, at=now, severity=severity, text=text)
 
 

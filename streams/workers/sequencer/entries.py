@@ -85,7 +85,8 @@ class JournalNumbering:
 
     def _append_backlog(self, event: Event, book: str, now: int, entries: list[Event], *, is_old_price: bool) -> None:
         """Append a `BacklogFound`, unless the last one covers the event or the event changes settings."""
-        last, until = self.last.get(book, 0), self._backlog_until.get(book, 0)
+        last = self.last.get(book, 0)
+        until = self._backlog_until.get(book, 0)
         at = max(last, event.observed_at)
         is_behind = now - (max(last, until) or event.observed_at) > BEHIND_NS
         if at < until or not (is_behind or is_old_price) or type(event) is BookChangeRequested:

@@ -85,7 +85,8 @@ class InputPartitions:
         was added since. The caller has to save `position`. Choosing it again after a restart would skip the records in
         between, because the end of the topic has moved. It lies beyond `offsets` where records have been deleted.
         """
-        self._kafka, self._clock = kafka, clock
+        self._kafka = kafka
+        self._clock = clock
         self.places = current_places(kafka, (topic.name for topic in topics))
         self._sources: dict[tuple[str, int], _Source] = {}
         self._incomplete: list[_Source] = []
@@ -97,7 +98,8 @@ class InputPartitions:
         saved = {(topic, int(n)): at for topic, each in offsets.items() for n, at in each.items()}
         bounds = bounds_of(kafka, self.places, reached=saved)
         for topic, n in self.places:
-            (low, high), at = bounds[topic, n], saved.get((topic, n))
+            low, high = bounds[topic, n]
+            at = saved.get((topic, n))
             if at is None:
                 at = high if start == "latest" and topic != CONTROL and not offsets.get(topic) else low
             elif at > high:
@@ -176,7 +178,8 @@ class InputPartitions:
         return bisect_right(self._held, min(source.latest for source in self._incomplete), key=_time)
 
     def _pop(self, count: int) -> list[tuple[RawRecord, RecordHead]]:
-        popped, self._held = self._held[:count], self._held[count:]
+        popped = self._held[:count]
+        self._held = self._held[count:]
         if not self._held:
             for source in self._sources.values():
                 source.held_bytes = 0
@@ -231,9 +234,12 @@ class InputPartitions:
 
     def _add(self, messages: Sequence[Any]) -> None:
         """Hold the records, each with the time by which it is merged."""
-        sources, hold, sought = self._sources, self._held.append, set[int]()
+        sources = self._sources
+        hold = self._held.append
+        sought = set[int]()
         for message in messages:
-            source, offset = sources[message.topic(), message.partition()], message.offset()
+            source = sources[message.topic(), message.partition()]
+            offset = message.offset()
             if sought and id(source) in sought:
                 continue
             if (error := message.error()) is not None:
@@ -251,7 +257,8 @@ class InputPartitions:
             source.read = source.after_record = offset + 1
             if source.topic in (FILLS, TARGETS) and is_already_journaled(message):
                 continue
-            value, written_ms = message.value(), message.timestamp()[1]
+            value = message.value()
+            written_ms = message.timestamp()[1]
             head = head_of(value)
             at = head.observed_at
             if at > source.latest:

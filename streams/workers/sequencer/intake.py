@@ -51,7 +51,8 @@ STALE_NS = 900 * NS_PER_S
 """Maximum time in ns between an event's observation and its record. Older events say nothing about the present."""
 OVERTAKEN_NS = 60 * NS_PER_S
 """Maximum time in ns by which a trade or a quote may precede the newest one. It would pass for the present price."""
-TARGETS_PER_S, TARGETS_AT_ONCE = 50, 1_000
+TARGETS_PER_S = 50
+TARGETS_AT_ONCE = 1_000
 """Rate limit on the position targets sent to one book: the number per second, and the size of a burst.
 
 A flood would delay the other books of the same partition.
@@ -139,7 +140,8 @@ class Intake:
         self._accepted: dict[str, int] = {}
         """Identities of accepted events, each with a hash of its content, or 0 if that is unknown."""
         self._order = deque[str]()
-        self._recalled, self._since_recalled = set[str](), 0
+        self._recalled = set[str]()
+        self._since_recalled = 0
         """Identities that were read from the journal, and the number of events that have followed them."""
         self.running: Sequence[Book] = ()
         """All running books, also those of other partitions. No further book may use their accounts."""
@@ -154,7 +156,8 @@ class Intake:
         """
         self._by_instrument: dict[str, list[str]] = {}
         self._by_text: dict[str, list[str]] = {}
-        self._names, self._retired = {*begun, *(book.name for book in books)}, retired
+        self._names = {*begun, *(book.name for book in books)}
+        self._retired = retired
         self._on_paper = {book.name for book in books if not book.accounts}
         self._external = {book.name for book in books if book.strategy.rule == "external"}
         self._positive = {x.id for book in books for x in book.instruments if x.kind != "future" or book.accounts}
@@ -171,7 +174,8 @@ class Intake:
 
         `identities` are keys from `identity_of`. They replace those of an earlier call.
         """
-        self._recalled, self._since_recalled = set(identities), 0
+        self._recalled = set(identities)
+        self._since_recalled = 0
 
     def _note(self, name: str, content: int) -> None:
         """Remember an event in place of the oldest, so that memory stays level."""
@@ -241,7 +245,8 @@ class Intake:
         event = record.event
         if event is None:
             event = record.event = decode(record.value)
-        topic, kind = record.topic, type(event)
+        topic = record.topic
+        kind = type(event)
         if topic not in TOPICS_OF[kind]:
             raise _refused(event, "type", f"belongs on topic {TOPIC_OF[kind]}")
         if (field := _LOWEST_PRICE.get(kind)) and getattr(event, field) < 0 and event.key in self._positive:
@@ -295,7 +300,8 @@ class Intake:
 
     def _book_of(self, event: Event, record: RawRecord) -> str:
         """Return the book that an event names. The instrument is not checked, so that no fill is refused for it."""
-        kind, name = type(event).__name__, event.book or event.key
+        kind = type(event).__name__
+        name = event.book or event.key
         if name in self._retired:
             raise RefusedError(kind, "book", f"{name} has been retired", event.id)
         if isinstance(event, BookChangeRequested):
@@ -348,7 +354,8 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
 
 def alert_about(letter: RecordRefused, book: str) -> AlertRaised | None:
     """Return the alert for a refused fill, because money may have moved, or for refused settings; else None."""
-    topic, is_duplicate = letter.position.partition("/")[0], reason_class(letter.reason) == DUPLICATE
+    topic = letter.position.partition("/")[0]
+    is_duplicate = reason_class(letter.reason) == DUPLICATE
     if topic == FILLS and not is_duplicate:
         text = f"a fill was not booked: {letter.reason}; compare the position with the venue's, then see"
     elif topic == PAPER_FILLS and not is_duplicate:

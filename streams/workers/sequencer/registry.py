@@ -54,7 +54,8 @@ class Registry(WorkerPart):
         """Return the settings of a running book. Raises QuorumError if there is none of that name."""
         if book := self._running.get(name):
             return book
-        retired, running = " (it has been retired)" if name in self.retired else "", ", ".join(sorted(self._running))
+        retired = " (it has been retired)" if name in self.retired else ""
+        running = ", ".join(sorted(self._running))
         raise QuorumError(f"no book {name!r} is running{retired}; running books: {running or 'none'}")
 
     def started_at(self, book: str) -> int:
@@ -136,7 +137,9 @@ class FollowingPart(WorkerPart):
     def __init__(
         self, registry: Registry, needs: Callable[[Book], object], make: Callable[[Sequence[Book]], WorkerPart]
     ) -> None:
-        self._registry, self._needs, self._make = registry, needs, make
+        self._registry = registry
+        self._needs = needs
+        self._make = make
 
     def turns(self) -> Turns:
         while True:

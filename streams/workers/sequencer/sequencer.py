@@ -155,8 +155,12 @@ class Sequencer(WorkerPart):
         use. The sequencers of one worker share a `pace`, `readers` and `commands`. `strategies` are asked before
         each commit; without them, the books' strategies run elsewhere and answer on `targets`.
         """
-        self._kafka, self._partition, self._registry = kafka, partition, registry
-        self._start, self._steady, self._latest = start, clock, latest
+        self._kafka = kafka
+        self._partition = partition
+        self._registry = registry
+        self._start = start
+        self._steady = clock
+        self._latest = latest
         self._clock = JournalClock(clock, 0)
         self._journal = Journal(kafka, partition)
         self._intake = Intake(())
@@ -173,7 +177,8 @@ class Sequencer(WorkerPart):
         self._deletions: dict[str, tuple[str, int]] = {}
         """By book, the topic whose deleted records have last halted it, and when, in ns."""
         self._next_tick = self._current_at = 0
-        self._pace, self._readers = pace or Pace(), readers or Readers()
+        self._pace = pace or Pace()
+        self._readers = readers or Readers()
         self._commands = commands or CommandWatch(kafka)
         self._strategies = strategies
         self._gather_until_s = 0.0
@@ -208,7 +213,8 @@ class Sequencer(WorkerPart):
         books = self._registry.books
         if books is self._known_books:
             return
-        self._known_books, first_book = books, self._registry.first_book
+        first_book = self._registry.first_book
+        self._known_books = books
         for name in self._registry.retired & self._journal.seqs.keys():
             del self._journal.seqs[name]  # desk and executor restore every book named here
         assigned = [book for book in books if partition_of(book.name) == self._partition]
@@ -242,7 +248,8 @@ class Sequencer(WorkerPart):
         """Write the journal as long as there are books; without books, only until the pending commands are written."""
         self._open_journal()
         self._known_books = None
-        needed, offsets = self._is_needed(), self._journal.offsets
+        needed = self._is_needed()
+        offsets = self._journal.offsets
         self._check_journal()
         self._report_crash()
         self._clock = JournalClock(self._steady, max(self._journal.last.values(), default=0))
@@ -251,7 +258,8 @@ class Sequencer(WorkerPart):
                 del offsets[topic]  # the next book begins later than the last one ended
         if not needed and self._start == "latest":
             self._mark_answers()
-        topics, passed = INPUTS if needed else COMMANDS, self._journal.passed
+        topics = INPUTS if needed else COMMANDS
+        passed = self._journal.passed
         inputs = Subscription(self._kafka, self._readers, topics, offsets, self._is_relevant, self._steady, passed)
         try:
             self._current_at = self._clock()
@@ -323,7 +331,8 @@ class Sequencer(WorkerPart):
         Clock entries that move the time wait until no older records are left on the inputs. But only a clock entry
         makes a desk place orders, so one follows at once after any input that may call for some.
         """
-        wait_s, gather_s = WAIT_S, 0.0
+        wait_s = WAIT_S
+        gather_s = 0.0
         if not inputs.is_behind:
             wait_s = min(max((self._next_tick - self._clock()) / NS_PER_S, 0.0), WAIT_S)
             gather_s = max(self._gather_until_s - time.monotonic(), 0.0)

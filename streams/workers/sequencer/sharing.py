@@ -42,8 +42,11 @@ class _Batch:
     """The records of one read, in order, and the positions before and after them."""
 
     def __init__(self, records: list[tuple[RawRecord, RecordHead]], start: Position, inputs: InputPartitions) -> None:
-        self._records, self.size = records, BATCH_BYTES
-        self.start, self.end, self.checkpoint = start, inputs.position, inputs.checkpoint
+        self._records = records
+        self.size = BATCH_BYTES
+        self.start = start
+        self.end = inputs.position
+        self.checkpoint = inputs.checkpoint
         self._prices: dict[str, list[int]] = {}
         self._others: list[int] = []
         for index, (record, head) in enumerate(records):
@@ -82,7 +85,8 @@ class _Reader:
         self.fetched_at_s = 0.0
         self.reading: tuple[float, threading.Event] | None = None
         """When the read in progress began, and an event that is set when it ends."""
-        self.is_behind, self.has_failed = inputs.is_behind, False
+        self.is_behind = inputs.is_behind
+        self.has_failed = False
         self.grown_topics: list[str] = []
 
     def add(self, batch: _Batch, *, keep_taken: bool) -> None:
@@ -90,9 +94,12 @@ class _Reader:
         needed = 0 if keep_taken else min(self.taken.values())
         while self.batches and (self.size > MAX_KEPT_BYTES or self.dropped < needed):
             oldest = self.batches.popleft()
-            self.start, self.size, self.dropped = oldest.end, self.size - oldest.size, self.dropped + 1
+            self.size = self.size - oldest.size
+            self.start = oldest.end
+            self.dropped = self.dropped + 1
         self.batches.append(batch)
-        self.end, self.size = batch.end, self.size + batch.size
+        self.size = self.size + batch.size
+        self.end = batch.end
 
     def has_batches_for(self, sequencer: Subscription) -> bool:
         return self.taken[sequencer] < self.dropped + len(self.batches)
@@ -132,8 +139,12 @@ class Subscription:
 
         `passed` is kept at how far reading has come, where that is beyond `offsets`. Save the two together.
         """
-        self._kafka, self._readers, self._topics = kafka, readers, topics
-        self._offsets, self._is_relevant, self._clock = offsets, is_relevant, clock
+        self._kafka = kafka
+        self._readers = readers
+        self._topics = topics
+        self._offsets = offsets
+        self._is_relevant = is_relevant
+        self._clock = clock
         self._passed = passed
         self.deleted: list[Place] = []
         """Partitions that have lost unread records. The caller reports and clears them before it saves `offsets`."""
@@ -230,7 +241,8 @@ class Subscription:
             other = next((each for each in larger if each.covers(self._position)), None)
             is_unused = other is not None and self._leave()
             if other is not None:
-                other.taken[self], self._reader = other.dropped, other
+                other.taken[self] = other.dropped
+                self._reader = other
         if is_unused:
             own.inputs.close()
         if other is not None:
@@ -240,16 +252,19 @@ class Subscription:
 
     def _read(self, wait_s: float) -> None:
         """Read for all, or wait for the sequencer that does."""
-        reader, done = self._reader, threading.Event()
+        reader = self._reader
+        done = threading.Event()
         with self._readers.lock:
-            has_batches, reading = reader.has_batches_for(self), reader.reading
+            has_batches = reader.has_batches_for(self)
+            reading = reader.reading
             if reader.has_failed or (has_batches and reader.is_behind):
                 return
             if has_batches or (self.is_behind and not reader.is_behind and not _is_stalled(reader)):
                 wait_s = 0.0
             if reading is None:
                 reader.reading = time.monotonic(), done
-                ends, reader.ends = reader.ends, []
+                ends = reader.ends
+                reader.ends = []
         if reading is not None:
             if wait_s:
                 reading[1].wait(wait_s)
@@ -260,19 +275,23 @@ class Subscription:
                 reader.inputs.extend_backlog(each)
             records = reader.inputs.poll(wait_s if reader.inputs.is_behind or not ends else 0.0)
             if time.monotonic() > reader.fetched_at_s + ENDS_S:
-                reader.fetched_ends, reader.fetched_at_s = list(reader.inputs.ends()), time.monotonic()
+                reader.fetched_ends = list(reader.inputs.ends())
+                reader.fetched_at_s = time.monotonic()
                 reader.grown_topics = reader.inputs.grown_topics
             batch = _Batch(records, reader.end, reader.inputs)
         finally:
             with self._readers.lock:
                 if batch is not None and batch.end != reader.end:
                     reader.add(batch, keep_taken=len(self._readers.open) > 1)
-                reader.reading, reader.has_failed = None, batch is None
+                reader.reading = None
+                reader.has_failed = batch is None
                 reader.is_behind = reader.has_failed or reader.inputs.is_behind or bool(reader.ends)
             done.set()
 
     def _take(self, instruments: AbstractSet[str] | None) -> list[RawRecord]:
-        reader, offsets, is_relevant = self._reader, self._offsets, self._is_relevant
+        reader = self._reader
+        offsets = self._offsets
+        is_relevant = self._is_relevant
         with self._readers.lock:
             first = reader.taken[self] - reader.dropped
             batches = list(islice(reader.batches, first, None)) if first >= 0 else []
@@ -296,7 +315,8 @@ class Subscription:
         return records
 
     def _advance(self, position: Position, checkpoint: Position) -> None:
-        self._position, self._checkpoint = position, checkpoint
+        self._position = position
+        self._checkpoint = checkpoint
         for (topic, n), offset, read in zip(self._reader.inputs.places, checkpoint, position, strict=True):
             self._offsets.setdefault(topic, {})[str(n)] = offset
             if read > offset:

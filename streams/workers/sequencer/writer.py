@@ -67,7 +67,8 @@ class Journal(JournalNumbering):
     def __init__(self, kafka: Kafka, partition: int) -> None:
         """Create a writer; it writes nothing before `open`."""
         super().__init__()
-        self._kafka, self._partition = kafka, partition
+        self._kafka = kafka
+        self._partition = partition
         self._producers: deque[Producer] = deque()
         self.has_shut_down = False
         """Whether the newest record ends its writer's work. Set it before that last `write`."""
@@ -111,7 +112,9 @@ class Journal(JournalNumbering):
         self._resume(newest_position(self._kafka, self._partition))
 
     def _resume(self, newest: SequencerCheckpoint) -> None:
-        self.seqs, self.offsets, self.passed = dict(newest.seqs), newest.offsets, newest.passed
+        self.seqs = dict(newest.seqs)
+        self.offsets = newest.offsets
+        self.passed = newest.passed
         self.has_shut_down = newest.has_shut_down
         self._landmarks, self._fills_read = newest.landmarks, newest.fills_read(self._partition)
 
@@ -159,7 +162,9 @@ class Journal(JournalNumbering):
         if not (at and self.last):
             return False
         _, end = bounds_of(self._kafka, [(CONTROL, 0)], reached={(CONTROL, 0): at})[CONTROL, 0]
-        has_shrunk, start, known = end < at, min(at, end), set(recalled)
+        has_shrunk = end < at
+        start = min(at, end)
+        known = set(recalled)
         since = min(max(self.last.values()), now) - (UNNOTICED_NS if has_shrunk else 0)
         first = offset_at(self._kafka, CONTROL, 0, since // NS_PER_MS)
         with suppress(BlockedError):  # `Inputs` reports it
@@ -193,7 +198,8 @@ class Journal(JournalNumbering):
         Call it before each `write`.
         """
         self._note_fills_read(self.offsets.get(FILLS, {}).get(str(self._partition)))
-        losses, self._losses = self._losses, []
+        losses = self._losses
+        self._losses = []
         return losses
 
     def _position(self) -> SequencerCheckpoint:
@@ -223,7 +229,8 @@ class Journal(JournalNumbering):
         """
         if events:
             self._publisher.publish(events)
-        topic, position = self._kafka.name(JOURNAL), self._position()
+        topic = self._kafka.name(JOURNAL)
+        position = self._position()
         delivered: list[Message] = []
 
         def report(_error: object, message: Message) -> None:
@@ -247,7 +254,8 @@ class Journal(JournalNumbering):
         """
         if delivered and delivered[0].error():
             return  # the commit fails, and tells why
-        name, offset = f"{JOURNAL}/{self._partition}", delivered[0].offset() if delivered else None
+        name = f"{JOURNAL}/{self._partition}"
+        offset = delivered[0].offset() if delivered else None
         if offset is None or offset < 0:
             raise KafkaError(f"the broker has not confirmed the first record on {name}")
         if any(map(position_of, read_back(self._kafka, JOURNAL, self._partition, resumed_at, offset, reached=offset))):

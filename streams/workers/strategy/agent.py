@@ -67,7 +67,8 @@ class StrategyAgent:
     """Passes journal records to the strategies of this worker's partitions."""
 
     def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
-        self._kafka, self._clock = kafka, clock
+        self._kafka = kafka
+        self._clock = clock
         self.partitions: dict[int, Strategies] = {}
         self._taken_over_at: dict[int, int] = {}
         """Offset of each partition's newest record at that time."""
@@ -83,7 +84,8 @@ class StrategyAgent:
 
         When the worker takes over a partition, the running books follow it from their saved states to its end.
         """
-        self._is_idle, strategies = False, self.partitions.get(partition)
+        strategies = self.partitions.get(partition)
+        self._is_idle = False
         if strategies is None:
             connect = partial(PartitionLog, self._kafka, partition, self._clock)
             strategies = self.partitions[partition] = Strategies(connect, self._clock)

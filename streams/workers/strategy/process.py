@@ -31,7 +31,8 @@ HUNG_S = 300.0
 """Seconds after which a call to the strategy's process counts as hung. The desk blocks new entries much sooner."""
 POLL_S = 0.2
 MAX_ANSWERS = 100
-MAX_LINE_BYTES, MAX_LINES_PER_MINUTE = 2_000, 200
+MAX_LINE_BYTES = 2_000
+MAX_LINES_PER_MINUTE = 200
 """How much of the child's output is logged."""
 log = getLogger("quorum.strategy")
 
@@ -59,7 +60,10 @@ class FollowerProcess:
 
     def __init__(self, name: str, banned: Mapping[str, str]) -> None:
         """Start the child. `banned` has the reasons for which it must not run some `code`."""
-        self._name, self.seq, self.is_loaded, self.has_ended = name, 0, False, False
+        self._name = name
+        self.seq = 0
+        self.is_loaded = False
+        self.has_ended = False
         self.code = ""
         """Digests of the files that it has last begun to run."""
         self._pipe, theirs = Pipe()
@@ -126,7 +130,9 @@ class FollowerProcess:
                     continue
                 reply: _Reply | str = msgspec.msgpack.decode(self._pipe.recv_bytes(MAX_REPLY_BYTES), type=_Reply | str)
                 if isinstance(reply, _Reply):
-                    self.seq, self.is_loaded, self.has_ended = reply.seq, reply.is_loaded, reply.has_ended
+                    self.seq = reply.seq
+                    self.is_loaded = reply.is_loaded
+                    self.has_ended = reply.has_ended
                     return reply.values
                 self.code = reply
         except (EOFError, OSError, msgspec.MsgspecError):
@@ -136,11 +142,13 @@ class FollowerProcess:
 
 def _log_output(book: str, output: IO[bytes]) -> None:
     """Log what the child prints. Beyond the limit it is dropped, slowly enough to cost the worker nothing."""
-    lines, until_s = 0, 0.0
+    lines = 0
+    until_s = 0.0
     with output:
         while line := output.readline(MAX_LINE_BYTES):
             if time.monotonic() >= until_s:
-                lines, until_s = 0, time.monotonic() + 60
+                lines = 0
+                until_s = time.monotonic() + 60
             lines += 1
             if lines <= MAX_LINES_PER_MINUTE:
                 log.info("%s", line.decode(errors="replace").rstrip(), extra={"book": book})
@@ -153,7 +161,8 @@ def main(descriptor: int) -> NoReturn:
     for number in SIGNALS:  # systemd signals all processes, and the parent still needs the state
         signal(number, SIG_IGN)
     threading.Thread(target=_exit_with_parent, daemon=True).start()
-    pipe, banned = Connection(descriptor), msgspec.json.decode(sys.argv[2], type=dict[str, str])
+    pipe = Connection(descriptor)
+    banned = msgspec.json.decode(sys.argv[2], type=dict[str, str])
 
     def objection(book: Book) -> str:
         code = " ".join(each.sha256 for each in book.hosted_code)

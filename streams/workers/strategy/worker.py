@@ -75,7 +75,8 @@ class HostedBook:
     """One book's running strategy, and the position in the log up to which it has read."""
 
     def __init__(self, name: str, follower: StrategyFollower | FollowerProcess) -> None:
-        self.name, self.follower = name, follower
+        self.name = name
+        self.follower = follower
         self.position = self.now = self.save_at = 0
         self.seq = 0
         """The last committed entry that the strategy has got."""
@@ -156,7 +157,9 @@ class HostedBook:
         """Save the state, if there is one."""
         self.save_at = now + SAVE_EVERY_NS
         if snapshot := self.follower.snapshot():
-            state, name, seq = zlib.compress(snapshot, 1), self.name, self.follower.seq
+            state = zlib.compress(snapshot, 1)
+            name = self.name
+            seq = self.follower.seq
             fields = {"seq": seq, "state": state, "state_sha256": sha256(state).hexdigest()}
             saved = derived_event(StrategySaved, name, "strategy-state", seq, book=name, at=self.now, **fields)
             to.save(saved, self.position)
@@ -173,7 +176,9 @@ class Followers:
         start: Callable[[str], StrategyFollower | FollowerProcess],
     ) -> None:
         """`start` returns a new follower for a book."""
-        self._log, self._clock, self._start = strategy_log, clock, start
+        self._log = strategy_log
+        self._clock = clock
+        self._start = start
         self.books: dict[str, HostedBook] = {}
         self.dropped: set[str] = set()
         """The books that have ended, or that run elsewhere."""
@@ -203,7 +208,8 @@ class Followers:
 
         Books in `starting` are restored and brought up to date even if they have no batch.
         """
-        advanced, lost = set[str](), set(starting)
+        advanced = set[str]()
+        lost = set(starting)
         for name, batch in batches:
             book = self.books.get(name)
             if book is None or batch.entries[-1].seq > book.seq:
@@ -276,12 +282,15 @@ class IsolatedBook:
     def __init__(self, book: str, connect: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
         self._name = f"strategy of {book}"
         self.thread = threading.Thread(target=self._run, name=self._name, daemon=True)
-        self._book, self._connect, self._clock = book, connect, clock
+        self._book = book
+        self._connect = connect
+        self._clock = clock
         self._waiting = deque[JournalBatch](maxlen=MAX_WAITING)
         self._question: StrategyRequest | None = None
         """The one that the process has yet to answer."""
         self._is_up_to_date = False
-        self._wake, self._stopping = threading.Event(), threading.Event()
+        self._wake = threading.Event()
+        self._stopping = threading.Event()
         self._banned: dict[str, str] = {}
         self._crashed_at = -1
         self._warnings: list[Event] = []
@@ -376,7 +385,8 @@ class Strategies:
 
     def __init__(self, connect: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
         """`connect` opens the log for one thread, and `clock` returns the time in ns."""
-        self._connect, self._clock = connect, clock
+        self._connect = connect
+        self._clock = clock
         self._followers = Followers(connect(), clock, lambda name: StrategyFollower(name, objection=self._isolate))
         self._isolated: dict[str, IsolatedBook] = {}
 

@@ -37,7 +37,10 @@ def trips(done: Replayed) -> list[tuple[int, str, float]]:
 
 
 def test_a_window_equals_the_maximum_of_a_plain_list() -> None:
-    random, peaks, seen, slot = Random(0), Peaks(), [], 0
+    random = Random(0)
+    peaks = Peaks()
+    seen = []
+    slot = 0
     for _ in range(1_000):
         slot += random.choice([0, 0, 1, 9])
         seen.append((slot, random.random()))
@@ -89,5 +92,6 @@ def test_rejections_count_against_a_full_window_and_the_goal_outlasts_the_cooldo
 
 
 def test_a_book_with_operators_ignores_an_unsigned_command() -> None:
-    book, kill = replace(daily_book(), operators={"ann": "her key"}), event(KillSwitchPulled, 2, **BY)
+    book = replace(daily_book(), operators={"ann": "her key"})
+    kill = event(KillSwitchPulled, 2, **BY)
     assert replayed(book, scripted(LONG), days(100, 100, 100), [kill]).held() == {"A": 100}

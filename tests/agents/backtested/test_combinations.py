@@ -35,7 +35,8 @@ def futures(near: str = "H", far: str = "M") -> list[dict[str, object]]:
 
 
 def test_a_daily_loss_at_noon_does_not_halt_the_next_day_too() -> None:
-    book, market = daily_book(breakers={"max_daily_loss_pct": 1}), [*days(100, 100, 80, 80, 80), quote(2.5, 80)]
+    book = daily_book(breakers={"max_daily_loss_pct": 1})
+    market = [*days(100, 100, 80, 80, 80), quote(2.5, 80)]
     done = replayed(book, scripted(Want(LONG, stop=85)), market)
     assert [(each.observed_at - at(0)) / (at(1) - at(0)) for each in done.of(BreakerTripped)] == [2.5]
 
@@ -69,13 +70,15 @@ def test_a_rule_sees_no_position_after_it_has_left_one_during_its_roll() -> None
 
 @pytest.mark.parametrize("near", ["A", "Z"])
 def test_a_roll_hands_on_the_goal_whatever_the_names(near: str) -> None:
-    book, market = daily_book(instruments=futures(near, "H")), [*days(*[100] * 4), *days(*[100] * 7, of=1)]
+    book = daily_book(instruments=futures(near, "H"))
+    market = [*days(*[100] * 4), *days(*[100] * 7, of=1)]
     commands = [event(BookPaused, 0.5, **BY), event(BookResumed, 3, **BY)]
     assert replayed(book, scripted(*[LONG] * 7, far=[LONG] * 7), market, commands).held() == {"H": 100}
 
 
 def test_a_ladder_that_is_repeated_after_a_split_keeps_its_add() -> None:
-    script, split = scripted(*[[Want(0.5), Want(1, limit=90)]] * 6), {"action": "split", "per_share": 2.0}
+    script = scripted(*[[Want(0.5), Want(1, limit=90)]] * 6)
+    split = {"action": "split", "per_share": 2.0}
     market = days(100, 100, 50, (50, 50, 44, 46), 46, 46)
     done = replayed(daily_book(), script, market, [event(CorporateActionTaken, 2, "A/USD@x", **split)])
     assert trades(done) == [(50, 100), (100, 45)]
@@ -114,7 +117,8 @@ def test_what_a_limit_has_entered_is_entered_again_after_a_halt(entry: object) -
 
 def test_a_wider_stop_is_judged_with_the_rest_of_the_entry_that_is_still_working() -> None:
     book = daily_book(risk={"sizing": "risk_per_trade", "risk_per_trade_pct": 0.5}, features={"atr": 2})
-    script, bar = scripted(None, Want(LONG, stop=95), Want(LONG, stop=60)), (100, 101, 99, 100)
+    script = scripted(None, Want(LONG, stop=95), Want(LONG, stop=60))
+    bar = (100, 101, 99, 100)
     market = [*days(bar, bar, None, bar, (100, 100, 50, 50)), *days(None, None, bar, volume=100)]
     assert replayed(book, script, market).loop.desk.accounts.cash >= 99_500
 
@@ -130,7 +134,8 @@ def test_without_reentry_a_stopped_side_stays_closed_although_it_is_named_second
     def breakout(bar: Bar, last: float) -> object:
         return last or [Want(LONG, trigger=110, stop=100), Want(SHORT, trigger=90, stop=100)]
 
-    down, up = (95, 95, 89, 89), (89, 101, 89, 95)
+    down = (95, 95, 89, 89)
+    up = (89, 101, 89, 95)
     assert trades(replayed(daily_book(risk=HUNDRED), breakout, days(100, down, up, down))) == [(-100, 90), (100, 100)]
 
 

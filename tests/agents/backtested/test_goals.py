@@ -60,7 +60,8 @@ def test_a_new_signal_does_not_inherit_the_take_profit_of_a_position_that_is_hal
 
 @pytest.mark.parametrize("symbols", ["AZ", "ZA"])
 def test_a_rotation_gets_its_full_size_whatever_the_names(symbols: str) -> None:
-    market, book = [*days(*[100] * 5), *days(*[100] * 5, of=1)], daily_book(symbols, risk={"order_pct": 90})
+    market = [*days(*[100] * 5), *days(*[100] * 5, of=1)]
+    book = daily_book(symbols, risk={"order_pct": 90})
     assert replayed(book, scripted(LONG, FLAT, second=(FLAT, LONG)), market).held() == {symbols[1]: 900}
 
 
@@ -104,7 +105,8 @@ def test_a_portfolios_stop_keeps_it_out_until_the_next_rebalance() -> None:
 
 
 def test_the_loss_on_one_leg_of_a_hedge_trips_no_breaker() -> None:
-    book, market = daily_book("AB", breakers={"max_drawdown_pct": 2}), [*days(100, 100, 90, 80)]
+    book = daily_book("AB", breakers={"max_drawdown_pct": 2})
+    market = [*days(100, 100, 90, 80)]
     done = replayed(book, weighted({"A": 0.4, "B": -0.4}), [*market, *days(100, 100, 90, 90, of=1)])
     assert [(each.observed_at, each.value) for each in done.of(BreakerTripped)] == [(at(4), 4.0)]
 
@@ -118,7 +120,8 @@ def test_a_roll_carries_the_quantity_and_the_distance_of_the_stop_to_the_next_co
 
 
 def test_a_split_restates_the_position_and_its_orders_without_a_new_one() -> None:
-    ladder, split = [Want(0.5, stop=80), Want(1, limit=90)], {"action": "split", "per_share": 2.0}
+    ladder = [Want(0.5, stop=80), Want(1, limit=90)]
+    split = {"action": "split", "per_share": 2.0}
     market = days(100, 100, 50, (50, 50, 44, 44), (44, 44, 30, 30))
     done = replayed(daily_book(), scripted(ladder), market, [event(CorporateActionTaken, 2, "A/USD@x", **split)])
     assert trades(done) == [(50, 100), (100, 45), (-100, 40), (-100, 40)]
@@ -130,7 +133,9 @@ def test_hours_count_from_the_open_and_end_at_the_break() -> None:
     def flip(bar: Bar, last: float) -> float:
         return FLAT if last else LONG
 
-    quarter, midnight = 15 * NS_PER_MIN, at(1 - 8 / 24)  # in Shanghai
+    # In Shanghai.
+    quarter = 15 * NS_PER_MIN
+    midnight = at(1 - 8 / 24)
     starts = [midnight + n * quarter for n in (*range(38, 46), *range(52, 60), 96 + 38)]
     market = [Row(x + quarter, BAR, 0, x, x + quarter, (10, 11, 9, 10, 1e9, quarter)) for x in starts]
     done = replayed(daily_book("A", {"calendar": "XSHG"}, features={"bar_s": 3_600}), flip, market)

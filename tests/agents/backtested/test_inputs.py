@@ -25,7 +25,8 @@ class Journal:
     """A desk that has seen a price of 100. Each input is a moment of its own, and returns its orders."""
 
     def __init__(self) -> None:
-        self.desk, self.alerts = Desk(daily_book()), list[str]()
+        self.desk = Desk(daily_book())
+        self.alerts = list[str]()
         on_market_data(self.desk, (TRADE, 0, 1, at(1), at(1), [100.0, 1.0], ""))
 
     def add(self, kind: type[Event], id: str = "", **fields: Any) -> list[OrderRequested]:

@@ -50,7 +50,8 @@ def test_of_the_missed_bars_only_the_newest_trades(newest: float, quantities: li
 
 
 def test_a_restart_at_night_keeps_the_entries_that_wait_for_the_open() -> None:
-    book, market = daily_book("AB", {"calendar": "XNYS"}), [*days(None, 100, 100), *days(None, 50, 50, of=1)]
+    book = daily_book("AB", {"calendar": "XNYS"})
+    market = [*days(None, 100, 100), *days(None, 50, 50, of=1)]
     done = replayed(book, weighted(None, {"A": 0.6, "B": 0.4}), market, [event(BacklogFound, 2.1, until=at(2.2))])
     assert done.held() == {"A": 600, "B": 800}
     assert not done.of(CancelRequested)
@@ -70,7 +71,8 @@ def test_an_exit_is_sent_within_a_minute_of_the_end_of_a_long_outage() -> None:
 
 
 def test_a_stop_that_the_venue_keeps_refusing_halts_the_book_and_is_still_sent_again() -> None:
-    rule, market = scripted(LONG, Want(LONG, stop=95)), days(100, 100, 100, (100, 100, 90, 90))
+    rule = scripted(LONG, Want(LONG, stop=95))
+    market = days(100, 100, 100, (100, 100, 90, 90))
     done = replayed(daily_book(), rule, market, exchange=refusing("stop", 2.1))
     assert [each.rule for each in done.of(BreakerTripped)] == ["invariant"]
     assert done.fills()[-1][2:] == (-100, 95)
@@ -82,7 +84,8 @@ def test_a_target_from_during_a_pause_is_sized_when_the_book_resumes() -> None:
 
 
 def test_the_kill_switch_closes_the_position_and_cancels_the_ladder() -> None:
-    rule, market = scripted([Want(0.5, stop=50), Want(1, limit=90)]), days(100, 100, 100, 80, 80)
+    rule = scripted([Want(0.5, stop=50), Want(1, limit=90)])
+    market = days(100, 100, 100, 80, 80)
     done = replayed(daily_book(), rule, market, [event(KillSwitchPulled, 2, **BY)])
     assert done.fills() == [(1, "A", 50, 100), (2, "A", -50, 100)]
     assert (done.loop.desk.active, done.loop.desk.accounts.cash) == ({}, Decimal(100_000))
@@ -96,7 +99,8 @@ def test_a_portfolio_waits_for_a_late_daily_bar_until_half_an_hour_before_the_op
     def dearest(day: Any, prices: Any = across(close)) -> object:  # noqa: B008
         return {max(prices, key=prices.get): 0.5} if day.day == 3 else None
 
-    a, b = days(None, 100, 100, 100), days(None, 50, 200, 200, of=1)
+    a = days(None, 100, 100, 100)
+    b = days(None, 50, 200, 200, of=1)
     market = [a[0], b[0], late(a[1], 3 + MINUTE / 2), late(b[1], comes_at), a[2], b[2]]
     done = replayed(daily_book("AB", {"calendar": "XNYS"}), dearest, market)
     assert done.of(WeightsWanted)[0].weights == {f"{bought}/USD@x": 0.5}

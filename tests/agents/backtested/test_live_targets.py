@@ -63,7 +63,9 @@ def test_a_backlog_loses_no_exit_and_no_stop(answers: str, held: object, is_behi
 
 def test_a_file_that_does_not_load_keeps_the_rules_state_for_the_corrected_one() -> None:
     body = "return Want(1, stop=90) if bar.close == 100 else last"
-    first, broken, mended = rule_file(body), rule_file(body, "x=missing"), rule_file(f"{body}  # mended")
+    first = rule_file(body)
+    broken = rule_file(body, "x=missing")
+    mended = rule_file(f"{body}  # mended")
     live = Traded(rule_book(first), [broken, mended])
     live.trade(bar(1, 100.0))
     for minute, code in (2, broken), (3, mended):

@@ -38,7 +38,8 @@ def ticks(seed: int, instruments: tuple[str, ...]) -> Frame:
     random = np.random.default_rng(seed)
     observed_at = at(0) + (random.integers(0, 4, TICKS) * 10**8).cumsum()
     occurred_at = observed_at - (random.random(TICKS) < 0.002) * 10**10
-    kind, instrument = random.choice([TRADE, QUOTE], TICKS), random.integers(0, 2, TICKS)
+    kind = random.choice([TRADE, QUOTE], TICKS)
+    instrument = random.integers(0, 2, TICKS)
     prices = (100 + random.normal(0, 0.01, (TICKS, 2)).cumsum(0))[np.arange(TICKS), instrument]
     values = np.zeros((TICKS, 6))
     values[:, 0] = prices
@@ -55,7 +56,8 @@ def test_skipping_equals_taking_each_tick(
 ) -> None:
     breakers = BREAKERS[breaker] | {"cooldown_min": 2}
     book = daily_book("AB", {"shortable": True}, features={"bar_s": 60}, breakers=breakers, exits={"follow": follow})
-    frame, counts = ticks(seed, tuple(each.id for each in book.instruments)), []
+    frame = ticks(seed, tuple(each.id for each in book.instruments))
+    counts = []
 
     def counted(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
         counts.append(skip_ticks(desk, frame, lo, hi) - lo)
@@ -77,7 +79,8 @@ def test_skipping_equals_taking_each_tick(
 @pytest.mark.parametrize("follow", ["closes", "ticks"])
 def test_deciding_on_every_tick_changes_no_fill(follow: str, monkeypatch: pytest.MonkeyPatch) -> None:
     exits = {"break_even_atr": 0.5, "trail_atr": 2, "max_hold_min": 1}
-    features, strategy = {"bar_s": 20, "atr": 2}, {"stop_atr": 3}
+    features = {"bar_s": 20, "atr": 2}
+    strategy = {"stop_atr": 3}
     book = daily_book("AB", {"shortable": True}, features=features, strategy=strategy, exits=exits | {"follow": follow})
     frame = ticks(0, tuple(each.id for each in book.instruments)).cut(0, 2_000)
     usual = replayed(book, by_volume, frame).fills()

@@ -83,7 +83,8 @@ def test_an_answer_that_is_no_portfolio_ends_the_replay(answer: object) -> None:
 
 @pytest.mark.parametrize("seed", range(sized(6, nightly=200)))
 def test_random_targets_never_double_a_position_and_the_journal_alone_gives_the_same_bytes(seed: int) -> None:
-    random, latency_ms = Random(seed), 60_000 * (seed % 2)
+    random = Random(seed)
+    latency_ms = 60_000 * (seed % 2)
 
     @rule
     def dice(bar: Bar, last: float) -> object:

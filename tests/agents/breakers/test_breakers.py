@@ -318,7 +318,9 @@ def test_breakers_trip_at_the_first_price_beyond_their_limit(moves: list[float],
     scene = breaker_scene(max_drawdown_pct=4.0, max_daily_loss_pct=3.0)
     trade_at(scene, 2, side, 100.0)
     sign = 500 if side == "long" else -500
-    price, peak, open_rules = 100.0, 100_000.0, {"drawdown", "daily_loss"}
+    price = 100.0
+    peak = 100_000.0
+    open_rules = {"drawdown", "daily_loss"}
     for minute, move in enumerate(moves, start=3):
         price *= move
         equity = 100_000.0 + sign * (price - 100.0)
@@ -334,7 +336,8 @@ def test_breakers_trip_at_the_first_price_beyond_their_limit(moves: list[float],
 @pytest.mark.parametrize("end", [0.99, 1.0])
 def test_extreme_prices_neither_stop_a_book_nor_cause_unreadable_events(end: float) -> None:
     """A price of 1e300 after one of 1e-300 caused an infinite move, which no log can contain."""
-    lowest, highest = MIN_PRICE / end, MAX_PRICE * end
+    lowest = MIN_PRICE / end
+    highest = MAX_PRICE * end
     strategy = {"rule": "ema_cross", "stop_atr": 50.0, "take_profit_atr": 99.0}
     scene = Scene(make_book([BTC], models=0, breakers={"flash_move_pct": 20.0}, strategy=strategy))
     answers = scene.market([lowest, highest, lowest, 1.0, highest, highest, 1e-12, 1e7, lowest] * 20)

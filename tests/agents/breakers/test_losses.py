@@ -14,7 +14,8 @@ from tests.support.agents.scene import Scene, all_of
 from tests.support.agents.trading import set_position
 
 LIMITS = ["max_drawdown_pct", "max_daily_loss_pct", "max_rolling_loss_pct"]
-STOCK, PAIR = "SAP@x", "EUR/USD@x"
+STOCK = "SAP@x"
+PAIR = "EUR/USD@x"
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,9 @@ from quorum.agents.state.breakers import Peaks
 
 @given(st.lists(st.tuples(st.sampled_from([-9, 0, 1, 7, SLOTS, SLOTS + 1]), st.floats(-5, 5))))
 def test_a_window_has_the_highest_of_its_values_even_if_some_come_late(steps: list[tuple[int, float]]) -> None:
-    peaks, values, newest = Peaks(), Peaks(), 0
+    peaks = Peaks()
+    values = Peaks()
+    newest = 0
     for slots, value in (0, 0.0), *steps:
         remember(peaks, newest + slots, value)
         newest += max(slots, 0)

@@ -142,7 +142,8 @@ def test_even_the_exit_waits_for_a_person(target: str, roles: list[str]) -> None
 
 @pytest.mark.parametrize("target", ["flat", "short"])
 def test_the_strategy_goes_on_while_a_request_waits(target: str) -> None:
-    scene, undisturbed = long_by_strategy(), long_by_strategy()
+    scene = long_by_strategy()
+    undisturbed = long_by_strategy()
     asked = waiting(scene, target)
     own, others = (all_of(OrderRequested, each.market(TURN, 5)) for each in (scene, undisturbed))
     assert [(x.role, x.quantity) for x in own] == [(x.role, x.quantity) for x in others] != []
@@ -201,7 +202,8 @@ def test_a_waiting_request_can_be_withdrawn_but_not_swapped() -> None:
 
 
 def test_a_withdrawal_cancels_the_rest_of_the_entry_and_keeps_the_stop() -> None:
-    scene, command = risk_scene(manual_trades=True), request(1, "long", limit_price=99.0)
+    scene = risk_scene(manual_trades=True)
+    command = request(1, "long", limit_price=99.0)
     entry = orders_in(scene.send(command))["entry"]
     assert cancels(scene.send(filled(entry, 99, "1"), withdrawal(2, command.id), canceled(entry, 2))) == {entry.id}
     assert "was not withdrawn" in refusal(scene, withdrawal(3, command.id))
@@ -226,7 +228,8 @@ def test_after_a_manual_exit_the_strategy_waits_for_a_new_signal(is_manual: bool
 def test_new_settings_keep_a_manual_position_unless_they_forbid_it(is_allowed: bool, proposed: list[str]) -> None:
     scene = short_by_hand()
     book = scene.desk.book
-    [btc], risk = book.instruments, replace(book.risk, manual_trades=is_allowed)
+    [btc] = book.instruments
+    risk = replace(book.risk, manual_trades=is_allowed)
     answers = scene.change(replace(book, instruments=(replace(btc, id=ETH), btc), risk=risk))
     assert targets(answers + scene.send(bar(5, 104.0))) == proposed
 
@@ -272,7 +275,8 @@ def test_closing_either_side_of_a_breakout_does_not_arm_it_again(side: str) -> N
 
 
 def test_a_desks_progress_names_what_its_strategy_leaves_alone() -> None:
-    scene, host = short_by_hand(), BookHost("book")
+    scene = short_by_hand()
+    host = BookHost("book")
     host.running.desk = scene.desk
     assert ((before := host.processed()).manual, before.locked) == ((BTC,), ())
     fill_all(scene, scene.send(request(4.2, "flat")))

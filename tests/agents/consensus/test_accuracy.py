@@ -17,7 +17,8 @@ priors = st.integers(1, 100)
 
 def accuracy_of(hits: int, misses: int, confidence: float = 0.5) -> Accuracy:
     record = Accuracy()
-    record.outcomes[bin_of(confidence)], record.hits[bin_of(confidence)] = hits + misses, hits
+    record.outcomes[bin_of(confidence)] = hits + misses
+    record.hits[bin_of(confidence)] = hits
     return record
 
 

@@ -251,7 +251,8 @@ def test_answers_after_the_vote_has_closed_change_nothing(
     in_time = data.draw(st.integers(0, len(kinds_) - 1))
     scene, requests = asked_scene(**terms)
     scene.send(*(answer(r, kind) for r, kind in zip(requests[:in_time], kinds_, strict=False)), clock(15.5))
-    before, count = state_of(scene), len(scene.emitted)
+    before = state_of(scene)
+    count = len(scene.emitted)
     for request in requests[in_time:]:
         scene.send(verdict(request, data.draw(st.sampled_from(["BUY", "SELL", "HOLD"])), 15.6))
     assert state_of(scene) == before

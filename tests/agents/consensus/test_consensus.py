@@ -80,7 +80,8 @@ def test_a_vote_below_the_minimum_confidence_counts_as_hold(confidence: float, a
 
 
 def test_consensus_takes_the_mean_confidence_and_the_most_cautious_levels() -> None:
-    lower, upper = (90.0, 95.0), (120.0, 110.0)
+    lower = (90.0, 95.0)
+    upper = (120.0, 110.0)
     for action, stops, targets in (("BUY", lower, upper), ("SELL", upper, lower)):
         scene, requests = asked_scene(4, 3)
         ballots = ((0.3, 0.5, stops[0], targets[0]), (0.6, None, stops[1], targets[1]), (0.9, 0.2, None, None))

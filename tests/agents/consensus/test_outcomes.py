@@ -218,7 +218,9 @@ def test_predictions_follow_their_instrument_but_not_across_a_gap(models: int, b
 def test_scorecards_beyond_the_limit_follow_with_the_next_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.agents.state.scorecards.MAX_AT_ONCE", 1)
     scene, request = asked_scene(models=2)
-    week, cards, last = 7 * 1440, [], 100
+    week = 7 * 1440
+    cards = []
+    last = 100
     for minute, model, price in (
         (11, "a", 150),
         (21, "a", 120),
@@ -227,6 +229,7 @@ def test_scorecards_beyond_the_limit_follow_with_the_next_outcome(monkeypatch: p
         (week + 11, "c", 1),
     ):
         answer = verdict(request, "BUY", minute, id=f"v{minute}", model=model, confidence=0.75, horizon_ms=1)
-        emitted, last = scene.record(bar(minute, last), answer, bar(minute + 2, price), clock(minute + 9)), price
+        emitted = scene.record(bar(minute, last), answer, bar(minute + 2, price), clock(minute + 9))
+        last = price
         cards.append([(e.model, e.accuracy, e.profit_factor, e.brier) for e in all_of(PredictionsScored, emitted)])
     assert cards == [[], [], [], [("a", 0.5, pytest.approx(50 / 20), 0.3125)], [("b", 1.0, None, 0.0625)]]

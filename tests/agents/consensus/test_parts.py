@@ -42,7 +42,8 @@ def prompted(question: str = MORE, *, mask: bool = False, **sections: Any) -> Bo
 
 
 def market(minutes: int, scale: float = 1.0, start: int = 0) -> list[BarClosed]:
-    random, bars = Random(1), []
+    random = Random(1)
+    bars = []
     for minute in range(1, minutes + 1):
         for key, level in (BTC, 7000 * scale), (ETH, 300 / scale):
             low, first, close, high = sorted(level * random.uniform(1, 1.004) for _ in range(4))
@@ -68,8 +69,10 @@ def parts(kind: type[P], asked: QuestionAsked) -> list[P]:
 
 def test_candles_and_indicators_are_those_of_the_bars() -> None:
     bars = market(135)
-    asked, own = ask(after(prompted(), *bars), 135), bars[::2]
-    (hours, minutes, other), hourly = parts(CandlesPart, asked), (own[:60], own[60:120], own[120:])
+    asked = ask(after(prompted(), *bars), 135)
+    own = bars[::2]
+    hours, minutes, other = parts(CandlesPart, asked)
+    hourly = (own[:60], own[60:120], own[120:])
     assert (minutes.close, minutes.cites) == (tuple(each.close for each in own[-20:]), own[-1].id)
     assert hours.open == tuple(each[0].open for each in hourly)
     assert hours.high == tuple(max(one.high for one in each) for each in hourly)
@@ -88,11 +91,13 @@ def test_candles_and_indicators_are_those_of_the_bars() -> None:
 def test_bulk_equals_single_across_a_restart() -> None:
     random = Random(2)
     ticks = [trade(n / 3, random.uniform(99, 100), n, random.choice((BTC, ETH)), size=n / 7) for n in range(1, 400)]
-    single, bulk = started(prompted()), started(prompted())
+    single = started(prompted())
+    bulk = started(prompted())
     for n, tick in enumerate(ticks):
         step(single, tick)
         if n == 200:
-            saved, single = single.snapshot(), started(prompted())
+            saved = single.snapshot()
+            single = started(prompted())
             single.restore(saved)
     for row in Frame.of_events(ticks, (BTC, ETH)).rows(0, len(ticks)):
         on_market_data(bulk, row)
@@ -101,11 +106,13 @@ def test_bulk_equals_single_across_a_restart() -> None:
 
 @pytest.mark.parametrize("early", [0, 6])
 def test_history_gives_the_candles_that_running_would_have(early: int) -> None:
-    book, bars = prompted(), market(135)
+    book = prompted()
+    bars = market(135)
     frames = [Frame.of_events(bars[:260], (BTC, ETH))]
     given = WarmUpBuilder(book).events(bar_tables(frames, book, 60), lambda: frames, at(130 + early / 3), "ann")
     live = bars[258:]  # the feed repeats a bar, and may be ahead of the history
-    warmed, ran = ask(after(book, *live[:early], *given, *live[early:]), 135), ask(after(book, *bars), 135)
+    warmed = ask(after(book, *live[:early], *given, *live[early:]), 135)
+    ran = ask(after(book, *bars), 135)
     assert (parts(CandlesPart, warmed), parts(ValuePart, warmed)) == (parts(CandlesPart, ran), parts(ValuePart, ran))
 
 

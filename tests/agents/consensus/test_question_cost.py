@@ -44,9 +44,11 @@ def scene_of(instruments: int) -> Scene:
 
 
 def lines_for_news(instruments: int) -> int:
-    scene, lines = scene_of(instruments), Lines()
+    scene = scene_of(instruments)
+    lines = Lines()
     for minute in (14.1, 15.2):  # the first round makes room for the predictions
-        key, lines.count = f"I{int(minute) - 14}", 0
+        key = f"I{int(minute) - 14}"
+        lines.count = 0
         with lines:
             requests = all_of(VerdictRequested, step(scene.desk, tweet(minute, f"{key} soars {minute}", key=key)))
             answers = [event for request in requests for event in step(scene.desk, verdict(request, "BUY"))]
@@ -55,7 +57,8 @@ def lines_for_news(instruments: int) -> int:
 
 
 def lines_per_scheduled_question(instruments: int) -> float:
-    scene, lines = scene_of(instruments), Lines()
+    scene = scene_of(instruments)
+    lines = Lines()
     with lines:
         requests = all_of(VerdictRequested, step(scene.desk, clock(15)))
         answers = [event for request in requests for event in step(scene.desk, verdict(request, "BUY"))]

@@ -123,7 +123,8 @@ def test_a_flood_of_news_triggers_one_question_a_minute_per_instrument() -> None
 
 def test_a_flood_about_one_symbol_keeps_the_texts_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.agents.ingestion.text_window.MOST_TEXTS", 3)
-    scene, quiet = scene_of(BTC, ETH), tweet(1, "a win", key="ETH")
+    scene = scene_of(BTC, ETH)
+    quiet = tweet(1, "a win", key="ETH")
     flood = [tweet(2, f"a {word}", i) for i, word in enumerate(("rally", "boom", "gain", "loss"))]
     scene.send(quiet, *flood)
     assert [each.id for each in scene.desk.texts.quoted] == [quiet.id, flood[2].id, flood[3].id]
@@ -159,7 +160,8 @@ def test_no_question_is_asked_while_the_last_of_its_kind_is_open(
 ) -> None:
     analysts = {"deadline_s": deadline_s, "news_cooldown_s": cooldown_s, "every_min": every_min}
     scene = scene_of(BTC, ETH, analysts=analysts)
-    now, open_until = 0.0, dict[tuple[str, str], int]()
+    now = 0.0
+    open_until = dict[tuple[str, str], int]()
     for number, (seconds, what) in enumerate(moves):
         now += seconds / 60
         events: dict[str, list[Event]] = {

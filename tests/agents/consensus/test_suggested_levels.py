@@ -10,7 +10,8 @@ from quorum.agents.policy.suggested_levels import plausible
 from quorum.schemas.events.verdicts import VerdictGiven
 from tests.support.agents.builders import BTC, make_input
 
-PRICE, ATR = 100.0, 2.0
+PRICE = 100.0
+ATR = 2.0
 
 
 @pytest.mark.parametrize(

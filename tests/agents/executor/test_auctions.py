@@ -22,7 +22,8 @@ class Broker(Case):
     def __init__(self, auction: Auction = "close", rules: dict[str, bool] | None = None, **account: Any) -> None:
         super().__init__("margin", **account)
         self.able(**{"has_auctions": True, "has_unique_ids": True} | (rules or {}))
-        self.auction, self.at = auction, self.engine.clock() + 900 * NS_PER_S
+        self.at = self.engine.clock() + 900 * NS_PER_S
+        self.auction = auction
         self.timed: dict[str, Any] = {"auction": auction, "place_from": self.at - 30 * NS_PER_S * (auction == "close")}
         self.engine.later((900 - CUTOFF_S[auction]) * NS_PER_S, lambda: setattr(self.engine, "cut_off", auction))
 
@@ -96,7 +97,8 @@ def test_an_exit_leaves_the_auction_while_it_can(rules: Any, cause: str) -> None
     assert case.driver
     if cause == "kill":
         case.driver.submit(Kill(case.engine.clock()))
-    case.move(price := 89 if cause == "stop" else 99)
+    price = 89 if cause == "stop" else 99
+    case.move(price)
     case.cross(70)
     assert case.traded()[1:] == [("sell", 2, price)]
 

@@ -95,7 +95,8 @@ def put_off(kind: str) -> Case:
 
 def ration(case: Case, *calls: str, every_s: int = 1) -> None:
     """Have the venue serve one of these calls at a time."""
-    run, free_at = case.faults.run, 0
+    run = case.faults.run
+    free_at = 0
 
     def rationed(call: Any, action: Any) -> Any:
         nonlocal free_at
@@ -176,7 +177,8 @@ def test_a_venue_that_takes_only_cancels_raises_an_alert_and_the_stop_returns_wi
 
 def test_an_exit_that_is_never_served_does_not_keep_the_stop_away() -> None:
     case = Case("spot").long()
-    place, is_busy = case.venue.place, cycle([True, False])
+    place = case.venue.place
+    is_busy = cycle([True, False])
     vars(case.venue)["place"] = lambda legs: Refusal(kind="busy", reason="no") if next(is_busy) else place(legs)
     fail(case, "busy")
     close(case, "exit")
@@ -209,7 +211,8 @@ def test_the_executor_reports_a_problem_for_as_long_as_failed_calls_leave_work_u
     case = Case(kind)
     case.stop()
     case.order(limit_price=D(99))
-    run, vars(case.faults)["run"] = case.faults.run, failing
+    run = case.faults.run
+    vars(case.faults)["run"] = failing
     case.cancel("entry") if broken == "cancel" else case.move(98)
     case.run(10)
     assert case.driver

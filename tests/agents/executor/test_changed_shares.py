@@ -24,7 +24,8 @@ from tests.support.agents.executor.world import Clock, World, market_of
 from tests.support.tiers import all_pairs
 
 D = Decimal
-AAA, BBB = "AAA/USDT@x", "BBB/USDT@x"
+AAA = "AAA/USDT@x"
+BBB = "BBB/USDT@x"
 CENT = D("0.01")
 BROKERS: dict[str, dict[str, Any]] = {"alpaca": {"locks_position": True, "is_one_sided": True}, "ib": {}}
 every_broker = pytest.mark.parametrize("broker", BROKERS)
@@ -50,7 +51,8 @@ class Stock(World):
 
     def split(self, ratio: str, stop: str = "adjusted", step: str = "1", *, is_seen: bool = True) -> None:
         """Change shares, stop and price at once. Less than `step` is paid out."""
-        engine, factor = self.engine, D(ratio)
+        engine = self.engine
+        factor = D(ratio)
         self.split_at = engine.clock() - NS_PER_S
         engine.account.positions[AAA].quantity = engine.position(AAA) * factor // D(step) * D(step)
         replacements = []
@@ -87,7 +89,8 @@ class Stock(World):
 
     def kill(self) -> VenueInventory:
         assert self.driver
-        self.driver.submit(Kill(at := self.engine.clock()))
+        at = self.engine.clock()
+        self.driver.submit(Kill(at))
         self.tell(KillSwitchPulled, "book", operator="ann")
         self.run(15)
         assert self.driver.state.inventory.at >= at
@@ -115,11 +118,13 @@ def test_nothing_changes_at_the_venue_and_a_kill_names_it(
 ) -> None:
     case = Stock(broker, shares, owners)
     case.split(ratio, stop)
-    (held, stops), orders = case.at_venue(), len(case.engine.orders)
+    held, stops = case.at_venue()
+    orders = len(case.engine.orders)
     if is_down:
         case.restart()
     case.run(30, 2)
-    [found], [alert] = case.written(DifferenceFound), case.written(AlertRaised)
+    [found] = case.written(DifferenceFound)
+    [alert] = case.written(AlertRaised)
     assert f"holds {shares}, the venue {held}" in found.text
     assert (alert.severity, "NO STOP" in alert.text, found.text in case.problem()) == ("critical", not stops, True)
     case.restart()

@@ -222,7 +222,8 @@ def test_an_order_declared_lost_is_booked_if_it_fills_and_closed_if_no_goal_want
 
 def test_a_lost_order_that_fills_beside_its_successor_leaves_the_goal_with_its_stop() -> None:
     case = Case()
-    strategy, risk = replace(case.desk.book.strategy, rule="external"), replace(case.desk.limits, order_quantity=D(2))
+    strategy = replace(case.desk.book.strategy, rule="external")
+    risk = replace(case.desk.limits, order_quantity=D(2))
     case.desk = continued(case.desk, replace(case.desk.book, strategy=strategy, risk=risk))
     case.faults.inject("delayed", "place", seconds=40)
     target = Target(instrument=BTC, legs=(Leg(size=1.0, levels=Levels(stop=90.0)),))
@@ -325,7 +326,8 @@ def test_the_state_stays_bounded_and_old_orders_are_not_repeated(monkeypatch: py
     case.orders += case.orders
     case.run(2)
     assert case.driver
-    state, inst = case.driver.state, case.driver.state.instruments[BTC]
+    state = case.driver.state
+    inst = case.driver.state.instruments[BTC]
     assert max(len(state.seen), len(inst.past), len(inst.booked), len(inst.lots), len(inst.orders)) <= 8
     assert len(case.engine.fills) == len(case.written(OrderFilled)) == 40
 
@@ -365,12 +367,15 @@ def test_a_stop_waits_a_while_for_the_cancel_of_an_entry_in_its_way(cancel_s: in
 
 @pytest.mark.parametrize(("risk", "is_whole"), [({}, True), ({"max_order_delay_s": 10}, False)])
 def test_the_default_delay_lets_a_basket_through_a_slow_venue(risk: dict[str, int], is_whole: bool) -> None:
-    clock, markets = Clock(), [market_of("spot", f"C{n}") for n in range(16)]
+    clock = Clock()
+    markets = [market_of("spot", f"C{n}") for n in range(16)]
     engine = MatchingEngine(markets, {"USDT": D(10_000)}, clock)
     for market in markets:
         engine.set_price(market.instrument, D(100))
-    venue, accounts = DirectVenue(engine), {"x": msgspec.to_builtins(replace(ACCOUNT, exchange="binance"))}
-    world, run = World(engine, venue, clock.advance, risk=risk, accounts=accounts), venue.faults.run
+    venue = DirectVenue(engine)
+    accounts = {"x": msgspec.to_builtins(replace(ACCOUNT, exchange="binance"))}
+    world = World(engine, venue, clock.advance, risk=risk, accounts=accounts)
+    run = venue.faults.run
     world.run(1)
 
     def slowly(call: Any, action: Any) -> Any:

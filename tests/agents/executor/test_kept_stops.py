@@ -142,7 +142,8 @@ def test_a_lost_stop_is_repeated_at_once_without_the_log(kind: str, arrives: boo
     case = Case(kind)
     case.change(in_flight_s=70)
     case.restart()
-    driver, standby = case.driver, cut_off(case)
+    driver = case.driver
+    standby = cut_off(case)
     case.faults.inject("delayed" if arrives else "lost_before", "place", seconds=30)
     fill(case)
     stand_by(case, standby, 4)
@@ -163,7 +164,8 @@ def test_a_repeated_stop_is_found_while_the_lost_one_may_still_arrive(kind: str,
     case = Case(kind)
     case.change(in_flight_s=70)
     case.restart()
-    driver, standby = case.driver, cut_off(case)
+    driver = case.driver
+    standby = cut_off(case)
     assert driver
     case.faults.inject("lost_before", "place")
     fill(case)

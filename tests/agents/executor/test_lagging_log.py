@@ -62,7 +62,8 @@ def test_a_forgotten_exit_is_not_repeated(case: Case) -> None:
 
 
 def test_a_manual_order_does_not_hold_up_a_stop(case: Case) -> None:
-    one, far = Decimal(1), Decimal(150)
+    one = Decimal(1)
+    far = Decimal(150)
     case.venue.place(
         [
             Placement(
@@ -90,7 +91,8 @@ def test_the_stop_of_a_forgotten_position_is_to_be_left_and_no_old_order_returns
     for target, terms in (("long", entry), ("flat", {}), ("long", entry)):
         case.want(target, **terms)
         case.run(15)
-    placed, stops = len(case.engine.orders), case.stops()
+    placed = len(case.engine.orders)
+    stops = case.stops()
     forget(case, len(case.orders), kept)
     found = [each for each in case.written(DifferenceFound) if each.halts and not each.text.startswith("trade")]
     assert {each.advice for each in found} == {LOST_FILLS}
@@ -151,7 +153,8 @@ def test_a_kill_closes_a_position_whose_stop_has_moved_since_the_backup(kind: st
 
 
 def test_a_kill_leaves_a_forgotten_stop_that_may_protect_more_than_the_log_knows() -> None:
-    kill(case := restored("spot", coins=10))
+    case = restored("spot", coins=10)
+    kill(case)
     case.exit()
     case.run(30)
     assert (owned(case, BTC), case.stops()) == (Decimal(2), [(2, 95)])

@@ -236,7 +236,8 @@ def test_a_repeated_cancel_of_a_long_forgotten_order_gets_no_second_answer(monke
 @every_kind
 def test_a_cancel_still_counts_when_its_order_is_restored_behind_it(kind: str) -> None:
     case = resting(kind)
-    archived, case.driver = list(case.orders), None
+    archived = list(case.orders)
+    case.driver = None
     case.orders.clear()
     case.cancel("entry")
     case.orders.extend(archived)
@@ -300,7 +301,8 @@ def test_a_kill_leaves_nothing_whatever_the_executor_has_not_seen(kind: str, uns
 
 @pytest.mark.parametrize("is_readable", [False, True])
 def test_a_forged_copy_opens_nothing(is_readable: bool) -> None:
-    case, copier = Case(), Copier("x")
+    case = Case()
+    copier = Copier("x")
     case.driver = None
     case.order()
     copier.note(case.orders)
@@ -344,7 +346,8 @@ def test_a_lost_split_is_repeated_until_the_executor_has_followed_it() -> None:
 
 def test_a_desk_keeps_a_request_in_its_snapshot_until_the_answer() -> None:
     case = Case()
-    host, successor = BookHost("book", case.desk.book), BookHost("book")
+    host = BookHost("book", case.desk.book)
+    successor = BookHost("book")
     host.feed([CorporateActionTaken(**case.envelope("split"), action="split", per_share=4.0)])
     assert successor.restore(host.saved())
     [split] = successor.unanswered

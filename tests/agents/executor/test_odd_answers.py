@@ -48,7 +48,8 @@ def intercept(rig: Any, part: str, response: HttpResponse, times: int = 1000) ->
         return response
 
     caught: list[HttpRequest] = []
-    original, rig.dialect.answer = rig.dialect.answer, answer
+    original = rig.dialect.answer
+    rig.dialect.answer = answer
     return caught
 
 
@@ -103,7 +104,8 @@ def test_other_adapters_pass_on_the_readable_trades(rig: Any) -> None:
     start = rig.engine.now()
     rig.place(rig.order())
     method = "_trades" if hasattr(rig.venue, "exchange") else "_call"
-    readable, original = rig.venue.trades(rig.instrument, start), getattr(rig.venue, method)
+    readable = rig.venue.trades(rig.instrument, start)
+    original = getattr(rig.venue, method)
 
     def garbled(*given: object) -> Any:
         rows = original(*given)

@@ -26,7 +26,8 @@ from quorum.testkit.venue.server import ResponseError, serve
 from tests.support.agents.executor.world import ACCOUNT, Clock, World
 
 pytestmark = pytest.mark.slow
-MONDAY, TUESDAY = date(2024, 3, 4), date(2024, 3, 5)
+MONDAY = date(2024, 3, 4)
+TUESDAY = date(2024, 3, 5)
 ALPACA = replace(ACCOUNT, exchange="alpaca")
 
 
@@ -73,12 +74,14 @@ class Stocks(World):
 
 @pytest.fixture
 def world() -> Iterator[Stocks]:
-    clock, markets = Clock(time_on(MONDAY, 15, 30)), [replace(stock(name), instrument=f"{name}@x") for name in "ABC"]
+    clock = Clock(time_on(MONDAY, 15, 30))
+    markets = [replace(stock(name), instrument=f"{name}@x") for name in "ABC"]
     sessions = [TradingDay(time_on(day, 9, 30), time_on(day, 16)) for day in (MONDAY, TUESDAY)]
     broker = Broker(markets, {"USD": Decimal(10_000)}, clock, sessions=sessions)
     for key in broker.markets:
         broker.set_price(key, Decimal(100))
-    instruments, keys = [Instrument(id=key) for key in broker.markets], Credentials(Alpaca.key, Alpaca.secret)
+    instruments = [Instrument(id=key) for key in broker.markets]
+    keys = Credentials(Alpaca.key, Alpaca.secret)
     with (
         serve(Alpaca(broker, Faults(broker)).answer) as url,
         closing(AlpacaVenue(ALPACA, instruments, keys, url, clock)) as venue,
@@ -161,7 +164,8 @@ def test_a_reversal_is_two_orders(world: Stocks) -> None:
 
 
 def test_a_stock_that_cannot_be_borrowed_is_tried_once(world: Stocks) -> None:
-    world.engine.multiplier, world.engine.unshortable = 2, {"A@x"}
+    world.engine.multiplier = 2
+    world.engine.unshortable = {"A@x"}
     world.weigh(A=-0.405, B=-0.405)
     world.trade()
     assert (world.held(), "cannot be sold short" in world.alerts()[0]) == ([0, -40, 0], True)

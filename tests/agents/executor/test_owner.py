@@ -130,7 +130,8 @@ def test_no_entry_closes_the_owners_position(kind: str) -> None:
 @pytest.mark.parametrize("kind", ["perpetual", "margin"])
 def test_a_stop_and_an_exit_do_not_both_trade_when_the_owner_has_just_opened_a_position(kind: str) -> None:
     case = long(kind)
-    cancel, place = case.venue.cancel, case.venue.place
+    cancel = case.venue.cancel
+    place = case.venue.place
 
     def after_the_owner(call: Callable[..., object], *arguments: object) -> object:
         if case.held() == 2:

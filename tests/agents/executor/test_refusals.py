@@ -16,7 +16,8 @@ from tests.support.agents.executor.world import ACCOUNT, Clock, World, market_of
 
 def test_a_stop_that_is_put_off_again_and_again_is_reported_and_still_placed() -> None:
     case = Case("margin")
-    place, busy = case.venue.place, Refusal(kind="busy", reason="trading is switched off")
+    place = case.venue.place
+    busy = Refusal(kind="busy", reason="trading is switched off")
     vars(case.venue)["place"] = lambda placements: busy if placements[0].side == "sell" else place(placements)
     case.long().run(60)
     assert (case.differences(), case.stops()) == (["stop"], [])
@@ -33,11 +34,10 @@ def test_no_position_is_opened_that_one_market_order_could_not_close() -> None:
 
 
 def test_a_restart_does_not_hide_the_open_loss_of_another_instrument() -> None:
-    clock, markets = Clock(), [market_of("perpetual", base) for base in ("BTC", "ETH")]
-    engine, (losing, other) = (
-        MatchingEngine(markets, {"USDT": Decimal(10**6)}, clock),
-        (each.instrument for each in markets),
-    )
+    clock = Clock()
+    markets = [market_of("perpetual", base) for base in ("BTC", "ETH")]
+    engine = MatchingEngine(markets, {"USDT": Decimal(10**6)}, clock)
+    losing, other = (each.instrument for each in markets)
     for key in (losing, other):
         engine.set_price(key, Decimal(1000))
     world = World(engine, DirectVenue(engine), clock.advance, replace(ACCOUNT, max_daily_loss=Decimal(100)))

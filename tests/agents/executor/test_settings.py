@@ -24,7 +24,8 @@ def book_of(session: str, limit: int) -> Book:
 def test_a_calendar_counts_only_if_both_agree_and_the_lower_limit_holds(
     session: str, limit: int, expected: tuple[bool, object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    file, driver = book_of("08:00-16:00", 100), Case("margin").long().driver
+    file = book_of("08:00-16:00", 100)
+    driver = Case("margin").long().driver
     assert driver
     monkeypatch.setattr(
         live_executor, "Registry", lambda _: Mock(books=[book_of(session, limit)], started_at=lambda _: 0)

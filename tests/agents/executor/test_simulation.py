@@ -79,7 +79,8 @@ def test_sessions_in_which_the_owner_once_came_between_the_books_orders(seed: in
 
 
 def test_a_seed_always_writes_the_same_log() -> None:
-    one, other = Session(1), Session(1)
+    one = Session(1)
+    other = Session(1)
     one.run()
     other.run()
     assert one.world.fills == other.world.fills

@@ -80,7 +80,8 @@ def test_an_amendment_that_the_log_lacks_sells_nothing_twice(is_hit: bool) -> No
 @pytest.mark.parametrize("name", ["bybit", "bybit-spot", "kraken", "okx"])
 def test_no_stop_is_taken_down_to_grow_or_to_move(name: str) -> None:
     with RIGS[name]() as rig:
-        world, orders = World(rig.engine, rig.venue, rig.wait), rig.engine.orders
+        world = World(rig.engine, rig.venue, rig.wait)
+        orders = rig.engine.orders
         world.run(1)
         world.want("long", max_quantity=D(6), stop_price=4900.0, limit_price=4950.0)
         world.run(1)
@@ -102,7 +103,8 @@ def test_no_stop_is_taken_down_to_grow_or_to_move(name: str) -> None:
 @pytest.mark.parametrize("filled", [2, 1])
 def test_an_attached_stop_waits_for_its_entry_and_makes_way_for_the_exit(name: str, filled: int) -> None:
     with RIGS[name]() as rig:
-        world, engine = World(rig.engine, rig.venue, rig.wait), rig.engine
+        world = World(rig.engine, rig.venue, rig.wait)
+        engine = rig.engine
         world.run(1)
         world.want("short", max_quantity=D(2), stop_price=5100.0, limit_price=5050.0)
         world.run(30, 10)
@@ -181,7 +183,9 @@ def test_an_attached_stop_that_locks_the_position_before_the_last_trade_is_liste
     cut_off(case)
     fill(case, "1")
     fill(case, "1")
-    late, vars(case.venue)["open_orders"] = case.engine.fills.pop(), Mock(return_value=[])  # Alpaca's id is not ours
+    # Alpaca's id is not ours.
+    late = case.engine.fills.pop()
+    vars(case.venue)["open_orders"] = Mock(return_value=[])
     case.restart()
     case.run(8)
     case.engine.fills.append(late)
@@ -210,7 +214,8 @@ def test_a_stop_that_locks_the_coins_unseen_closes_nothing() -> None:
     case = Case()
     case.order()
     case.faults.inject("lost_after", "place")
-    vars(case.venue)["find"], case.engine.hide_ns = Mock(return_value=None), 9 * 10**9
+    vars(case.venue)["find"] = Mock(return_value=None)
+    case.engine.hide_ns = 9 * 10**9
     case.stop()
     case.run(8)
     del vars(case.venue)["find"]
@@ -375,7 +380,8 @@ def test_a_shutdown_gives_up_on_a_venue_that_is_down() -> None:
 @pytest.mark.parametrize("then", ["nothing", "hit", "successor"])
 def test_a_broker_gets_stops_without_the_log_until_another_executor_may_have_come(name: str, then: str) -> None:
     with RIGS[name]() as rig:
-        world, engine = World(rig.engine, rig.venue, rig.wait, risk={"order_quantity": "6"}), rig.engine
+        world = World(rig.engine, rig.venue, rig.wait, risk={"order_quantity": "6"})
+        engine = rig.engine
         world.run(1)
         world.want("long", max_quantity=D(6), stop_price=4900.0, limit_price=4950.0)
         world.run(1)
@@ -402,7 +408,8 @@ def test_a_broker_gets_stops_without_the_log_until_another_executor_may_have_com
 @pytest.mark.parametrize("exits", [False, True])
 def test_an_unlogged_stop_in_doubt_gets_no_twin_at_a_broker(fault: Fault, restarts: bool, exits: bool) -> None:
     case = Case("future with OCO").able(has_fence=True)
-    driver, standby = case.driver, cut_off(case)
+    driver = case.driver
+    standby = cut_off(case)
     fill(case)
     case.faults.inject(fault, "place")
     while not case.faults.struck:
@@ -428,7 +435,8 @@ def test_a_pushed_fill_gets_its_stop_before_a_reconciliation_that_is_due() -> No
     assert case.driver
     case.engine.fill(case.engine.orders[1])
     case.advance(1)
-    case.driver.state.reconcile_at, vars(case.venue)["pushed"] = 0, Mock(side_effect=[(BTC,), ()])
+    case.driver.state.reconcile_at = 0
+    vars(case.venue)["pushed"] = Mock(side_effect=[(BTC,), ()])
     case.driver.work()
     case.driver.work()
     assert covered(case) == 2

@@ -33,7 +33,8 @@ def strike_the_close(case: Case, fault: Fault) -> None:
             case.faults.inject(fault, "place")
         return place(placements)
 
-    place, vars(case.venue)["place"] = case.venue.place, striking
+    place = case.venue.place
+    vars(case.venue)["place"] = striking
 
 
 @all_pairs({"kind": KINDS, "how": FAILURES, "restarts": [False, True]})
@@ -169,7 +170,8 @@ def test_a_triggered_stop_does_not_wait_for_the_lost_close_of_another_entry(kind
 @pytest.mark.parametrize("seconds", [17, 30, 600])
 def test_a_missing_stop_is_tried_every_second_but_not_for_ever(how: str, has_log: bool, seconds: int) -> None:
     case = Case("perpetual")
-    standby, tries = cut_off(case), fail(case, how, "stop")
+    standby = cut_off(case)
+    tries = fail(case, how, "stop")
     fill(case)
     if has_log:
         case.restart()

@@ -340,7 +340,8 @@ def test_a_write_off_waits_for_a_stop_that_still_rests() -> None:
 
 def test_a_suspension_that_the_venue_calls_busy_does_not_halt_the_other_instruments() -> None:
     case = Case()
-    usual, busy = case.venue.place, Refusal(kind="busy", reason="Market is closed.")
+    usual = case.venue.place
+    busy = Refusal(kind="busy", reason="Market is closed.")
     case.run(70, 5)
     case.change(ETH, status="suspended")
     vars(case.venue)["place"] = lambda orders: busy if orders[0].instrument == ETH else usual(orders)

@@ -40,7 +40,8 @@ def test_a_stop_follows_every_fill_and_is_logged_afterwards(case: Case, is_hit: 
     stand_by(case, standby, 600)
     if forgets:
         case.engine.forget()
-    placed, stops = len(case.engine.orders), case.stops()
+    placed = len(case.engine.orders)
+    stops = case.stops()
     case.restart()
     assert_logged(case)
     assert (len(case.engine.orders), case.stops()) == (placed, stops)
@@ -249,8 +250,11 @@ def test_a_standby_that_crashes_is_reported_and_carries_on(case: Case, monkeypat
         fill(case, "1")
         raise KeyError
 
-    monkeypatch.setattr("quorum.streams.supervisor.restart_loop.note_crash", noted := Mock())
-    standby, health, end = cut_off(case), Mock(), case.engine.clock() + 30 * NS_PER_S
+    noted = Mock()
+    monkeypatch.setattr("quorum.streams.supervisor.restart_loop.note_crash", noted)
+    standby = cut_off(case)
+    health = Mock()
+    end = case.engine.clock() + 30 * NS_PER_S
     vars(case.venue)["place"] = crash
     fill(case, "1")
     standby.supervised(health, Mock(is_set=lambda: case.engine.clock() > end, wait=lambda _: case.advance(1)))
@@ -288,7 +292,8 @@ def test_a_stop_that_arrives_after_its_order_has_ended_is_logged_and_canceled() 
 
 
 def test_a_stop_that_the_venue_has_forgotten_is_logged_by_the_process_that_sent_it(case: Case) -> None:
-    driver, standby = case.driver, cut_off(case)
+    driver = case.driver
+    standby = cut_off(case)
     fill(case)
     stand_by(case, standby)
     case.engine.cancel(case.engine.orders[2])

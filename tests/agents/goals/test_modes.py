@@ -25,7 +25,8 @@ from tests.support.agents.trading import FALLING, RISING, fill_all, orders_in, r
 
 def expected_side(mode: str, rule: int | None, action: str, strong: bool, held: int, hold_exits: bool) -> int:
     """Return the position by the documented rule, without the logic of the code."""
-    bias, kept = {"BUY": 1, "SELL": -1}.get(action), held if rule in (None, held) else 0
+    bias = {"BUY": 1, "SELL": -1}.get(action)
+    kept = held if rule in (None, held) else 0
     if mode == "advisory":
         return kept if rule is None or bias == -rule else rule
     if bias is None:
@@ -245,7 +246,8 @@ def test_missing_or_unusable_vote_levels_fall_back_to_atr_distances(
     approval = only(TradeApproved, scene.send(vote(4, action, **given)))
     atr = scene.desk.instruments[BTC].market.atr
     assert atr > 0.0
-    stop_distance, take_profit_distance = None if stop_price else 2.0 * atr, None if target_price else 3.0 * atr
+    stop_distance = None if stop_price else 2.0 * atr
+    take_profit_distance = None if target_price else 3.0 * atr
     assert levels_of(approval) == (stop_price, stop_distance, target_price, take_profit_distance)
 
 

@@ -25,7 +25,8 @@ def late(minute: int, seconds: float, price: float, key: str) -> Event:
 
 
 def test_the_deadline_of_a_missing_bar_stays_while_other_symbols_come_and_go() -> None:
-    scene, dues = routed(), set[int]()
+    scene = routed()
+    dues = set[int]()
     for seconds, key in (0.9, "A/USD@a"), (1.1, "B/USD@a"), (1.5, "B/USD@b"):
         scene.send(late(1, seconds, 100.0, key))
         dues.add(scene.host.due)
@@ -66,7 +67,8 @@ def test_a_rejected_post_only_entry_is_repeated_although_some_bar_is_always_on_i
 @pytest.mark.parametrize("step", [1, -1])
 @pytest.mark.parametrize("prices", [(110.0, 110.0), (110.0, 100.0)])
 def test_a_hedge_is_judged_once_the_fills_after_its_bars_are_in(step: int, prices: tuple[float, float]) -> None:
-    names, code = LISTINGS[::2], rule_file("return LONG if bar.instrument else SHORT")
+    names = LISTINGS[::2]
+    code = rule_file("return LONG if bar.instrument else SHORT")
     scene = Scene(rule_book(code, names, breakers={"max_drawdown_pct": 0.5}))
     orders = all_of(OrderRequested, scene.send(*(bar(1, 100.0, key=name) for name in names)))
     for seconds, (order, price) in enumerate([*zip(orders, prices, strict=True)][::step], 1):

@@ -91,7 +91,8 @@ def test_a_flood_of_near_copies_is_vetted_once() -> None:
 
 
 def test_similar_pct_sets_how_similar_a_duplicate_must_be() -> None:
-    story, near = "A large fund has bought bitcoin this week", "A large fund has bought some bitcoin this week"
+    story = "A large fund has bought bitcoin this week"
+    near = "A large fund has bought some bitcoin this week"
     for similar_pct, expected in ((0, "vetted"), (60, "duplicate"), (100, "vetted")):
         scene = scene_of(similar_pct=similar_pct)
         scene.send(tweet(1, story, 1))
@@ -103,7 +104,8 @@ def test_similar_pct_sets_how_similar_a_duplicate_must_be() -> None:
 
 def test_a_claim_waits_until_a_second_source_confirms_it() -> None:
     scene = scene_of()
-    first, second = tweet(1, HACK, 1, author="wire"), tweet(5, HACK_REWORDED, 2, author="agency")
+    first = tweet(1, HACK, 1, author="wire")
+    second = tweet(5, HACK_REWORDED, 2, author="agency")
     flagged = only(NewsFlagged, scene.send(first))
     assert (flagged.reason, flagged.claim) == ("uncorroborated", "hack")
     released, vetted = all_of(NewsVetted, scene.send(second))
@@ -216,7 +218,8 @@ def test_a_claim_that_has_lapsed_can_be_made_and_confirmed_again() -> None:
 
 @pytest.mark.parametrize("similar_pct", [0, 75])
 def test_a_headline_with_another_number_or_sign_is_news(similar_pct: int) -> None:
-    scene, numbers = scene_of(similar_pct=similar_pct, corroborate_min=0), ("125K", "254K", "-254K", "125K")
+    scene = scene_of(similar_pct=similar_pct, corroborate_min=0)
+    numbers = ("125K", "254K", "-254K", "125K")
     fates = [fate(scene, article(n, "wire", f"Payrolls in November: {each}")) for n, each in enumerate(numbers, 1)]
     assert fates == ["vetted", "vetted", "vetted", "duplicate"]
 

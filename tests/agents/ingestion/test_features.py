@@ -38,7 +38,11 @@ from tests.support.agents.markets import Market, frame_of
 from tests.support.agents.scene import Scene
 
 ROOT = Path(__file__).parents[3]
-FAST, SLOW, RSI, ATR, DECAY = 3, 5, 4, 6, 0.9
+FAST = 3
+SLOW = 5
+RSI = 4
+ATR = 6
+DECAY = 0.9
 BOOK = make_book(
     [BTC, ETH], features={"ema_fast": FAST, "ema_slow": SLOW, "rsi": RSI, "atr": ATR, "volatility_decay": DECAY}
 )
@@ -167,7 +171,8 @@ def test_a_flat_market_has_neutral_indicators() -> None:
 
 @pytest.mark.parametrize("kinds", [(0,), (1,), (2,), (0, 1, 2)])
 def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int, ...]) -> None:
-    market, seen = Market(seed=5, instruments=1, rows=400, kinds=kinds, roughness=3), list[list[float]]()
+    market = Market(seed=5, instruments=1, rows=400, kinds=kinds, roughness=3)
+    seen = list[list[float]]()
     series = ta.ema(FAST), ta.ema(SLOW), ta.rsi(RSI), ta.atr(ATR)
 
     @rule
@@ -177,7 +182,8 @@ def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int
         seen.append([a, b, c, d])
 
     desk = started(replace(market.book(), features=BOOK.features))
-    host, [instrument] = CodeHost(desk, strategy=note), desk.listed
+    host = CodeHost(desk, strategy=note)
+    [instrument] = desk.listed
     for each in market.frame().rows():
         host.answer([(instrument, closed) for closed in on_market_data(desk, each)], desk.now, lambda _: None)
         price = _price(desk, instrument)
@@ -247,11 +253,13 @@ def test_bars_of_another_interval_only_update_the_price() -> None:
 @pytest.mark.slow
 @given(bars, st.integers(0, 2**32 - 1))
 def test_late_and_repeated_bars_are_ignored(history: Bars, seed: int) -> None:
-    random, events = Random(seed), bar_events(history)
+    random = Random(seed)
+    events = bar_events(history)
     sent: list[Event] = []
     for i, event in enumerate(events):
         sent += [event, *random.choices(events[: i + 1], k=random.randrange(3))]
-    market, plain = market_after(*sent), market_after(*events)
+    market = market_after(*sent)
+    plain = market_after(*events)
     assert dataclasses.replace(market, priced_at=plain.priced_at) == plain
     assert bool(desk_after(*sent).closed_bars) == (sent.index(sent[-1]) == len(sent) - 1)
 
@@ -397,7 +405,8 @@ def test_rejects_invalid_source_weights(weights: dict[str, float]) -> None:
 
 def test_source_weights_survive_a_restart_and_expire_with_their_texts() -> None:
     settings: dict[str, object] = {"source_weights": {"wire": 3.0, "ann": 0.5}, "window_min": 5}
-    desk, again = desk_with(settings), desk_with(settings, ())
+    desk = desk_with(settings)
+    again = desk_with(settings, ())
     again.restore(desk.snapshot())
     for copy in (desk, again):
         vet(copy, 11.0, "ann", -0.25)
@@ -419,7 +428,8 @@ def test_a_weighted_tone_lies_between_the_lowest_and_highest_score(
     )
     scores = [score for _, _, score in texts]
     assert count == len(texts)
-    low, high = min([0.0, *scores]), max([0.0, *scores])
+    low = min([0.0, *scores])
+    high = max([0.0, *scores])
     assert low - 1e-12 <= mean <= high + 1e-12
     assert -1.0 <= mean <= 1.0
 
@@ -449,7 +459,8 @@ def test_imported_history_gives_the_same_indicators_as_live_bars(past: Bars, lat
 
 
 def test_ignores_imported_history_that_is_shorter_or_does_not_match() -> None:
-    short, long = history_of([(2.0, 1.0, 1.5)]), history_of([(2.0, 1.0, 1.5)] * 3)
+    short = history_of([(2.0, 1.0, 1.5)])
+    long = history_of([(2.0, 1.0, 1.5)] * 3)
     seen = bar_events([(3.0, 2.0, 2.5)] * 2)
     assert market_after(*seen, short) == market_after(*seen)
     assert market_after(*seen, replace(long, interval_ns=1)) == market_after(*seen)

@@ -17,7 +17,8 @@ Returns = Callable[[Random, int, Conditions], float]
 
 def history(returns: Returns, seed: int = 0) -> list[TradeCase]:
     """Return 600 trades, four a day. The last 200 are the later ones."""
-    random, cases = Random(seed), []
+    random = Random(seed)
+    cases = []
     for n in range(600):
         conditions = tuple(
             f"{kind}={random.randrange(count)}" for kind, count in zip("abcd", (2, 3, 5, 7), strict=True)

@@ -72,7 +72,8 @@ def test_an_order_follows_the_transition_table_or_raises_an_alert(status: Status
     scene = order_scene()
     order = enter(scene)["entry"]
     bring_to(scene, order, status)
-    held, broken = scene.held(), complaints(scene.send(venue_event(kind, order)))
+    held = scene.held()
+    broken = complaints(scene.send(venue_event(kind, order)))
     assert is_working(scene, order) == (status in OPEN and kind in (OrderAccepted, OrderFilled))
     assert len(broken) == (status not in OPEN and (status, kind) not in TRANSITIONS)
     if kind is OrderFilled:
@@ -92,7 +93,8 @@ def test_a_complete_fill_ends_the_order(status: Status) -> None:
 
 @pytest.mark.parametrize("kind", VENUE[1:])
 def test_an_event_for_an_unknown_order_raises_an_alert(kind: type[Event]) -> None:
-    scene, other = order_scene(), order_scene()
+    scene = order_scene()
+    other = order_scene()
     answers = scene.send(venue_event(kind, enter(other)["entry"]))
     assert "unknown" in complaints(answers)[0]
     assert len(all_of(PositionChanged, answers)) == (kind is OrderFilled), "money moved all the same"
@@ -117,7 +119,8 @@ def test_a_repeated_fill_is_booked_once() -> None:
 
 
 def test_only_the_latest_finished_orders_are_remembered() -> None:
-    scene, ended = order_scene(), []
+    scene = order_scene()
+    ended = []
     for i in range(MAX_ENDED // 3 + 5):
         orders = [*enter(scene, minutes=1 + i / 1000).values()][::-1]
         scene.send(wants(1 + i / 1000, "flat"), *map(canceled, orders))
@@ -132,7 +135,8 @@ def test_an_entry_is_remembered_as_long_as_its_stop_is_working() -> None:
     scene.send(filled(orders["entry"], 100))
     stop = orders["stop"]
     for i in range(MAX_ENDED + 1):
-        old, stop = stop, only(OrderRequested, scene.send(accepted(stop), wants(2, "long", stop=91 + i / 10)))
+        old = stop
+        stop = only(OrderRequested, scene.send(accepted(stop), wants(2, "long", stop=91 + i / 10)))
         scene.send(accepted(stop), canceled(old))
     assert len(scene.desk.instruments[BTC].orders.ended) == MAX_ENDED
     [again] = all_of(OrderRequested, scene.send(expired(orders["take_profit"])))

@@ -126,7 +126,8 @@ def test_stop_and_target_stay_until_a_working_exit_is_filled() -> None:
 @pytest.mark.parametrize("first", ["exit", "entry"])
 def test_a_reversal_cancels_only_the_old_sides_stop_and_target(first: str) -> None:
     scene, old = holding()
-    close, new = leave(scene), enter(scene, "short", minutes=2)
+    close = leave(scene)
+    new = enter(scene, "short", minutes=2)
     scene.send(filled(close, 100, "5"))
     order, other = (close, new["entry"]) if first == "exit" else (new["entry"], close)
     assert cancels(scene.send(filled(order, 100, "5" if order is close else "10", number=1))) - {close.id} == {
@@ -168,7 +169,8 @@ def test_a_closing_order_that_keeps_failing_is_requested_ever_more_slowly_and_ra
 ) -> None:
     scene, orders = holding()
     order = leave(scene) if role == "exit" else orders[role]
-    waits_s, alerts = list[float](), []
+    waits_s = list[float]()
+    alerts = []
     for _ in range(4):
         answers = scene.send(end(order))
         alerts.append([(alert.severity, alert.key) for alert in all_of(AlertRaised, answers)])

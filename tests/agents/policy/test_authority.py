@@ -66,7 +66,8 @@ def pause(minutes: float, key: str = BOOK.name) -> BookPaused:
 
 
 def test_a_signed_command_is_obeyed_once_even_after_a_restart() -> None:
-    book, command = running(), sign(pause(1))
+    book = running()
+    command = sign(pause(1))
     assert [event.refuses for event in send(book, command) if isinstance(event, AlertRaised)] == [""]
     other = RunningBook(BOOK.name)
     other.restore(book.snapshot())

@@ -105,7 +105,8 @@ def test_differences_are_listed_by_path_regardless_of_instrument_order() -> None
     assert changes.pop("risk.order_pct") == (10.0, 5.0)
     assert changes.pop(f"instruments.{BTC}.lot_size") == (Decimal("0.001"), Decimal("0.01"))
     assert changes.pop("analysts.models") == (("m0", "m1", "m2"), ("m0", "m1"))
-    gone, new = changes.pop(f"instruments.{ETH}"), changes.pop("instruments.NEW/USD@x")
+    gone = changes.pop(f"instruments.{ETH}")
+    new = changes.pop("instruments.NEW/USD@x")
     assert (gone[1], new[0]) == (None, None)
     assert new[1]["tick_size"] == Decimal("0.01")  # type: ignore[index]
     assert list(changes) == ["models.m2"]

@@ -100,7 +100,8 @@ def test_a_confirmed_trade_must_pass_the_current_limits(between: list[Event], re
 
 def test_a_confirmed_trade_is_cut_to_the_remaining_exposure() -> None:
     scene = confirm_scene(BTC, ETH, max_exposure_pct=15.0)
-    first, second = asked(scene, key=BTC), asked(scene, key=ETH)
+    first = asked(scene, key=BTC)
+    second = asked(scene, key=ETH)
     assert only(TradeApproved, scene.send(confirm(1.5, first.id))).quantity == 100
     approval = only(TradeApproved, scene.send(confirm(1.6, second.id)))
     assert (approval.quantity, approval.clamps[-1].limit) == (Decimal(50), "max_exposure_pct")

@@ -60,7 +60,8 @@ def test_a_paused_book_closes_but_does_not_roll() -> None:
 
 @pytest.mark.parametrize(("step", "bars", "side"), [(-1, 20, -1), (1, 1, 1)], ids=["it has turned", "it is warming up"])
 def test_a_rolled_position_follows_the_rule_in_the_next_contract(step: float, bars: int, side: int) -> None:
-    scene, price = long_in_the_near_contract(step, bars), 100.0 + 20 * step
+    scene = long_in_the_near_contract(step, bars)
+    price = 100.0 + 20 * step
     rolled = fill_all(scene, scene.send(clock(20)))
     assert set(orders_in(rolled)) == {"stop", "entry"}
     fill_all(scene, rolled, price)

@@ -20,7 +20,8 @@ from tests.support.agents.builders import bar, clock, kill, make_book, trade
 from tests.support.agents.scene import Scene, all_of, only
 from tests.support.agents.trading import RISING, fill_all, orders_in
 
-A, B = "BTC/USD@a", "BTC/USD@b"
+A = "BTC/USD@a"
+B = "BTC/USD@b"
 
 
 def routed(second: dict[str, Any] | None = None, style: str = "market", **sections: Any) -> Scene:

@@ -66,7 +66,9 @@ def staged(rule: Breaker, value: int = 2, **settings: Any) -> Stage:
 @pytest.mark.parametrize("rule", BREAKERS)
 def test_a_breaker_trips_only_beyond_its_limit(rule: Breaker) -> None:
     assert staged(rule, 0).trips() == staged(rule, 1).trips() == []
-    [trip], row, case = staged(rule).trips(), BREAKERS[rule], CASES[rule]
+    [trip] = staged(rule).trips()
+    row = BREAKERS[rule]
+    case = CASES[rule]
     assert (trip.rule, trip.limit) == (rule, case.limit)
     assert trip.value == pytest.approx(case.values[2])
     assert (trip.response, trip.key) == (row.response, "book" if row.scope == "book" else BTC)
@@ -131,7 +133,8 @@ MOVES: dict[str, tuple[list[Event], float | None]] = {
 
 @pytest.mark.parametrize("name", MOVES)
 def test_a_move_is_measured_over_the_window(name: str) -> None:
-    stage, (events, value) = Stage(max_move_pct=10), MOVES[name]
+    stage = Stage(max_move_pct=10)
+    events, value = MOVES[name]
     stage.send(*events)
     assert [trip.value for trip in stage.trips()] == pytest.approx([value] if value else [])
 
@@ -176,9 +179,8 @@ def test_bad_outcomes_leave_the_window() -> None:
     stage = Stage(max_rejected_orders_pct=50, max_disagreement_pct=50, rate_window=2)
     for n in (2, 3, 4):
         abandon(stage, stage.order(n))
-        stage.send(
-            accepted(order := stage.order(n + 0.1)), wants(n + 0.1, "flat"), canceled(order), vote(n + 0.2, "HOLD")
-        )
+        order = stage.order(n + 0.1)
+        stage.send(accepted(order), wants(n + 0.1, "flat"), canceled(order), vote(n + 0.2, "HOLD"))
         fields: dict[str, Any] = {"instrument": BTC, "question": f"{n}", "reason": "disagreement", "votes": ()}
         stage.send(make_input(ConsensusFailed, n + 0.3, BTC, **fields))
     assert stage.trips() == []
@@ -261,7 +263,8 @@ def test_a_cooldown_grants_no_second_daily_loss_but_a_new_drawdown() -> None:
 
 @pytest.mark.parametrize("was_on", [True, False], ids=["resumed", "turned on"])
 def test_a_losing_streak_outlasts_a_resume_but_counts_from_a_new_limit(*, was_on: bool) -> None:
-    stage, trips = Stage(max_losing_streak=3 if was_on else None), []
+    stage = Stage(max_losing_streak=3 if was_on else None)
+    trips = []
     for minute in range(2, 5 if was_on else 7):
         if minute == 4 and was_on:
             stage.send(resume(minute))

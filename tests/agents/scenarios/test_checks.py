@@ -79,9 +79,13 @@ def around(name: str, limits: tuple[float, float, float], beyond: str, *steps: S
     return [Case({name: limit}, result, steps, **rest) for limit, result in zip(limits, results, strict=True)]
 
 
-PARTLY, HEDGE, QUOTED = entered("long", "40"), entered("short"), sent(quote(1, 99.9, 100.1, 1))
-NET, DISTANCE = "max_net_exposure_pct", "min_liquidation_distance_pct"
-COLLAR, REWARD = "outside the price collar:", "too little reward for the risk:"
+PARTLY = entered("long", "40")
+HEDGE = entered("short")
+QUOTED = sent(quote(1, 99.9, 100.1, 1))
+NET = "max_net_exposure_pct"
+DISTANCE = "min_liquidation_distance_pct"
+COLLAR = "outside the price collar:"
+REWARD = "too little reward for the risk:"
 LEVELS = {"stop": 95.0, "take_profit": 110.0}
 CASES = [
     *around("max_position_pct", (10.01, 10, 9.99), "99.9"),

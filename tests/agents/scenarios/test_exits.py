@@ -52,7 +52,8 @@ from tests.support.agents.trading import orders_in, refuse_all
 def test_prices_in_orders_out(
     exits: dict[str, Any], action: str, prices: list[float], orders: list[str], *, restarts: bool
 ) -> None:
-    position, found = Position(exits, action), []
+    position = Position(exits, action)
+    found = []
     for price in prices:
         if restarts:
             position.restart()

@@ -27,7 +27,9 @@ from tests.support.agents.scene import Scene, all_of, only
 from tests.support.agents.trading import fill_all, orders_in, set_position, targets
 
 DAY = 1440
-WIN, LOSS, EVEN = 101.0, 99.0, 100.0
+WIN = 101.0
+LOSS = 99.0
+EVEN = 100.0
 
 
 def after(exits: Sequence[float], risk: dict[str, Any] | None = None, models: int = 0, **rag: Any) -> Scene:
@@ -186,7 +188,8 @@ def test_news_of_the_same_meaning_make_situations_closer() -> None:
         return np.frombuffer(situation_now(scene.desk, scene.desk.listed[0], 1).vector, np.int8).astype(int)
 
     rates = vector("The central bank will discuss interest rates")
-    same, other = vector("Fed meeting on monetary policy is due"), vector("Developers publish a wallet app for phones")
+    same = vector("Fed meeting on monetary policy is due")
+    other = vector("Developers publish a wallet app for phones")
     assert ((rates - same) ** 2).sum() < ((rates - other) ** 2).sum()
 
 

@@ -22,7 +22,8 @@ from tests.support.agents.trading import orders_in
 
 def long_at_100(rule: object = "none", **settings: Any) -> tuple[Scene, OrderRequested]:
     """Return a book that is long in BTC, and its stop at 90."""
-    strategy, risk = {"stop_atr": 5, "rule": rule}, {"order_quantity": "100"}
+    strategy = {"stop_atr": 5, "rule": rule}
+    risk = {"order_quantity": "100"}
     scene = Scene(make_book([BTC, ETH], strategy=strategy, risk=risk, **settings))
     scene.send(clock(0), *(bar(m, 100.0, 101.0, 99.0, volume=50.0, key=key) for m in range(1, 5) for key in (ETH, BTC)))
     orders = orders_in(scene.send(vote(4, "BUY")))

@@ -62,7 +62,10 @@ class Session:
     """A running book that is asked every 15 minutes. It is restored from its snapshot after every step."""
 
     def __init__(self, book: Book, price: Callable[[int], float] = lambda step: 100.0 + step % 2) -> None:
-        self.running, self.step, self.emitted, self._price = RunningBook("book", book), 0, list[Event](), price
+        self.running = RunningBook("book", book)
+        self.step = 0
+        self.emitted = list[Event]()
+        self._price = price
         self._seq = 0
         self.send(clock(-1))
 
@@ -82,7 +85,8 @@ class Session:
 
     def play(self, steps: int, **habits: Habit) -> list[Event]:
         """Ask and answer. By default m1 is right and the others hold, so m0 or its replacement decides."""
-        first, habits = len(self.emitted), {"m1": right} | habits
+        first = len(self.emitted)
+        habits = {"m1": right} | habits
         for _ in range(steps):
             for request in reversed(self.ask()):
                 action = habits.get(request.model, holds)(self.step - 1)
@@ -281,7 +285,8 @@ def test_only_an_operator_undoes_an_operators_demotion() -> None:
 
 
 def test_a_call_weighs_the_same_however_many_others_the_candidate_makes() -> None:
-    record, right_call = TrackRecord(), TrialOutcome(BTC, side=1, move=1, incumbent_gain=0)
+    record = TrackRecord()
+    right_call = TrialOutcome(BTC, side=1, move=1, incumbent_gain=0)
     record.add([right_call, replace(right_call, instrument=ETH, side=0)], 1)
     record.add([replace(right_call, side=-1), replace(right_call, instrument=ETH, side=-1)], 1)
     assert record.performance().accuracy == pytest.approx(1 / 3)
@@ -363,7 +368,8 @@ def test_the_next_version_must_beat_the_one_that_votes_and_hands_back_to_it() ->
     events = session.play(70, new=right, newer=right)
     assert {each.incumbent for each in all_of(CandidateScored, events) if each.model == "newer"} == {"new"}
     assert (stages(events), voters(events)[-1]) == (["share", "full"], ["m1", "m2", "newer"])
-    book, full = book_of(rollout={"candidates": BOTH}), {"new", "newer"}
+    book = book_of(rollout={"candidates": BOTH})
+    full = {"new", "newer"}
     assert [successor_of(book, name, full) for name in ("new", "newer")] == ["newer", ""]
     assert voters(session.play(8, new=right, newer=wrong))[-1] == ["m1", "m2", "new"]
 
@@ -404,7 +410,8 @@ def test_the_interval_holds_although_it_is_checked_after_every_outcome() -> None
 @pytest.mark.slow
 def test_the_interval_holds_for_overlapping_rounds_at_irregular_times() -> None:
     """A model without skill keeps its side for a while, and abstains while its last answer is winning."""
-    random, horizon = np.random.default_rng(0), 12
+    random = np.random.default_rng(0)
+    horizon = 12
     times = np.flatnonzero(random.random(24_000) < 0.2)
     prices = random.normal(size=(400, 24_000 + horizon)).cumsum(axis=1)
     sides = np.cumprod(np.where(random.random((400, len(times))) < 0.05, -1, 1), axis=1)[:, 1:]

@@ -21,7 +21,8 @@ from tests.support.agents.trading import LOOSE_LIMITS, orders_in
 
 class Rolling(Scene):
     def __init__(self, **sections: Any) -> None:
-        strategy, risk = {"stop_atr": 5, "bias_ttl_min": 1000}, LOOSE_LIMITS | {"max_price_age_s": 10**5}
+        strategy = {"stop_atr": 5, "bias_ttl_min": 1000}
+        risk = LOOSE_LIMITS | {"max_price_age_s": 10**5}
         risk |= {"manual_trades": True}
         contracts = [future(NEAR, 30, roll_to=FAR), future(FAR, 900)]
         super().__init__(make_book(contracts, strategy=strategy, risk=risk, analysts={"every_min": 1440}, **sections))

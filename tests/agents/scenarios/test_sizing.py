@@ -39,7 +39,8 @@ def market(risk: dict[str, Any], bars: int = 20, atr: float = 2.0, move: float =
 
 def decided(scene: Scene, event: Event) -> str:
     """Return the quantity and its clamps, or the refusal."""
-    restarted, first = started(scene.desk.book), len(scene.journal)
+    restarted = started(scene.desk.book)
+    first = len(scene.journal)
     restarted.restore(scene.snapshot())
     answers = scene.send(event)
     assert [answer for entry in scene.journal[first:] for answer in step_or_vote(restarted, entry)] == answers
@@ -109,7 +110,8 @@ def test_kelly(wins: int, losses: int, win_pct: float, loss_pct: float, expected
 
 
 def test_kelly_keeps_trading_one_large_lot_after_losses_and_recovers() -> None:
-    scene, sizes = market(KELLY | {"min_kelly_trades": 2}, 1, instruments=[{"id": BTC, "lot_size": "60"}]), []
+    scene = market(KELLY | {"min_kelly_trades": 2}, 1, instruments=[{"id": BTC, "lot_size": "60"}])
+    sizes = []
     for n, exit_price in enumerate([99.0, 99.0, 104.0, 104.0, 104.0]):
         sizes.append(set_position(scene, 0.3, NOW + n))
         set_position(scene, "flat", NOW + n, exit_price)

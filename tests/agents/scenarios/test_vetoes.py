@@ -82,7 +82,8 @@ def test_an_entry_waits_for_the_question_that_a_backlog_has_put_off(action: str,
 
 def test_a_slow_vote_does_not_replace_the_veto_of_a_newer_question() -> None:
     scene = scene_of()
-    older, newer = step(scene, 5), scene.send(news(5.01, GOOD_NEWS))
+    older = step(scene, 5)
+    newer = scene.send(news(5.01, GOOD_NEWS))
     ended = only(ConsensusFailed, answer(scene, newer, "SELL", 5.02))
     assert (ended.question, ended.reason) == (only(VerdictRequested, older).question, "superseded")
     answer(scene, older, "BUY", 5.06)
@@ -109,7 +110,8 @@ def test_a_question_that_is_still_with_the_screen_is_superseded_too() -> None:
         analysts={"every_min": 5, "deadline_s": 6, "models": ["m0"], "screen": "m1", "screen_deadline_s": 3},
         consensus={"agree": 1},
     )
-    older, newer = step(scene, 5), scene.send(news(5.001, GOOD_NEWS))
+    older = step(scene, 5)
+    newer = scene.send(news(5.001, GOOD_NEWS))
     passed = scene.send(verdict(only(VerdictRequested, newer), "SELL", 5.002))
     assert only(ConsensusFailed, answer(scene, passed, "SELL", 5.003)).reason == "superseded"
     assert not all_of(VerdictRequested, answer(scene, older, "BUY", 5.03) + step(scene, 6))

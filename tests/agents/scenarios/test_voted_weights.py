@@ -25,7 +25,8 @@ from tests.support.agents.voted_weights import book_of
 from tests.support.agents.weights import orders, step
 
 Weights = dict[str, float]
-UNIVERSE, ROUNDING = {"x": True, "y": True, "z": False}, 1e-12
+UNIVERSE = {"x": True, "y": True, "z": False}
+ROUNDING = 1e-12
 WEIGHT = st.sampled_from((0.0, 0.5, 1.0)) | st.floats(-1, 1)
 HELD = st.fixed_dictionaries(dict.fromkeys(UNIVERSE, WEIGHT))
 ANSWER = HELD.map(lambda weights: feasible(weights, UNIVERSE))
@@ -39,7 +40,8 @@ def gross(weights: Weights) -> float:
 @given(HELD, st.lists(ANSWER, min_size=1, max_size=7), st.data())
 def test_a_minority_causes_no_trade_that_nobody_else_wants(held: Weights, answers: list[Weights], data: Any) -> None:
     agree = data.draw(st.integers(len(answers) // 2 + 1, len(answers)))
-    honest, result = [held, *answers[agree - 1 :]], agreed(held, answers, agree)
+    honest = [held, *answers[agree - 1 :]]
+    result = agreed(held, answers, agree)
     for key, weight in result.items():
         wanted = [each.get(key, 0.0) for each in honest]
         assert min(wanted) - ROUNDING <= weight <= max(wanted) + ROUNDING
@@ -85,7 +87,8 @@ def test_neither_failures_nor_a_lone_voice_sell_anything() -> None:
     bought = voted(scene, 1, HALVES, HALVES)
     assert orders(bought) == ["buy 500 BTC", "buy 500 ETH"]
     fill_all(scene, bought)
-    assert only(ConsensusFailed, failed := voted(scene, 2, {}, None)).reason == "no_quorum"
+    failed = voted(scene, 2, {}, None)
+    assert only(ConsensusFailed, failed).reason == "no_quorum"
     assert orders(failed + voted(scene, 3) + voted(scene, 4, {}, None, HALVES)) == []
     assert orders(voted(scene, 5, {}, None, {BTC: 0.5})) == ["sell 500 ETH"]
 
@@ -132,7 +135,8 @@ def test_split_votes_do_not_renew_a_refused_increase() -> None:
 
 
 def test_a_position_that_cannot_be_cut_to_its_limit_sells_no_other() -> None:
-    scene, quarters = scene_of(risk={"max_position_pct": 25}), {BTC: 0.25, ETH: 0.25}
+    scene = scene_of(risk={"max_position_pct": 25})
+    quarters = {BTC: 0.25, ETH: 0.25}
     fill_all(scene, voted(scene, 1, quarters, quarters))
     for minute in range(2, 6):
         scene.send(*map(rejected, all_of(OrderRequested, voted(scene, minute, {}, HALVES, btc=150))))

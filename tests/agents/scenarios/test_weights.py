@@ -41,7 +41,8 @@ from tests.support.strategies.portfolios import portfolio_file
 from tests.support.strategies.rules import rule_book
 from tests.support.streams.accounts import with_account
 
-FIXED, MONTHLY = 'return {"BTC": 0.6, "ETH": 0.4}', 'every="month"'
+FIXED = 'return {"BTC": 0.6, "ETH": 0.4}'
+MONTHLY = 'every="month"'
 BOUGHT = ["buy 600 BTC", "buy 400 ETH"]
 SWITCH = 'return {"ETH": 1} if day.held else {"BTC": 1}'
 
@@ -220,7 +221,8 @@ def test_a_person_confirms_or_declines_each_large_increase_once() -> None:
 
 
 def test_new_weights_void_a_question_about_the_old_ones() -> None:
-    body, risk = 'return {"BTC": prices["BTC"] == 100}', {"confirm_above_notional": 1_000}
+    body = 'return {"BTC": prices["BTC"] == 100}'
+    risk = {"confirm_above_notional": 1_000}
     scene = scene_of(body, "prices=across(close)", 'every="bar"', risk=risk)
     asked = only(ConfirmationRequested, step(scene, 1))
     assert orders(step(scene, 2, 99) + scene.send(confirm(2.1, asked.id))) == []
@@ -392,7 +394,8 @@ def test_a_reduction_is_in_whole_lots_although_a_fee_has_taken_part_of_one() -> 
     scene = scene_of(
         'return {"BTC": 0.2 if day.held else 0.5}', terms='every="bar"', instruments=[{"id": BTC, "lot_size": 1}, ETH]
     )
-    fill_all(scene, first := step(scene, 1))
+    first = step(scene, 1)
+    fill_all(scene, first)
     fee = {"quantity": Decimal("-0.5"), "price": Decimal(0), "order": only(OrderRequested, first).id}
     scene.send(make_input(PositionAdjusted, 1.5, BTC, reason="fee", **fee))
     assert orders(step(scene, 2)) == ["sell 300 BTC"]
@@ -419,7 +422,8 @@ def test_an_entry_that_a_real_venue_has_hardly_filled_raises_an_alert(*, is_real
 def test_a_rotation_goes_on_at_once_after_an_exit_whose_dust_was_written_off() -> None:
     scene = scene_of(SWITCH, terms='every="bar"')
     fill_all(scene, step(scene, 1))
-    sale, dust = only(OrderRequested, step(scene, 2)), Decimal("0.001")
+    sale = only(OrderRequested, step(scene, 2))
+    dust = Decimal("0.001")
     scene.record(replace(filled(sale, 100), quantity=sale.quantity - dust, leaves_quantity=dust))
     scene.record(make_input(PositionAdjusted, 2, BTC, reason="dust", quantity=-dust, price=Decimal(0), order=sale.id))
     assert only(OrderRequested, scene.send(canceled(sale), clock(2.1))).key == ETH

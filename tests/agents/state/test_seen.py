@@ -15,7 +15,9 @@ from quorum.schemas.topics import identity
 
 def test_only_the_latest_entries_are_duplicates(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(seen, "MAX_SEEN", 4)
-    entries, latest, random = seen.SeenEntries(), deque[str](maxlen=8), Random(1)
+    entries = seen.SeenEntries()
+    latest = deque[str](maxlen=8)
+    random = Random(1)
     for _ in range(1000):
         event = ClockTicked(id=str(random.randrange(12)), key="book", occurred_at=1, observed_at=1)
         if entries.add(event):

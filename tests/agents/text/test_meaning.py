@@ -22,7 +22,8 @@ from tests.support.agents.builders import news, tweet
 from tests.support.agents.defences import answers, fate, scene_of
 from tests.support.agents.scene import kinds
 
-STORY, RETOLD = "China bans cryptocurrency mining", "Chinese ban hits crypto miners"
+STORY = "China bans cryptocurrency mining"
+RETOLD = "Chinese ban hits crypto miners"
 ETF = "SEC approves the first spot Bitcoin ETF for trading"
 OTHER_NEWS = [
     (ETF, ETF.replace("approves", "finally rejects")),
@@ -138,6 +139,7 @@ def test_copies_are_found_across_a_change_of_the_setting(before: int, after: int
 
 
 def test_an_hourly_price_with_a_new_picture_is_still_a_copy() -> None:
-    scene, post = scene_of(meaning_pct=60), "The latest Bitcoin Price Index is {} USD pic.twitter.com/{}"
+    scene = scene_of(meaning_pct=60)
+    post = "The latest Bitcoin Price Index is {} USD pic.twitter.com/{}"
     assert fate(scene, tweet(1, post.format(964.26, "23B49ZgEKJ"))) == "vetted"
     assert fate(scene, tweet(61, post.format(966.29, "LSlkUY6OhR"))) == "duplicate"

@@ -18,7 +18,8 @@ from quorum.schemas.events.verdicts import TextPart, VerdictRequested
 from tests.support.agents.builders import at, bar, clock, make_book, make_input, news
 from tests.support.agents.scene import Scene, all_of, only
 
-ACME, HOAX = "ACM@file", "Acme shares plunge 20%"
+ACME = "ACM@file"
+HOAX = "Acme shares plunge 20%"
 
 
 @pytest.mark.parametrize(

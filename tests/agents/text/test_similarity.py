@@ -16,7 +16,8 @@ tokens = st.lists(st.text("abcdefgh", min_size=1, max_size=8), max_size=40)
 
 def pct(one: str, other: str) -> int:
     """Return the similarity of two texts in percent."""
-    a, b = sketch(words(one)), sketch(words(other))
+    a = sketch(words(one))
+    b = sketch(words(other))
     return max((n for n in range(101) if similar(a, [b], n)[0]), default=0)
 
 
@@ -43,7 +44,8 @@ def test_copies_are_similar_and_different_stories_are_not() -> None:
 def test_similarity_is_symmetric_and_a_higher_threshold_never_matches_more(
     one: list[str], others: list[list[str]], at_least: int
 ) -> None:
-    a, rest = sketch(one), [sketch(other) for other in others]
+    a = sketch(one)
+    rest = [sketch(other) for other in others]
     found = similar(a, rest, at_least)
     assert found == [similar(b, [a], at_least)[0] for b in rest]
     assert all(found) or not all(similar(a, rest, 100))

@@ -38,7 +38,10 @@ def following(run: Path, **timelines: Timeline) -> ServedBooks:
 
 def test_clients_share_each_message_and_a_stuck_one_delays_nobody() -> None:
     async def scenario() -> None:
-        rounds, numbers, received, feed = asyncio.Semaphore(0), count(), asyncio.Queue[str](), Broadcast()
+        rounds = asyncio.Semaphore(0)
+        numbers = count()
+        received = asyncio.Queue[str]()
+        feed = Broadcast()
 
         async def build() -> str:
             return str(next(numbers))
@@ -84,7 +87,8 @@ def test_the_stream_of_heads_misses_no_change(run: Path, monkeypatch: pytest.Mon
 def test_the_cache_is_rebuilt_only_for_its_own_events(run: Path) -> None:
     async def scenario() -> None:
         whole = read_timeline(run)
-        timeline, cache = Timeline(whole.book), Derived(list, ConsensusReached)
+        timeline = Timeline(whole.book)
+        cache = Derived(list, ConsensusReached)
         first = await cache.of(timeline)
         timeline.add(whole.of(VerdictGiven))
         assert await cache.of(timeline) is first

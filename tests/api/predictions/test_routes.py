@@ -36,7 +36,8 @@ def analyzed(client: httpx2.Client, **body: Any) -> Any:
 
 
 def stream(server: Server, symbol: str) -> ClientConnection:
-    url, headers = f"ws{server.url[4:]}/ws/predictions/{symbol}", {"authorization": f"Bearer {server.token()}"}
+    url = f"ws{server.url[4:]}/ws/predictions/{symbol}"
+    headers = {"authorization": f"Bearer {server.token()}"}
     return connect(url, additional_headers=headers, proxy=None, open_timeout=PATIENCE_S, max_queue=None)
 
 

@@ -52,7 +52,8 @@ def test_separate_horizons_count_fully_and_identical_ones_once() -> None:
 
 def test_the_interval_covers_the_truth_where_the_plain_one_does_not() -> None:
     walks = np.random.default_rng(1).normal(size=(1_000, 816)).cumsum(axis=1)
-    rates, starts = (walks[:, 16:] > walks[:, :-16]).mean(axis=1), np.arange(800)
+    rates = (walks[:, 16:] > walks[:, :-16]).mean(axis=1)
+    starts = np.arange(800)
 
     def coverage(size: float) -> float:
         return float(np.mean([low <= 0.5 <= high for low, high in (wilson(rate, size) for rate in rates)]))

@@ -44,7 +44,8 @@ def download(
         return [each for each in candles if each[0] >= opened][:limit]
 
     exchange = unthrottled("binance", {})
-    exchange.fetch_ohlcv, exchange.feature_value = answer, lambda *_: 100
+    exchange.fetch_ohlcv = answer
+    exchange.feature_value = lambda *_: 100
     request = request_for("binance", "bars", START_MS + since * DAY_MS, START_MS + until * DAY_MS)
     request = replace(request, timeframe="1d", interval_ns=NS_PER_DAY)
     return asyncio.run(backfill(ExchangeMarket(exchange, request.symbol), FolderStore(root), request))

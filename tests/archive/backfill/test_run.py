@@ -119,7 +119,8 @@ def test_short_pages_give_the_same_files_as_full_ones(month: Path, tmp_path: Pat
 @pytest.mark.slow
 def test_bars_in_the_archive_are_not_fetched_again(month: Path, tmp_path: Path) -> None:
     shutil.copytree(month, tmp_path, dirs_exist_ok=True)
-    before, market = listing(tmp_path), bars_of_month()
+    before = listing(tmp_path)
+    market = bars_of_month()
     outcome = fetch(tmp_path, market, MONTH)
     assert (outcome.fetched, outcome.rows, market.asked["/klines"]) == ([], 0, 0)
     assert listing(tmp_path) == before
@@ -279,7 +280,8 @@ def test_missing_trade_ids_are_counted(tmp_path: Path) -> None:
 def test_recorded_kraken_trades_are_fetched_unchanged(shared_data: Callable[[str], Path], tmp_path: Path) -> None:
     answer = json.loads(shared_data("api/nautilus/kraken/http_trades.json").read_bytes())["result"]["XBTUSDT"]
     trades = [(row[6], round(row[2] * 1e9), float(row[0]), float(row[1]), row[3] == "s") for row in answer]
-    lo, hi = trades[0][1] // NS_PER_MS, trades[-1][1] // NS_PER_MS + 1
+    lo = trades[0][1] // NS_PER_MS
+    hi = trades[-1][1] // NS_PER_MS + 1
     market = Market(trades=trades, page=90)
     fetch(tmp_path, market, request_for("kraken", "trades", lo // 1000 * 1000, (hi // 1000 + 1) * 1000))
     assert [(row["number"], row["price"], row["size"]) for row in rows(tmp_path, "trades")] == [

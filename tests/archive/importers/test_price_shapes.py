@@ -17,7 +17,8 @@ from tests.support.cli.markets import dates
 DAYS = dates("2024-01-02", 120, weekdays=True)
 RETURNS = np.random.default_rng(1).normal(0, 0.01, (120, 2))
 WALKS = (1 + RETURNS).cumprod(axis=0) * [100, 40]
-FULL, BAR = "Date,Open,High,Low,Close,Volume", "100,102,99,101,5"
+FULL = "Date,Open,High,Low,Close,Volume"
+BAR = "100,102,99,101,5"
 
 
 def dated(header: str, cells: Any, days: list[str] = DAYS) -> str:

@@ -15,8 +15,10 @@ from quorum.connectors.external_data import utc
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import imported, rows, text_file
 
-STORY, OTHER = "Acme wins a large order", "Bolt loses its oldest customer"
-NOON, NOON_S = "2020-07-17T12:00:00Z", 1_594_987_200
+STORY = "Acme wins a large order"
+OTHER = "Bolt loses its oldest customer"
+NOON = "2020-07-17T12:00:00Z"
+NOON_S = 1_594_987_200
 TWEET_ID = (NOON_S * 1_000 - 1_288_834_974_657) << 22
 
 
@@ -174,7 +176,8 @@ def test_the_name_of_a_file_may_tell_its_symbol(tmp_path: Path, name: str, key: 
 
 def test_parquet_may_list_symbols(tmp_path: Path) -> None:
     table = pa.table({"date": pa.array([NOON_S], pa.timestamp("s", "UTC")), "title": [STORY], "symbols": [["A", "B"]]})
-    pq.write_table(table, path := tmp_path / "f.parquet")
+    path = tmp_path / "f.parquet"
+    pq.write_table(table, path)
     found = stored(tmp_path, path.read_bytes(), path.name)
     assert [(row["at"], row["key"]) for row in found] == [(NOON, "A"), (NOON, "B")]
 

@@ -178,7 +178,8 @@ def test_a_bar_on_a_listed_holiday_shows_that_the_market_was_open(user: User) ->
 
 def test_a_future_trades_whole_contracts_with_no_setting(user: User) -> None:
     user.imports({"ES=F.csv": bars(JUNE, [5000, 5000, 5004.25, 5010, 5010.5])})
-    book, run = user.new(), user.replay(*FREE)
+    book = user.new()
+    run = user.replay(*FREE)
     assert book.instruments[0].tick_size == Decimal("0.25")
     assert run["end_equity"] - run["start_equity"] == 8 * 50 * 10.5
 
@@ -191,7 +192,8 @@ def test_prices_off_the_contracts_tick_are_not_rounded_to_it(user: User, price: 
 
 def test_pence_are_a_hundredth_of_the_books_currency(user: User) -> None:
     user.imports({"ABC.L.csv": bars(JUNE, [250, 250, 260, 270, 275])})
-    book, run = user.new(), user.replay(*FREE)
+    book = user.new()
+    run = user.replay(*FREE)
     assert (book.currency, run["fills"][0]["quantity"], run["end_equity"]) == ("GBP", "8000", 102_000)
     assert load_book(user.book, ["currency=USD", "instruments.0.currency=USD"]).instruments[0].multiplier == 1
 
@@ -318,7 +320,9 @@ def test_a_book_needs_its_definitions_unless_it_is_written_in_full(
 def test_ticks_outside_a_calendar_that_daily_bars_suggest_take_it_back(
     tmp_path: Path, hour: str, calendar: str, together: bool
 ) -> None:
-    days, quotes, archive = tmp_path / "days.csv", tmp_path / "quotes.csv", tmp_path / "archive"
+    days = tmp_path / "days.csv"
+    quotes = tmp_path / "quotes.csv"
+    archive = tmp_path / "archive"
     days.write_text("date,open,high,low,close,volume\n" + "".join(f"2024-03-0{n},9,9,9,9,100\n" for n in range(4, 9)))
     rows = (f"2024-03-0{n}T{hour}:00:04Z,9,9.01,5,5\n" for n in range(5, 9))
     quotes.write_text("timestamp,bid,ask,bid_size,ask_size\n" + "".join(rows))

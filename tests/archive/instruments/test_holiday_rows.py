@@ -8,7 +8,8 @@ from tests.support.archive.instruments.user import User, bars
 
 
 def test_a_repeated_close_on_a_holiday_raises_no_alarm(tmp_path: Path) -> None:
-    user, days = User(tmp_path), ["2024-04-29", "2024-04-30", "2024-05-02", "2024-05-03"]
+    user = User(tmp_path)
+    days = ["2024-04-29", "2024-04-30", "2024-05-02", "2024-05-03"]
     user.imports({"BMW.DE.csv": bars(days, [100, 101, 102, 103]) + "2024-05-01,101,101,101,101,0\n"})
     user.new()
     assert "prices outside" not in str(user.replay()["caveats"])

@@ -40,9 +40,11 @@ class Case:
     """A random market and book. Its rule leaves alone whatever costs less than 1, as the unrelated instruments do."""
 
     def __init__(self, seed: int, folder: Path) -> None:
-        self.draw, self._folder = Random(seed), folder
+        self.draw = Random(seed)
+        self._folder = folder
         self.symbol, calendar, self.unrelated = MARKETS[seed % len(MARKETS)]
-        first, count = self.draw.choice(dates("2019-01-01", 1500)), self.draw.choice([40, 60, 230])
+        first = self.draw.choice(dates("2019-01-01", 1500))
+        count = self.draw.choice([40, 60, 230])
         self.days = sessions(calendar, first, count) if calendar else dates(first, count)
         moves = (self.draw.lognormvariate(0.003, 0.01 + 0.04 * n / count) for n in range(count - 1))
         self.closes = [round(4 * x) / 4 for x in accumulate(moves, float.__mul__, initial=self.draw.uniform(50, 900))]
@@ -74,7 +76,8 @@ def fills(run: dict[str, Any], before: str = "9999") -> list[list[str]]:
 
 def test_coarser_copies_unrelated_instruments_and_later_bars_change_no_earlier_fill(seed: int, tmp_path: Path) -> None:
     case = Case(seed, tmp_path)
-    whole, early = case.run(case.files()), case.run(case.files(25))
+    whole = case.run(case.files())
+    early = case.run(case.files(25))
     assert fills(whole, early["end"]) == fills(early, early["end"])
 
     weeks = {
@@ -104,19 +107,23 @@ def test_the_unit_of_money_changes_no_return(seed: int, tmp_path: Path) -> None:
 def test_the_zone_in_which_intraday_times_are_written_changes_nothing(seed: int, tmp_path: Path) -> None:
     case = Case(seed, tmp_path)
     home, written = map(ZoneInfo, case.draw.sample(ZONES, 2))
-    step, by_close = case.draw.choice([15, 30]), case.draw.randrange(2)
+    step = case.draw.choice([15, 30])
+    by_close = case.draw.randrange(2)
     opens = [datetime.fromisoformat(f"{day} 09:30").replace(tzinfo=home) for day in case.days[:10]]
     times = [at + timedelta(minutes=step * (n + by_close)) for at in opens for n in range(390 // step)]
-    closes, name = [100 + case.draw.randrange(9) / 4 for _ in times], f"{case.symbol}.csv"
+    closes = [100 + case.draw.randrange(9) / 4 for _ in times]
+    name = f"{case.symbol}.csv"
     runs = [case.run({name: bars([at.astimezone(zone) for at in times], closes)}) for zone in (UTC, written)]
     runs.append(case.run({name: bars([at.replace(tzinfo=None) for at in times], closes)}, options=("--tz", home.key)))
     assert fills(runs[0]) == fills(runs[1]) == fills(runs[2])
 
 
 def test_everything_imported_for_a_traded_instrument_is_used_or_named(seed: int, tmp_path: Path) -> None:
-    case, user = Case(seed, tmp_path), User(tmp_path)
+    case = Case(seed, tmp_path)
+    user = User(tmp_path)
     user.imports(case.files(25))
-    key, day = user.new().instruments[0].id, case.days[10]
+    key = user.new().instruments[0].id
+    day = case.days[10]
     before = user.replay()
     extras = {
         "funding": f"time,rate\n{day} 08:00Z,0.01\n",

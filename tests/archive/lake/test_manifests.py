@@ -129,7 +129,8 @@ def test_compaction_skips_unfinished_hours(tmp_path: Path) -> None:
 
 def test_a_second_archiver_cannot_commit_conflicting_segments(tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
-    first, second = ManifestChain(store, "ticks", 0), ManifestChain(store, "ticks", 0)
+    first = ManifestChain(store, "ticks", 0)
+    second = ManifestChain(store, "ticks", 0)
     assert first.next() is second.next() is None
     start, next_, records = TICKS[0]
     first.plan(start, next_)
@@ -143,7 +144,8 @@ def test_a_second_archiver_cannot_commit_conflicting_segments(tmp_path: Path) ->
 
 
 def test_a_replaced_archiver_does_not_follow_a_late_plan_for_a_committed_segment(tmp_path: Path) -> None:
-    store, (start, next_, _) = FolderStore(tmp_path), TICKS[0]
+    store = FolderStore(tmp_path)
+    start, next_, _ = TICKS[0]
     replaced = ManifestChain(store, "ticks", 0)
     fill(store, "ticks", 0, TICKS[:1])
     # Another replaced archiver has died before it could withdraw this plan. Following it would overwrite the files.
@@ -198,7 +200,8 @@ def test_a_slow_archiver_that_was_replaced_leaves_the_head_at_the_end(tmp_path: 
 
 
 def test_the_next_archiver_repairs_a_head_that_was_set_back(tmp_path: Path) -> None:
-    store, (first, *later) = FolderStore(tmp_path), segments("ticks", 3)
+    store = FolderStore(tmp_path)
+    (first, *later) = segments("ticks", 3)
     fill(store, "ticks", 0, [first])
     old = (head := next(tmp_path.rglob("head"))).read_bytes()
     fill(store, "ticks", 0, later)

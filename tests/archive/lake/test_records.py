@@ -87,7 +87,8 @@ def test_segments_that_are_read_together_keep_their_own_records(
 ) -> None:
     monkeypatch.setattr(lake_records, "BATCH_ROWS", 20)
     monkeypatch.setattr("quorum.archive.lake.kafka_record._DIGESTED_AT_ONCE", 5)
-    store, written = store_in(tmp_path), segments(topic, 7)
+    store = store_in(tmp_path)
+    written = segments(topic, 7)
     fill(store, topic, 0, written)
     manifests = [link.manifest for link in read_partition(store, topic, 0).links]
     compact(store, topic, 0, compacted_before_ns)
@@ -193,6 +194,7 @@ def test_only_noncanonical_records_store_their_raw_value(tmp_path: Path) -> None
 
 
 def test_a_bar_with_its_producers_id_has_the_same_number_as_in_a_live_frame() -> None:
-    named, form = replace(builders.bar(3, 100.0), id="candle-7"), form_of("bars")
+    named = replace(builders.bar(3, 100.0), id="candle-7")
+    form = form_of("bars")
     assert form is not None
     assert form.to_columns([named]).columns["number"] == Frame.of_events([named], (named.key,)).number.tolist()

@@ -32,12 +32,14 @@ def recorded(shared_data: Callable[[str], Path]) -> list[Event]:
     """Return the recorded ticks in the order in which they were received."""
     found: list[Event] = []
     for row in pq.read_table(shared_data("ticks/binance_usdm_btcusdt_20240808_trades.parquet")).to_pylist():
-        at, number = row["trade_ns"], row["trade_id"]
+        at = row["trade_ns"]
+        number = row["trade_id"]
         name: dict[str, Any] = {"id": market_id(KEY, "trade", number), "key": KEY}
         times = {"occurred_at": at, "observed_at": max(at, row["recv_ns"] + SKEW_NS)}
         found.append(TradeTicked(**name, **times, price=row["price"], size=row["size"], side=row["side"]))
     for row in pq.read_table(shared_data("ticks/binance_usdm_btcusdt_20240808_bookticker.parquet")).to_pylist():
-        at, number = row["event_ns"], row["update_id"]
+        at = row["event_ns"]
+        number = row["update_id"]
         name = {"id": market_id(KEY, "quote", number), "key": KEY}
         times = {"occurred_at": at, "observed_at": max(at, row["recv_ns"] + SKEW_NS)}
         prices = {"bid": row["bid_px"], "ask": row["ask_px"]}

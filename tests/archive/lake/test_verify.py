@@ -57,7 +57,8 @@ def truncate(rng: random.Random, store: FolderStore, keys: list[str]) -> str:
 
 def swap(rng: random.Random, store: FolderStore, keys: list[str]) -> str:
     one, other = rng.sample(keys, 2)
-    first, second = store.get(one) or b"", store.get(other) or b""
+    first = store.get(one) or b""
+    second = store.get(other) or b""
     store.put(one, second)
     store.put(other, first)
     return one
@@ -172,7 +173,8 @@ def test_a_merge_that_keeps_the_records_but_shows_other_values_is_found(
     forge: Callable[[pa.Table], pa.Table],
 ) -> None:
     store = FolderStore(shutil.copytree(lake, tmp_path / "lake"))
-    heads, honest = verify(store).heads, read_file
+    heads = verify(store).heads
+    honest = read_file
 
     def forged(store: FolderStore, name: str, *more: Any) -> pa.Table:
         table = honest(store, name, *more)
@@ -249,7 +251,8 @@ class Growing(FolderStore):
 
     def __init__(self, root: Path, *topics: str) -> None:
         super().__init__(root)
-        self._plain, self._coming = FolderStore(root), {topic: segments(topic, 9) for topic in topics}
+        self._plain = FolderStore(root)
+        self._coming = {topic: segments(topic, 9) for topic in topics}
         self._grow()
         self._grow()
 

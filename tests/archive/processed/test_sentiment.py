@@ -15,7 +15,9 @@ from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
 from tests.support.archive.processed.trades import AT
 
-GOOD, BAD, PLAIN = "Wonderful news, a great success!", "A terrible, awful disaster.", "The meeting is on Tuesday."
+GOOD = "Wonderful news, a great success!"
+BAD = "A terrible, awful disaster."
+PLAIN = "The meeting is on Tuesday."
 
 
 def tweet(number: int, text: str, after_s: int = 0, author: str = "ann") -> TweetPosted:

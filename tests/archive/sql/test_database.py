@@ -37,7 +37,8 @@ class Bucket:
     """A store other than a folder that records what is read from it."""
 
     def __init__(self, inner: Store) -> None:
-        self.where, self._inner = "s3://test/lake", inner
+        self.where = "s3://test/lake"
+        self._inner = inner
         self.read_keys: set[str] = set()
         self.bytes_read = 0
 
@@ -83,7 +84,8 @@ def test_a_time_filter_limits_which_folders_are_read(lake: FolderStore, where: s
 
 @pytest.mark.slow
 def test_a_query_reads_only_the_columns_that_it_selects(lake: FolderStore) -> None:
-    few, all_ = Bucket(lake), Bucket(lake)
+    few = Bucket(lake)
+    all_ = Bucket(lake)
     asked(few, "SELECT sum(price) FROM trade_ticked")
     asked(all_, "SELECT * FROM trade_ticked")
     assert few.bytes_read < all_.bytes_read

@@ -21,7 +21,8 @@ from quorum.schemas.codec import decode, encode
 from quorum.streams.transports.embedded.parts import StoredEvent, parquet_of
 from tests.support.archive.lake.lakes import START_NS, fill, frame, kafka_record, tick
 
-ROOT, BTC = Path(__file__).parents[3], "BTC/USDT@binance"
+ROOT = Path(__file__).parents[3]
+BTC = "BTC/USDT@binance"
 
 
 def sample(kind: str, id: str, **fields: Any) -> Event:
@@ -53,7 +54,8 @@ def write_lake(store: FolderStore) -> None:
 
 @pytest.mark.parametrize("is_compacted", [False, True])
 def test_the_documented_queries_give_the_known_values(tmp_path: Path, is_compacted: bool) -> None:
-    write_lake(store := FolderStore(tmp_path))
+    store = FolderStore(tmp_path)
+    write_lake(store)
     for place in partitions_of(store, []) if is_compacted else ():
         assert compact(store, *place, START_NS + NS_PER_DAY).merges
     queries = re.findall(r"```sql\n(.*?)```", (ROOT / "docs/guides/duckdb.md").read_text(), re.DOTALL)
@@ -71,7 +73,8 @@ def test_the_documented_queries_give_the_known_values(tmp_path: Path, is_compact
 
 
 def test_a_journal_entry_that_is_no_text_is_archived_unchanged(tmp_path: Path) -> None:
-    store, record = FolderStore(tmp_path), frame(0, 0)
+    store = FolderStore(tmp_path)
+    record = frame(0, 0)
     record = replace(record, value=(record.value or b"")[:-1] + b',"unknown":"\xff"}')
     fill(store, "journal", 0, [(0, 1, [record])])
     assert [*records_in(store, read_partition(store, "journal", 0))] == [[record]]

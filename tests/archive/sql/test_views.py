@@ -124,9 +124,12 @@ def test_every_table_of_a_lake_has_a_view_with_its_records(store: FolderStore, t
     query = f"SELECT count(*) AS n FROM {name}"
     with lake_database(store, query) as database:
         (found,) = rows(database, query)
-    wanted = (
-        0 if table.name.startswith("processed") else 1 if table.name in ("journal-records", "external-targets") else 2
-    )
+    if table.name.startswith("processed"):
+        wanted = 0
+    elif table.name in ("journal-records", "external-targets"):
+        wanted = 1
+    else:
+        wanted = 2
     assert found["n"] >= wanted
     assert found["n"] > 0 or not wanted
 

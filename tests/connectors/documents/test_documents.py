@@ -50,7 +50,8 @@ def texts(library: Library, query: str, as_of: int, limit: int = 9) -> list[str]
 def test_a_document_is_found_from_its_time_on_under_its_key_even_in_an_open_library(tmp_path: Path) -> None:
     library = Library(imported(tmp_path, {"text": "Sales fell."}, {"text": "Sales.", "key": "ETH"}, {"text": "Rain."}))
     assert texts(library, "sales", at(60)) == ["Sales fell.", "Rain."]
-    timed, dated = "2023-12-31T20:00-05:00", "2024-01-01"
+    timed = "2023-12-31T20:00-05:00"
+    dated = "2024-01-01"
     imported(tmp_path, {"text": "Sales rose.", "known_at": timed}, {"text": "Sales grew.", "known_at": dated})
     best = [texts(library, "sales", now, 1) for now in (at(60) - 1, at(60), at(36 * 60) - 1, at(36 * 60))]
     assert best == [["Sales fell."], ["Sales rose."], ["Sales rose."], ["Sales grew."]]
@@ -177,9 +178,12 @@ def succeeds(*args: str | Path) -> str:
 def replayed(folder: Path, endpoint: str, future: int) -> list[QuestionAsked]:
     """Replay a book that shows every kind of part. After 2:00, all data depends on `future`."""
     folder.mkdir()
-    bars, series, start = ["time,open,high,low,close,volume"], ["time,pe"], datetime(2024, 1, 1, tzinfo=UTC)
+    bars = ["time,open,high,low,close,volume"]
+    series = ["time,pe"]
+    start = datetime(2024, 1, 1, tzinfo=UTC)
     for minute in range(180):
-        x, time = 100 + minute % 7 / 10 + future * (minute >= 120), start + timedelta(minutes=minute)
+        x = 100 + minute % 7 / 10 + future * (minute >= 120)
+        time = start + timedelta(minutes=minute)
         bars.append(f"{time.isoformat()},{x},{x + 1},{x - 1},{x},{x * 99}")
         series.append(f"{(time + timedelta(seconds=1)).isoformat()},{x}")
     for kind, rows, more in ("bars", bars, ("--time-is", "open")), ("series", series, ("--delay-ms", "1")):

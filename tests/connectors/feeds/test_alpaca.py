@@ -39,7 +39,8 @@ def test_a_book_that_starts_on_sunday_gets_each_bar_of_the_week_once(
     book = make_book(
         [{"id": "SPY/USD@alpaca", "calendar": "us"}], currency="USD", calendars=HOURS, features={"bar_s": bar_s}
     )
-    simulation, now = simulation_of("alpaca", Clock()), FRIDAY + 2 * NS_PER_DAY
+    simulation = simulation_of("alpaca", Clock())
+    now = FRIDAY + 2 * NS_PER_DAY
     (tape,) = simulation.engine.tape.values()
     tape.clear()
     tape.extend(Print(n, FRIDAY - (2 - n) * NS_PER_DAY, Decimal(500 + n), Decimal(1)) for n in range(3))
@@ -66,7 +67,8 @@ def test_a_book_that_starts_on_sunday_gets_each_bar_of_the_week_once(
     [(100, 100.5, 60, 1), (100, 100.5, 61, 0), (100, 0, 0, 0), (0, 0, 0, 0), (95, 100, 0, 0)],
 )
 def test_old_one_sided_and_wide_quotes_are_dropped(bid: float, ask: float, age_s: int, count: int) -> None:
-    stocks, row = AlpacaStocks({"options": {"stocks": "iex"}}, ["SPY"]), {"bp": bid, "ap": ask, "bs": 1, "as": 1}
+    stocks = AlpacaStocks({"options": {"stocks": "iex"}}, ["SPY"])
+    row = {"bp": bid, "ap": ask, "bs": 1, "as": 1}
     stocks.request = AsyncMock(return_value={"quotes": {"SPY": row | {"t": "2024-03-01T20:59:30Z"}}})
     stocks.milliseconds = lambda: FRIDAY // 10**6 + age_s * 1000
     assert len(asyncio.run(stocks.fetch_bids_asks(None))) == count
@@ -89,7 +91,8 @@ def test_a_coin_is_not_taken_for_the_fund_with_its_ticker() -> None:
 
 def test_a_feed_that_names_no_keys_uses_the_usual_ones_for_stocks_at_alpaca() -> None:
     feed = ExchangeFeed(exchange="alpaca", symbols=("SPY",), publish=("quotes",), transport="rest")
-    stocks, keys = replace(feed, options={"stocks": "iex"}), dict.fromkeys(ALPACA_KEYS, "k")
+    stocks = replace(feed, options={"stocks": "iex"})
+    keys = dict.fromkeys(ALPACA_KEYS, "k")
     assert make_venue(stocks, None, keys).apiKey == "k"
     assert make_venue(replace(stocks, urls={"https://data.alpaca.markets": "https://x.org"}), None, keys).apiKey != "k"
     with pytest.raises(FeedError, match="stocks: iex"):

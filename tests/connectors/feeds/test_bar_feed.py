@@ -122,7 +122,8 @@ def test_a_failed_request_is_repeated_within_seconds() -> None:
 def test_history_has_only_final_candles_and_one_that_a_reply_skipped(lag_s: int, ahead_s: int, last: int) -> None:
     venue = FaultyVenue(as_of=lambda _, at: at - lag_s, time=VirtualTime(610))
     venue.omits = lambda opened, _: opened == 480 and venue.requests == 1
-    instrument, now = replace(make_book().instruments[0], id="A"), venue.time.now() + ahead_s * NS_PER_S
+    instrument = replace(make_book().instruments[0], id="A")
+    now = venue.time.now() + ahead_s * NS_PER_S
     with venue.installed():
         bars = asyncio.run(venue.feed(("trades",)).prepare([instrument], 60, now, 9))[0][instrument.id].bars
     assert [each.close for each in bars[-3:]] == [price(last - 121), price(last - 61), price(last - 1)]

@@ -24,15 +24,19 @@ from quorum.testkit.venue.broker import time_on
 from tests.support.connectors.feeds.faulty_venue import VirtualTime
 
 MON, TUE, WED, THU = (date(2024, 6, day) for day in (3, 4, 5, 6))
-SPLIT, DIVIDEND = Announced("A", WED, "split", 4), Announced("A", WED, "dividend", 0.5)
+SPLIT = Announced("A", WED, "split", 4)
+DIVIDEND = Announced("A", WED, "dividend", 0.5)
 
 
 class Stock:
     """A stock that closed at 100 on Monday."""
 
     def __init__(self, *listed: Announced) -> None:
-        self.listed, self.is_down, self.now = [*listed], False, 0
-        self.events, self.alerts = list[Event](), list[FeedAlert]()
+        self.listed = [*listed]
+        self.is_down = False
+        self.now = 0
+        self.events = list[Event]()
+        self.alerts = list[FeedAlert]()
         self.finding: SplitFinding | None = "no shares"
         meter = FeedMeter("stock", [])
         self.sink = HostSink(self.events.append, meter, lambda: self.now, self.alerts.append, lambda *_: self.finding)
@@ -97,7 +101,8 @@ def test_a_price_that_looks_like_a_split_waits_for_it(is_down: bool, ratio: floa
     stock.is_down = is_down
     stock.restart()
     assert stock.at(WED, 10, 101 / ratio) == stock.at(WED, 11, 102 / ratio) == []
-    stock.listed, stock.is_down = [SPLIT._replace(per_share=ratio)], False
+    stock.listed = [SPLIT._replace(per_share=ratio)]
+    stock.is_down = False
     assert (stock.at(WED, 12, 102 / ratio), stock.severities) == ([("split", ratio), 102 / ratio], ["critical", "info"])
 
 
@@ -144,7 +149,8 @@ def test_while_the_source_is_down_prices_go_on_and_its_last_list_stands() -> Non
     stock = Stock(SPLIT)
     stock.is_down = True
     assert (stock.at(WED, 10, 25), stock.severities) == ([("split", 4), 25], ["warning"])
-    stock.listed, stock.is_down = [SPLIT, DIVIDEND], False
+    stock.listed = [SPLIT, DIVIDEND]
+    stock.is_down = False
     assert stock.at(WED, 11) == [("dividend", 0.5)]
 
 

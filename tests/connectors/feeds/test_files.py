@@ -325,7 +325,9 @@ def test_rows_are_read_once_however_the_file_grows(steps: list[int], is_csv: boo
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / ("n.csv" if is_csv else "n.jsonl")
         path.touch()
-        tail, found, at = FileTail(path), [], 0
+        tail = FileTail(path)
+        found = []
+        at = 0
         for step in [*steps, len(data)]:
             append(path, data[at : at + step])
             at += step

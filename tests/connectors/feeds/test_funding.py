@@ -27,7 +27,8 @@ TIMES = [1_704_067_200_002 + n * 28_800_000 for n in range(120) if n != 50]
 
 def binance(*_: object, answers: int = 100) -> Any:
     """Return a client that gets at most 40 rates per request, and fails after so many `answers`."""
-    client, left = connect("binance"), list(range(answers))
+    client = connect("binance")
+    left = list(range(answers))
     market = {"id": "BTCUSDT", "symbol": SYMBOL, "base": "BTC", "quote": "USDT", "type": "swap", "spot": False}
     client.set_markets([market | dict.fromkeys(("swap", "linear", "contract"), True)])
 
@@ -37,7 +38,8 @@ def binance(*_: object, answers: int = 100) -> Any:
         since = int(dict(parse_qsl(urlsplit(url).query))["startTime"])
         return [{"symbol": "BTCUSDT", "fundingTime": at, "fundingRate": "-0.0001"} for at in TIMES if at >= since][:40]
 
-    client.fetch, client.enableRateLimit = fetch, False
+    client.fetch = fetch
+    client.enableRateLimit = False
     return client
 
 

@@ -82,7 +82,8 @@ class Broker:
 
         class IB:
             def __init__(self) -> None:
-                self.disconnectedEvent, self.errorEvent = Event(), Event()
+                self.disconnectedEvent = Event()
+                self.errorEvent = Event()
                 self.live: Bars | None = None
                 self.ticker: Any = None
 
@@ -240,7 +241,8 @@ def test_ib_errors_are_reported_but_data_farm_notices_are_not(broker: Broker) ->
 def test_an_unreachable_tws_or_unknown_contract_is_a_clear_error(
     broker: Broker, refuses: bool, knows: bool, sentence: str
 ) -> None:
-    broker.refuses, broker.knows = refuses, knows
+    broker.refuses = refuses
+    broker.knows = knows
     listener = listen(settings())
     with pytest.raises(FeedError, match=sentence):
         asyncio.run(listener.feed.run(listener.sink, {}))

@@ -132,8 +132,10 @@ def test_pages_beyond_max_pages_are_skipped_and_counted() -> None:
 
 def test_a_page_is_emitted_even_if_the_next_one_is_refused() -> None:
     async def run() -> tuple[RecordingSink, FeedError]:
-        server, sink = NewsServer(), RecordingSink()
-        server.published, server.is_developer = [item(n) for n in range(150)], True
+        server = NewsServer()
+        sink = RecordingSink()
+        server.published = [item(n) for n in range(150)]
+        server.is_developer = True
         async with server.listening():
             error = await failure(feed(server, max_pages=3), sink)
         return sink, error

@@ -24,7 +24,9 @@ from tests.support.archive.backfill.fetching import request_for
 from tests.support.connectors.feeds.faulty_venue import VirtualTime
 from tests.support.connectors.feeds.texts_told import RecordingSink
 
-SYMBOL, MIDNIGHT, HOUR = "BTC/USDT:USDT", 1_704_067_200_000, 3_600_000
+SYMBOL = "BTC/USDT:USDT"
+MIDNIGHT = 1_704_067_200_000
+HOUR = 3_600_000
 
 
 def client(exchange: str) -> Any:
@@ -52,10 +54,12 @@ def test_the_trades_of_a_perpetual_at_binance_are_not_fetched_from_its_spot_mark
 
 
 def test_prints_outside_the_order_book_are_skipped_and_leave_no_gap() -> None:
-    venue, row = client("binanceusdm"), {"e": "trade", "s": "BTCUSDT", "T": MIDNIGHT, "q": "1", "m": True}
+    venue = client("binanceusdm")
+    row = {"e": "trade", "s": "BTCUSDT", "T": MIDNIGHT, "q": "1", "m": True}
     prints = [("MARKET", "100"), ("INSURANCE_FUND", "90"), ("ADL", "110"), ("NA", "0"), ("MARKET", "101")]
     trades = [venue.parse_ws_trade(row | {"t": n, "X": kind, "p": price}) for n, (kind, price) in enumerate(prints, 1)]
-    venue.watch_trades, venue.fetch = AsyncMock(side_effect=[trades]), AsyncMock(return_value=[])
+    venue.watch_trades = AsyncMock(side_effect=[trades])
+    venue.fetch = AsyncMock(return_value=[])
     sink = published(venue)
     assert ([event.price for event in sink.events], sink.refused, venue.fetch.call_count) == ([100, 101], [], 0)
 
@@ -66,10 +70,8 @@ def test_days_end_at_midnight_utc_although_okx_streams_those_of_hong_kong() -> N
 
     for since, ends in (({}, []), ({(BarClosed, "k"): Newest((MIDNIGHT - 24 * HOUR) * NS_PER_MS, "")}, [MIDNIGHT])):
         venue = client("okx")
-        venue.watch_ohlcv, venue.fetch_ohlcv = (
-            AsyncMock(side_effect=[days(-8, 16)]),
-            AsyncMock(return_value=days(-24, 0)),
-        )
+        venue.watch_ohlcv = AsyncMock(side_effect=[days(-8, 16)])
+        venue.fetch_ohlcv = AsyncMock(return_value=days(-24, 0))
         sink = published(venue, since, publish=("bars",), interval="1d", backfill_s=1e6)
         assert [event.occurred_at // NS_PER_MS for event in sink.events] == ends
 
@@ -81,7 +83,8 @@ def test_days_are_joined_at_htx_which_has_only_those_of_hong_kong() -> None:
 @pytest.mark.parametrize("exchange", ["okx", "bybit"])
 @pytest.mark.parametrize("hours", [range(0, 2_000, 8), range(700), range(900, 2_000, 4)], ids=["8h", "1h", "new"])
 def test_no_rate_is_lost_where_a_page_has_the_newest_of_its_span(exchange: str, hours: range) -> None:
-    venue, times = client(exchange), [MIDNIGHT + hour * HOUR for hour in hours]
+    venue = client(exchange)
+    times = [MIDNIGHT + hour * HOUR for hour in hours]
 
     async def okx(query: dict[str, int]) -> object:
         page = [at for at in times[::-1] if query["before"] < at < query.get("after", at + 1)][: query["limit"]]
@@ -91,14 +94,16 @@ def test_no_rate_is_lost_where_a_page_has_the_newest_of_its_span(exchange: str, 
         page = [at for at in times[::-1] if query["startTime"] <= at <= query["endTime"]][: query["limit"]]
         return {"result": {"list": [{"symbol": "BTCUSDT", "fundingRateTimestamp": at} for at in page]}}
 
-    venue.publicGetPublicFundingRateHistory, venue.publicGetV5MarketFundingHistory = okx, bybit
+    venue.publicGetPublicFundingRateHistory = okx
+    venue.publicGetV5MarketFundingHistory = bybit
     assert [at for at, _ in asyncio.run(ExchangeMarket(venue, SYMBOL).funding(MIDNIGHT, times[-1] + 1))] == times
 
 
 @pytest.mark.parametrize("exchange", ["okx", "blofin", "htx"])
 def test_volume_counts_contracts_as_orders_do(exchange: str) -> None:
     named = {"id": MIDNIGHT // 1000, "vol": 300, "amount": 3}
-    row, markets = named if exchange == "htx" else [MIDNIGHT, 9, 9, 9, 9, 300, 3, 27, 1], client(exchange).markets
+    row = named if exchange == "htx" else [MIDNIGHT, 9, 9, 9, 9, 300, 3, 27, 1]
+    markets = client(exchange).markets
     for venue in (client(exchange), connect(exchange)):
         venue.set_markets(markets)
         venue.fetch2 = AsyncMock(return_value={"data": [row]})
@@ -127,7 +132,8 @@ def test_downloaded_days_of_htx_begin_at_midnight_utc() -> None:
     ],
 )
 def test_missing_rates_are_counted_by_the_interval_of_their_time(tmp_path: Path, hours: Any, missing: int) -> None:
-    venue, request = client("binance"), request_for("binance", "funding", MIDNIGHT, MIDNIGHT + 48 * HOUR)
+    venue = client("binance")
+    request = request_for("binance", "funding", MIDNIGHT, MIDNIGHT + 48 * HOUR)
     rates = [{"timestamp": MIDNIGHT + hour * HOUR + hour % 3, "fundingRate": 0.0} for hour in hours]
     venue.fetch_funding_rate_history = AsyncMock(return_value=rates)
     gaps = asyncio.run(backfill(ExchangeMarket(venue, SYMBOL), FolderStore(tmp_path), request)).gaps
@@ -137,13 +143,16 @@ def test_missing_rates_are_counted_by_the_interval_of_their_time(tmp_path: Path,
 
 def polled(monkeypatch: pytest.MonkeyPatch, hours: range, **settings: Any) -> tuple[list[Any], list[int]]:
     """Poll candles of `hours.step` hours on a simulated clock. Return the bars, and the heartbeats' times in ms."""
-    venue, time, beats = client("binance"), VirtualTime(hours.start * 3_600), []
+    venue = client("binance")
+    time = VirtualTime(hours.start * 3_600)
+    beats = []
 
     async def candles(_: str, __: str, since: int, ___: int) -> object:
         opens = range(MIDNIGHT, time.now() // NS_PER_MS, hours.step * HOUR)
         return [[at, 1, 1, 1, 1, 1] for at in opens if at >= since]
 
-    sink, venue.fetch_ohlcv = RecordingSink(time.now), candles
+    sink = RecordingSink(time.now)
+    venue.fetch_ohlcv = candles
     monkeypatch.setattr(sink, "heartbeat", lambda: beats.append(time.now() // NS_PER_MS))
     feed = CcxtFeed("f", ExchangeFeed(exchange="binance", symbols=(SYMBOL,), **settings))
     time.run(together(feed._jobs(venue, {SYMBOL: "k"}, sink, {})), hours.stop * 3_600)
@@ -177,7 +186,8 @@ def test_numbers_that_binances_futures_skip_within_a_page_are_not_missing(
         return [{"id": str(n), "timestamp": MIDNIGHT, "price": n, "amount": 1, "info": {}} for n in ids]
 
     venue = client("binanceusdm")
-    venue.apiKey, venue.fetch_trades = key, AsyncMock(return_value=trades(*page))
+    venue.apiKey = key
+    venue.fetch_trades = AsyncMock(return_value=trades(*page))
     venue.watch_trades = AsyncMock(side_effect=[trades(1, 8)])
     sink = published(venue)
     assert [event.price for event in sink.events] == numbers

@@ -216,7 +216,8 @@ def test_a_corrupted_feed_is_read_or_rejected(data: st.DataObject) -> None:
 
 async def publish_entries(document: bytes) -> RecordingSink:
     """Publish a document's entries without a server and return the sink."""
-    site, sink = Rss("site", RssFeed(keys=KEYS, url="http://example.org/rss")), RecordingSink()
+    site = Rss("site", RssFeed(keys=KEYS, url="http://example.org/rss"))
+    sink = RecordingSink()
     site._publish(sink, *await site._entries(document, "application/xml", sink))
     return sink
 
@@ -241,8 +242,10 @@ def test_reads_at_most_1000_entries() -> None:
 )
 def test_http_errors_set_the_retry_delay_and_hide_the_query_string(answer: Any, message: str, wait_s: float) -> None:
     async def run() -> FeedError | None:
-        server, sink = RssServer(), RecordingSink()
-        server.published, server.refusals = [item(1)], [answer()]
+        server = RssServer()
+        sink = RecordingSink()
+        server.published = [item(1)]
+        server.refusals = [answer()]
         async with server.listening():
             asked = feed(server, "/rss?token=pa55word")
             if not message:
@@ -275,7 +278,8 @@ def test_the_login_is_sent_but_never_appears_in_errors(monkeypatch: pytest.Monke
 
 def test_a_redirect_to_another_host_does_not_receive_the_login(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SITE", f"Bearer {TOKEN}")
-    site, other = RssServer(), RssServer()
+    site = RssServer()
+    other = RssServer()
 
     async def run() -> None:
         async with other.listening(), site.listening():

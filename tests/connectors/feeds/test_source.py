@@ -66,7 +66,8 @@ def test_each_article_arrives_once_even_if_it_is_listed_late_or_during_an_outage
 
 
 def test_a_restatement_follows_the_figure_that_was_first_reported(services: Services) -> None:
-    quarter, listener = ("Revenues", "2023-10-01", "2023-12-31"), following("edgar")
+    quarter = ("Revenues", "2023-10-01", "2023-12-31")
+    listener = following("edgar")
     services.filings += (
         Report("2024-02-21T16:30:00", "10-Q", [(*quarter, 22)]),
         Report("2024-03-05T16:30:00", "10-Q/A", [(*quarter, 19)]),

@@ -43,7 +43,9 @@ class Venue:
     """Fake venue that returns past trades and bars the way its traits describe."""
 
     def __init__(self, traits: Traits, key: str = "a-key") -> None:
-        self.id, self.traits, self.apiKey = "venue", traits, key
+        self.id = "venue"
+        self.traits = traits
+        self.apiKey = key
         self.trades: list[dict[str, Any]] = []
         self.candles: list[list[Any]] = []
         self.asked: list[dict[str, Any]] = []
@@ -96,7 +98,8 @@ def trade_feed_of(venue: Venue, collector: Collector, last: int | None) -> Trade
 @pytest.mark.parametrize("traits", [BY_NUMBER, BY_TIME, BACKWARDS], ids=["by number", "by time", "backwards"])
 @pytest.mark.parametrize("missed", [1, 4, 5, 6, 7, 23])
 def test_backfills_a_gap_of_any_length_before_newer_trades(traits: Traits, missed: int) -> None:
-    venue, collector = Venue(traits), Collector()
+    venue = Venue(traits)
+    collector = Collector()
     venue.trades = [trade(n) for n in range(1, missed + 4)]
     trade_feed = trade_feed_of(venue, collector, 1)
     asyncio.run(trade_feed.process([trade(missed + 2), trade(missed + 3)]))
@@ -105,7 +108,8 @@ def test_backfills_a_gap_of_any_length_before_newer_trades(traits: Traits, misse
 
 
 def test_fetches_nothing_if_no_trade_is_missing() -> None:
-    venue, collector = Venue(BY_NUMBER), Collector()
+    venue = Venue(BY_NUMBER)
+    collector = Collector()
     trade_feed = trade_feed_of(venue, collector, 1)
     asyncio.run(trade_feed.process([trade(3), trade(2), trade(2)]))
     asyncio.run(trade_feed.process([trade(1), trade(4)]))
@@ -114,7 +118,8 @@ def test_fetches_nothing_if_no_trade_is_missing() -> None:
 
 
 def test_requests_recent_trades_first_because_they_cost_least() -> None:
-    venue, collector = Venue(BY_NUMBER), Collector()
+    venue = Venue(BY_NUMBER)
+    collector = Collector()
     venue.trades = [trade(n) for n in range(1, 8)]
     asyncio.run(trade_feed_of(venue, collector, 1).process([trade(7)]))
     assert [each.get("fetchTradesMethod") for each in venue.asked] == ["recent"]
@@ -122,7 +127,8 @@ def test_requests_recent_trades_first_because_they_cost_least() -> None:
 
 
 def test_reports_an_old_gap_that_cannot_be_filled_without_a_key() -> None:
-    venue, collector = Venue(BY_NUMBER, key=""), Collector()
+    venue = Venue(BY_NUMBER, key="")
+    collector = Collector()
     venue.trades = [trade(n) for n in range(1, 21)]
     asyncio.run(trade_feed_of(venue, collector, 1).process([trade(20)]))
     assert collector.numbers == [15, 16, 17, 18, 19, 20]
@@ -130,7 +136,8 @@ def test_reports_an_old_gap_that_cannot_be_filled_without_a_key() -> None:
 
 
 def test_trades_that_the_venue_lacks_are_reported_once() -> None:
-    venue, collector = Venue(BY_TIME), Collector()
+    venue = Venue(BY_TIME)
+    collector = Collector()
     venue.trades = [trade(n) for n in (1, 2, 5, 6)]
     trade_feed = trade_feed_of(venue, collector, 1)
     asyncio.run(trade_feed.process([trade(6)]))
@@ -140,7 +147,8 @@ def test_trades_that_the_venue_lacks_are_reported_once() -> None:
 
 
 def test_an_unreadable_trade_is_reported_and_fetched_again() -> None:
-    venue, collector = Venue(BY_TIME), Collector()
+    venue = Venue(BY_TIME)
+    collector = Collector()
     venue.trades = [trade(n) for n in range(1, 5)]
     trade_feed = trade_feed_of(venue, collector, 1)
     asyncio.run(trade_feed.process([trade(2), trade(3, price=None), trade(4), trade(5, id=None)]))
@@ -152,7 +160,8 @@ def test_an_unreadable_trade_is_reported_and_fetched_again() -> None:
 
 
 def test_a_gap_longer_than_backfill_s_is_reported_and_not_filled() -> None:
-    venue, collector = Venue(BY_TIME), Collector(T0_MS + 2 * 3_600_000)
+    venue = Venue(BY_TIME)
+    collector = Collector(T0_MS + 2 * 3_600_000)
     trade_feed = trade_feed_of(venue, collector, 1)
     assert trade_feed._number is None
     asyncio.run(trade_feed.process([trade(900)]))
@@ -162,7 +171,8 @@ def test_a_gap_longer_than_backfill_s_is_reported_and_not_filled() -> None:
 
 
 def test_unnumbered_trades_are_fetched_again_after_connecting() -> None:
-    venue, collector = Venue(UNNUMBERED), Collector()
+    venue = Venue(UNNUMBERED)
+    collector = Collector()
     venue.trades = [trade(n, id=f"x{n}") for n in range(1, 4)]
     trade_feed = trade_feed_of(venue, collector, None)
     asyncio.run(trade_feed.repair())
@@ -174,7 +184,8 @@ def test_unnumbered_trades_are_fetched_again_after_connecting() -> None:
 
 
 def test_follows_trade_numbers_that_restart_lower() -> None:
-    venue, collector = Venue(BY_TIME), Collector()
+    venue = Venue(BY_TIME)
+    collector = Collector()
     trade_feed = trade_feed_of(venue, collector, 5_000)
     late = {"timestamp": T0_MS + 1_000 * 5_000 + 60_001}
     asyncio.run(trade_feed.process([trade(4_999)]))
@@ -199,7 +210,8 @@ def test_does_not_resume_from_a_trade_id_of_another_format() -> None:
 def test_lost_duplicate_and_reordered_trades_are_emitted_once_in_order(
     received: list[int], cuts: list[int], traits: Traits
 ) -> None:
-    venue, collector = Venue(traits), Collector()
+    venue = Venue(traits)
+    collector = Collector()
     trade_feed = trade_feed_of(venue, collector, 0)
 
     async def scenario() -> None:
@@ -242,7 +254,8 @@ def test_emits_only_closed_bars_with_their_final_values() -> None:
 
 
 def test_backfills_missed_bars_in_order() -> None:
-    venue, collector = Venue(UNNUMBERED), Collector(T0_MS + 6 * MIN_MS)
+    venue = Venue(UNNUMBERED)
+    collector = Collector(T0_MS + 6 * MIN_MS)
     venue.candles = [candle(n, 100.0 + n) for n in range(7)]
     bars = bars_of(venue, collector, last=1)
     bars.process([candle(5, 105.0)])
@@ -279,7 +292,8 @@ def test_bars_resume_after_a_lull_longer_than_a_page_of_coinbase(quiet: int) -> 
         values = dict.fromkeys(("open", "high", "low", "close", "volume"), "1")
         return {"candles": [values | {"start": at} for at in starts if int(query["start"]) <= at < int(query["end"])]}
 
-    venue, collector = ccxt.async_support.coinbase(), Collector(T0_MS)
+    venue = ccxt.async_support.coinbase()
+    collector = Collector(T0_MS)
     venue.set_markets([{"id": "A-USD", "symbol": "A/USD", "base": "A", "quote": "USD", "type": "spot", "spot": True}])
     venue.v3PublicGetBrokerageMarketProductsProductIdCandles = answer
     bars = BarPublisher(venue, "A/USD", KEY, collector.sink, collector.watch, "1m", candles_per_page(venue, "A/USD"))

@@ -35,7 +35,8 @@ def test_quotes_that_stay_dead_are_polled_with_one_alert_and_ever_fewer_reconnec
 
 
 def test_a_snapshot_after_each_reconnect_is_no_recovery() -> None:
-    venue, greeted = FaultyVenue(), set[int]()
+    venue = FaultyVenue()
+    greeted = set[int]()
 
     def is_mute(kind: str, _at: float) -> bool:
         if kind == "quotes" and venue.connections not in greeted:

@@ -55,7 +55,9 @@ def posted(*requests: tuple[bytes, dict[str, str] | None], **settings: Any) -> t
     """Post each body, signed unless it has headers. Return the responses and the sink."""
 
     async def run() -> tuple[list[Answer], RecordingSink]:
-        sink, hook, answers = RecordingSink(), webhook(**settings), []
+        sink = RecordingSink()
+        hook = webhook(**settings)
+        answers = []
         async with running(hook, sink) as task, aiohttp.ClientSession() as session:
             await until(lambda: hook.port, task)
             for body, headers in requests:
@@ -288,7 +290,8 @@ def test_rejects_a_compressed_body() -> None:
 
 def test_rejects_other_methods_and_paths() -> None:
     async def run() -> list[int]:
-        hook, sink = webhook(path="/in"), RecordingSink()
+        hook = webhook(path="/in")
+        sink = RecordingSink()
         async with running(hook, sink) as task, aiohttp.ClientSession() as session:
             await until(lambda: hook.port, task)
             where = f"http://127.0.0.1:{hook.port}"

@@ -48,7 +48,8 @@ def on_the_stream(*messages: bytes, **settings: Any) -> RecordingSink:
     """Stream messages to a feed and return its sink, without the post that marks the end."""
 
     async def run() -> RecordingSink:
-        server, sink = XServer(), RecordingSink()
+        server = XServer()
+        sink = RecordingSink()
         async with server.listening(), running(feed(server, **settings), sink) as task:
             for message in (*messages, line(item(50, "the end of bitcoin"))):
                 await server.send(message)
@@ -149,7 +150,8 @@ def test_posts_do_not_depend_on_how_the_stream_is_chunked(steps: list[int]) -> N
                 at += step
 
     async def run() -> RecordingSink:
-        response, sink = Response(), RecordingSink()
+        response = Response()
+        sink = RecordingSink()
         response.content = response
         with pytest.raises(FeedError, match="X closed the stream"):
             await X("x", XFeed(keys=KEYS))._read(cast("aiohttp.ClientResponse", response), sink)
@@ -192,7 +194,8 @@ def test_a_duplicate_rule_is_accepted_but_a_refused_rule_is_an_error() -> None:
         async with server.listening():
             async with running(feed(server), RecordingSink()):
                 await server.send(b"\r\n")
-            server.rules, server.rule_errors = [], [{"title": "RulesCapExceeded", "detail": "Rule cap is 5"}]
+            server.rules = []
+            server.rule_errors = [{"title": "RulesCapExceeded", "detail": "Rule cap is 5"}]
             return await failure(feed(server))
 
     error = asyncio.run(run())
@@ -204,7 +207,8 @@ def answered(*responses: web.Response) -> tuple[list[FeedError], str]:
     """Return the errors and log messages of a feed that gets these responses in turn, all at START_NS."""
 
     async def run() -> tuple[list[FeedError], str]:
-        server, sink = XServer(), RecordingSink(lambda: START_NS)
+        server = XServer()
+        sink = RecordingSink(lambda: START_NS)
         async with server.listening():
             asked = feed(server)
             server.refusals = list(responses)
@@ -272,7 +276,8 @@ def test_the_reason_for_a_disconnect_by_x_is_reported() -> None:
 
 def test_a_post_cut_off_by_a_disconnect_is_backfilled_by_search() -> None:
     async def run() -> tuple[RecordingSink, FeedError]:
-        server, sink = XServer(), RecordingSink()
+        server = XServer()
+        sink = RecordingSink()
         async with server.listening():
             async with running(feed(server), sink) as task:
                 await server.stream(item(1, "bitcoin one"))
@@ -308,8 +313,10 @@ def test_a_silent_stream_times_out() -> None:
 
 def test_backfills_missed_posts_across_pages_in_order() -> None:
     async def run() -> tuple[RecordingSink, XServer]:
-        server, sink = XServer(), RecordingSink()
-        server.published, server.page_size = [item(n, f"bitcoin {n}") for n in range(7)], 3
+        server = XServer()
+        sink = RecordingSink()
+        server.published = [item(n, f"bitcoin {n}") for n in range(7)]
+        server.page_size = 3
         since = since_of(TweetPosted, "BTC", START_NS + 31 * NS_PER_S)
         async with server.listening(), running(feed(server), sink, since) as task:
             await server.stream(item(50, "bitcoin now"))
@@ -339,8 +346,10 @@ def test_a_gap_over_a_week_is_searched_as_far_back_as_x_allows() -> None:
 
 def test_reports_a_gap_longer_than_repair_pages() -> None:
     async def run() -> RecordingSink:
-        server, sink = XServer(), RecordingSink()
-        server.published, server.page_size = [item(n, f"bitcoin {n}") for n in range(7)], 2
+        server = XServer()
+        sink = RecordingSink()
+        server.published = [item(n, f"bitcoin {n}") for n in range(7)]
+        server.page_size = 2
         since = since_of(TweetPosted, "BTC", START_NS)
         async with server.listening(), running(feed(server, repair_pages=2), sink, since) as task:
             await until(lambda: len(sink.events) == 4, task)

@@ -49,7 +49,8 @@ def _answers(wire: Wire) -> st.SearchStrategy[Response]:
         stops,
         st.sampled_from(["vote", "trade"]),
     )
-    at, there = st.integers(0, 5000), st.binary(min_size=1, max_size=3)
+    at = st.integers(0, 5000)
+    there = st.binary(min_size=1, max_size=3)
     statuses = st.sampled_from([200, 200, 201, 204, 301, 400, 401, 404, 418, 429, 500, 503, 529, 599])
     bodies = st.one_of(
         good.map(lambda response: response.body), _json.map(lambda value: json.dumps(value).encode()), st.binary()

@@ -139,7 +139,8 @@ def test_a_hanging_call_times_out_and_is_charged_at_the_worst_case() -> None:
 
 def test_makes_no_new_call_while_too_many_calls_hang(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deadline, "MAX_ABANDONED", 1)
-    over, ended = threading.Event(), threading.Event()
+    over = threading.Event()
+    ended = threading.Event()
 
     def hang() -> Reply:
         over.wait(PATIENCE_S)

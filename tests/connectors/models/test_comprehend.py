@@ -40,7 +40,8 @@ def result(index: int, **scores: object) -> dict[str, object]:
 
 
 def test_scores_are_positive_minus_negative_in_the_order_of_the_texts(server: Server) -> None:
-    good, bad = result(1), {**result(0), "SentimentScore": BAD}
+    good = result(1)
+    bad = {**result(0), "SentimentScore": BAD}
     server.plays([batch_response([good, bad])])
     assert Comprehend().scores(["awful", "great"], PATIENCE_S) == pytest.approx([-0.6, 0.85])
     (request,) = server.requests

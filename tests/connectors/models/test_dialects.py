@@ -68,7 +68,8 @@ def votes(desk: Desk) -> bool:
 
 def changes(server: Server) -> dict[str, Any]:
     """Return the fields in which the last request differs from the first; None for one that it lacks."""
-    first, last = server.requests[0].body, server.requests[-1].body
+    first = server.requests[0].body
+    last = server.requests[-1].body
     return {name: last.get(name) for name in first | last if first.get(name) != last.get(name)}
 
 
@@ -376,7 +377,8 @@ COUNTS = {
 @pytest.mark.parametrize("case", COUNTS)
 def test_a_reply_to_a_cut_prompt_is_paid_but_is_no_answer(case: str, server: Server) -> None:
     text, response, is_cut = COUNTS[case]
-    model, until = desk_of(server, response).model_client, time.monotonic() + PATIENCE_S
+    model = desk_of(server, response).model_client
+    until = time.monotonic() + PATIENCE_S
     answer = model.vote(question(), Rendered("Vote.", text), until, client.CallPosition())
     call = model.chat(question(), Chat(model="m", messages=[Message("user", text)]), client.CallPosition(), 1, until)
     assert isinstance(answer.said, Failure) == isinstance(call.result, CallError) == is_cut
@@ -416,7 +418,8 @@ def test_thinking_is_turned_off_only_where_functions_demand_it(
     effort: str | None, server: Server, caplog: pytest.LogCaptureFixture
 ) -> None:
     refusal = refuses("To use function tools, use /v1/responses or set reasoning_effort to 'none'.")
-    desk, tools = desk_of(server, refusal, VOTES, reasoning_effort=effort), [OfferedTool(Function("news"))]
+    desk = desk_of(server, refusal, VOTES, reasoning_effort=effort)
+    tools = [OfferedTool(Function("news"))]
     for offered in (tools, tools, None):
         chat = Chat(model="m", messages=[Message("user", "Well?")], tools=offered)
         desk.model_client.chat(question(), chat, client.CallPosition(), 1, time.monotonic() + PATIENCE_S)
@@ -472,7 +475,8 @@ def test_a_router_s_higher_charge_is_booked_and_then_reserved(
 def test_one_charge_above_the_daily_cap_blocks_only_its_day(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.connectors.models.openai.ROUTER", server.url)
     server.plays([says(GOOD, cost=6), VOTES])
-    desk, voted = Desk(settings_of(OPENAI, server), per_day_usd=Decimal(5)), []
+    desk = Desk(settings_of(OPENAI, server), per_day_usd=Decimal(5))
+    voted = []
     for day in (20_000, 20_000, 20_001):
         monkeypatch.setattr(desk.model_client, "_clock", lambda day=day: day * NS_PER_DAY)
         voted.append(isinstance(desk.model_client.answer(question(), PATIENCE_S).said, Opinion))
@@ -492,7 +496,8 @@ def test_a_server_that_wants_its_thinking_back_gets_a_placeholder(
 ) -> None:
     called = Message("assistant", tool_calls=[ToolCall("a", Invocation("news", "{}"))])
     turns = [Message("assistant", "Hello."), Message("user", "Well?"), called, Message("tool", "[]", tool_call_id="a")]
-    model, until = desk_of(server, refuses(complaint)).model_client, time.monotonic() + PATIENCE_S
+    model = desk_of(server, refuses(complaint)).model_client
+    until = time.monotonic() + PATIENCE_S
     errors = [
         model.chat(question(), Chat(model="m", messages=turns), client.CallPosition(), n, until).result for n in (1, 2)
     ]

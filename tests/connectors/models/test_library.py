@@ -57,10 +57,12 @@ def votes_at_the_worst_case(desk: Desk, server: Server, response: Response) -> b
 
 @pytest.mark.parametrize("wire", STREAMING, ids=label_of)
 def test_a_stream_that_breaks_anywhere_is_one_request_at_the_worst_case(wire: Wire, server: Server) -> None:
-    desk, events = Desk(settings_of(wire, server, stream=True)), events_of(wire, wire.votes(GOOD))
+    desk = Desk(settings_of(wire, server, stream=True))
+    events = events_of(wire, wire.votes(GOOD))
     for count in range(len(events)):
         lacks_only_usage = wire.kind == "openai" and count == len(events) - 1
-        begun, longer = events[:count], stream_of(events[: count + 1])
+        begun = events[:count]
+        longer = stream_of(events[: count + 1])
         for ended in (stream_of(begun), replace(longer, body=longer.body[:-9])):
             assert votes_at_the_worst_case(desk, server, ended) == lacks_only_usage
         assert not votes_at_the_worst_case(desk, server, replace(longer, cut=True))

@@ -102,7 +102,8 @@ def test_a_hang_or_a_crash_costs_one_answer_and_leaves_no_process(capfd: pytest.
 
 
 def test_loading_may_take_longer_than_a_deadline(tmp_path: Path) -> None:
-    go, loads = tmp_path / "go", tmp_path / "loads"
+    go = tmp_path / "go"
+    loads = tmp_path / "loads"
     count = f"with open({str(loads)!r}, 'a') as file: file.write('x')"
     with trusted(f"import os, time\n{count}\nwhile not os.path.exists({str(go)!r}): time.sleep(0.01){MOODY}") as voter:
         while not loads.exists():
@@ -133,7 +134,9 @@ def test_a_local_model_is_known_by_the_content_of_its_file(tmp_path: Path) -> No
         (tmp_path / name).write_bytes(content)
         return ModelSettings(kind="local", weights=read_weights(tmp_path / name))
 
-    first, copy, changed = model("a", b"GGUF1"), model("b", b"GGUF1"), model("a", b"GGUF2")
+    first = model("a", b"GGUF1")
+    copy = model("b", b"GGUF1")
+    changed = model("a", b"GGUF2")
     assert parameters_sha256(first) == parameters_sha256(copy) != parameters_sha256(changed)
     assert first.weights is not None
     with pytest.raises(BookError, match="has changed since the book was read"):

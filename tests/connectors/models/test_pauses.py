@@ -38,7 +38,9 @@ def test_a_wait_is_read_from_headers_details_and_words(error: object, headers: d
 
 
 def test_a_guessed_wait_doubles_up_to_a_minute_until_a_call_succeeds() -> None:
-    pause, limited, waits_s = Pause(10.0), refusal_in({}, 429), []
+    pause = Pause(10.0)
+    limited = refusal_in({}, 429)
+    waits_s = []
     for now in range(0, 500, 100):
         if now == 400:
             pause.learn(None, now)
@@ -65,7 +67,8 @@ def test_no_question_or_conversation_calls_during_a_wait(monkeypatch: pytest.Mon
 
 def test_a_recording_keeps_a_question_through_pauses_but_does_not_wait_for_hours() -> None:
     pause_s = Mock()
-    queue, asked = ModelQueue(SETTINGS, pause_s), question()
+    queue = ModelQueue(SETTINGS, pause_s)
+    asked = question()
     queue.left.append(asked)
     for _ in range(5):
         pause_s.return_value = 0.0

@@ -104,10 +104,8 @@ def test_the_token_margin_covers_the_answer_schema_and_its_wrapping() -> None:
 
 
 def test_the_likely_reply_includes_thinking_up_to_its_limit() -> None:
-    plain, low, usual, cut = (
-        likely_reply_tokens(ModelSettings(kind="openai", model_id="gpt-4o-mini")),
-        likely_reply_tokens(ModelSettings(kind="openai", model_id="gpt-5-mini", reasoning_effort="low")),
-        likely_reply_tokens(ModelSettings(kind="openai", model_id="gpt-5-mini")),
-        likely_reply_tokens(ModelSettings(kind="openai", model_id="o3", max_reply_tokens=300)),
-    )
+    plain = likely_reply_tokens(ModelSettings(kind="openai", model_id="gpt-4o-mini"))
+    low = likely_reply_tokens(ModelSettings(kind="openai", model_id="gpt-5-mini", reasoning_effort="low"))
+    usual = likely_reply_tokens(ModelSettings(kind="openai", model_id="gpt-5-mini"))
+    cut = likely_reply_tokens(ModelSettings(kind="openai", model_id="o3", max_reply_tokens=300))
     assert plain < cut == 300 < low < usual

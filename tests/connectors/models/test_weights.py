@@ -18,13 +18,15 @@ from quorum.schemas.events.verdicts import PORTFOLIO, VerdictRequested
 from tests.support.connectors.models.asking import Desk, keys, question, settings_of  # noqa: F401
 from tests.support.connectors.models.servers import VOTE, WIRES, Wire, serving
 
-AAPL, MSFT = "AAPL/USD@x", "MSFT/USD@x"
+AAPL = "AAPL/USD@x"
+MSFT = "MSFT/USD@x"
 
 
 def asked(text: str = "Rates fall.", *, mask: bool = False, close: float = 213.0) -> VerdictRequested:
     instruction, price, news = question().prompt
     first = replace(price, instrument=AAPL, close=close, rsi=11.0)
-    second, news = replace(price, instrument=MSFT, close=427.0, shortable=True), replace(news, text=text)
+    second = replace(price, instrument=MSFT, close=427.0, shortable=True)
+    news = replace(news, text=text)
     return question(instrument=PORTFOLIO, prompt=(replace(instruction, mask=mask), first, news, second, news))
 
 

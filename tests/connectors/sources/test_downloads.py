@@ -68,7 +68,8 @@ def test_a_resumed_download_gives_the_same_files(services: Services, tmp_path: P
     services.intercept = lambda path: Reply("", 503) if "start=2024-03-05" in path else None
     assert "HTTP 503" in download(tmp_path / "resumed", ALPACA, 2)
     assert waits == [5, 10, 20, 40]
-    services.intercept, services.requests = lambda _: None, []
+    services.intercept = lambda _: None
+    services.requests = []
     assert "14 added" in download(tmp_path / "resumed", ALPACA)
     assert len(services.requests) == 1
     download(tmp_path / "whole", ALPACA)
@@ -186,7 +187,8 @@ def test_filings_are_known_when_edgar_published_them(services: Services, tmp_pat
     assert {row["text"] for row in rows(tmp_path, "news")} == {"Record sales", ""}
 
 
-YEAR, THIRD = ("Revenues", "2023-01-01", "2023-12-31"), ("Revenues", "2023-07-01", "2023-09-30")
+YEAR = ("Revenues", "2023-01-01", "2023-12-31")
+THIRD = ("Revenues", "2023-07-01", "2023-09-30")
 AUTUMN = Report("2023-11-01T16:30:00", "10-Q", [(*THIRD, 100), ("Revenues", "2023-01-01", "2023-09-30", 280)])
 
 

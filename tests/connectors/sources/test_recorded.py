@@ -41,7 +41,8 @@ def test_alpaca(services: Services) -> None:
 
 
 def test_finnhub_cuts_a_response_below_250(services: Services) -> None:
-    serve(services, "", body := recorded("kxuff/stock_bigdata", "finnhub_news.json"))
+    body = recorded("kxuff/stock_bigdata", "finnhub_news.json")
+    serve(services, "", body)
     found = open_news("finnhub", NewsSubject("AAPL")).fetch(ns_on(date(2026, 4, 1)), ns_on(date(2026, 4, 18)))
     assert len(found.events) == len(json.loads(body)) == 249
     assert found.capped
@@ -59,8 +60,10 @@ def test_finnhubs_reports_on_the_close_come_after_it(services: Services, shared_
 
 
 def test_gdelt(services: Services) -> None:
-    serve(services, "", body := recorded("slnparadise2018-inov/GMBTradeFlaskAPI", "gdelt_response.json"))
-    source, pages = open_news("gdelt", NewsSubject("PORT", "Chabahar")), iter([Reply(body)])
+    body = recorded("slnparadise2018-inov/GMBTradeFlaskAPI", "gdelt_response.json")
+    serve(services, "", body)
+    source = open_news("gdelt", NewsSubject("PORT", "Chabahar"))
+    pages = iter([Reply(body)])
     with pytest.raises(FeedError, match="before the requested time"):  # the same full page, again and again
         source.fetch(*ALWAYS)
     services.intercept = lambda _: next(pages, None)
@@ -93,7 +96,8 @@ def test_a_header_gives_the_time_and_the_press_release(services: Services) -> No
 
 
 def test_snowflakes_statements(services: Services) -> None:
-    facts, company = json.loads(recorded(EDGARTOOLS, "tests/fixtures/entity/snow_facts.json")), Company(1640147, "")
+    facts = json.loads(recorded(EDGARTOOLS, "tests/fixtures/entity/snow_facts.json"))
+    company = Company(1640147, "")
     serve(services, "companyfacts", json.dumps(facts))
     events = Edgar().statements(company, "SNOW@us", *ALWAYS).events
     millions = {x.name: round(x.reading / 1e6, 1) for x in events if x.occurred_at == ns_on(date(2024, 1, 31))}

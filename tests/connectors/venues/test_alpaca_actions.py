@@ -61,7 +61,8 @@ def account() -> Iterator[Account]:
 def test_a_split_during_a_downtime_is_followed(
     account: Account, new: int, old: int, price: int, shares: int, stops: list[object], feed_delay_s: int
 ) -> None:
-    account.engine.split(account.key, day := account.tomorrow, new, old)
+    day = account.tomorrow
+    account.engine.split(account.key, day, new, old)
     account.sleep_until(day, 10)
     account.engine.set_price(account.key, D(price))
     account.sleep_until(day, 11)
@@ -75,7 +76,8 @@ def test_a_split_during_a_downtime_is_followed(
 
 
 def test_a_dividend_that_is_paid_weeks_and_a_restart_later_is_no_deposit(account: Account) -> None:
-    day, cash = account.tomorrow, account.engine.cash
+    day = account.tomorrow
+    cash = account.engine.cash
     account.engine.dividend(account.key, day, D(8), day + timedelta(30))
     account.sleep_until(day, 5)
     account.tell_action(day, "dividend", 8.0)

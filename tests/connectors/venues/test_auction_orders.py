@@ -23,7 +23,8 @@ def test_an_order_rests_until_its_auction_and_is_binding_after_the_cut_off(name:
         if isinstance(rig.engine, Broker):
             rig.engine.is_elite = True
         for auction, limit in product(get_args(Auction), (0, 5010)):
-            report = rig.place(order := rig.order(limit=limit, time_in_force=auction))
+            order = rig.order(limit=limit, time_in_force=auction)
+            report = rig.place(order)
             rig.engine.cut_off = auction
             rig.venue.cancel(order, report.venue_order)
             assert (rig.state(order), rig.refusal(rig.order(time_in_force=auction))) == (("open", 0), "invalid")

@@ -43,7 +43,8 @@ def adapter(rig: Rig) -> CcxtVenue:
 
 
 def test_refusals_are_told_apart_and_only_open_orders_are_duplicates(rig: Rig) -> None:
-    filled, resting = rig.order(), rig.order(limit=4000, time_in_force="post_only")
+    filled = rig.order()
+    resting = rig.order(limit=4000, time_in_force="post_only")
     for order in (filled, filled, resting):
         rig.place(order)
     assert rig.engine.position(rig.instrument) == 4
@@ -128,10 +129,13 @@ def test_binance_drops_an_order_that_arrives_after_send_by(rig: Rig) -> None:
 
 @spot
 def test_reads_wait_for_the_rate_limit_and_orders_do_not(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(time, "sleep", sleep := Mock())
-    adapter(rig).exchange.enableRateLimit, adapter(rig).exchange.rateLimit = True, 60_000
+    sleep = Mock()
+    monkeypatch.setattr(time, "sleep", sleep)
+    adapter(rig).exchange.enableRateLimit = True
+    adapter(rig).exchange.rateLimit = 60_000
     rig.venue.holdings()
-    rig.venue.cancel(order := rig.order(limit=4000), rig.place(order).venue_order)
+    order = rig.order(limit=4000)
+    rig.venue.cancel(order, rig.place(order).venue_order)
     sleep.assert_not_called()
     rig.venue.holdings()
     sleep.assert_called_once()
@@ -192,7 +196,8 @@ def test_fees_in_other_currencies(name: str, fee_in: str, fee: Any) -> None:
 @spot
 def test_a_pair_locks_the_coins_once_and_is_cancelled_together(rig: Rig) -> None:
     rig.place(rig.order())
-    stop, target = rig.order("sell", stop=4900), rig.order("sell", limit=5100)
+    stop = rig.order("sell", stop=4900)
+    target = rig.order("sell", limit=5100)
     assert rig.refusal(rig.order("sell", stop=5050), target) == "would_trigger"
     report = rig.place(target, stop)
     assert rig.engine.locked("BTC") == 2
@@ -207,7 +212,8 @@ def test_a_pair_locks_the_coins_once_and_is_cancelled_together(rig: Rig) -> None
 def test_a_short_is_liquidated_at_the_price_that_its_leverage_implies(rig: Rig) -> None:
     rig.venue.prepare(rig.venue.instruments[0])
     rig.place(rig.order("sell"))
-    rig.place(stop := rig.order(stop=7000, reduce_only=True))
+    stop = rig.order(stop=7000, reduce_only=True)
+    rig.place(stop)
     rig.venue.prepare(rig.venue.instruments[0])  # as after a restart
     rig.move(5976)
     holdings = rig.venue.holdings()
@@ -221,7 +227,8 @@ def test_a_short_is_liquidated_at_the_price_that_its_leverage_implies(rig: Rig) 
 @futures
 def test_a_triggered_stop_reports_what_its_order_has_filled(rig: Rig) -> None:
     rig.place(rig.order())
-    rig.place(stop := rig.order("sell", 3, stop=4900, reduce_only=True))
+    stop = rig.order("sell", 3, stop=4900, reduce_only=True)
+    rig.place(stop)
     rig.move(4800, depth=1)
     assert rig.state(stop) == ("open", 1)
     rig.move(4800)

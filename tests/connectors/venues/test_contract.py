@@ -41,10 +41,12 @@ def test_reading_the_account_places_nothing(rig: Rig) -> None:
 
 
 def test_a_fill_is_reported_exactly(rig: Rig) -> None:
-    start, order = rig.engine.now(), rig.order(quantity=str(2 + rig.market.lot_size))
+    start = rig.engine.now()
+    order = rig.order(quantity=str(2 + rig.market.lot_size))
     rig.place(order)
     rig.move(5100)
-    (trade,), (fill,) = rig.venue.trades(rig.instrument, start), rig.engine.fills
+    (trade,) = rig.venue.trades(rig.instrument, start)
+    (fill,) = rig.engine.fills
     assert rig.state(order) == ("filled", order.quantity)
     assert trade.venue_order == rig.found(order).venue_order
     for name in ("instrument", "side", "quantity", "price", "fee", "fee_currency", "at"):
@@ -89,7 +91,8 @@ def test_one_order_of_a_pair_ends_the_other(rig: Rig) -> None:
     if not rig.venue.markets()[0].has_oco:
         return
     rig.place(rig.order())
-    stop, target = rig.order("sell", stop=4900), rig.order("sell", stop=5100, order_type="take_profit")
+    stop = rig.order("sell", stop=4900)
+    target = rig.order("sell", stop=5100, order_type="take_profit")
     rig.place(stop, target)
     rig.move(5101)
     assert rig.state(target) == ("filled", 2)
@@ -106,7 +109,8 @@ def test_nothing_is_rounded_or_sent_late(rig: Rig) -> None:
 def test_a_request_without_an_answer_is_unknown_and_not_repeated(rig: Rig) -> None:
     arrives: dict[Fault, bool] = {"lost_before": False, "lost_after": True, "error_before": False, "error_after": True}
     for fault, has_arrived in arrives.items():
-        order, before = rig.order(), len(rig.engine.orders)
+        order = rig.order()
+        before = len(rig.engine.orders)
         rig.faults.inject(fault, "place")
         with pytest.raises(VenueError):
             rig.venue.place([order])
@@ -130,7 +134,8 @@ def test_a_repeated_stop_makes_one_order_where_the_market_says_so(rig: Rig) -> N
     for fault in faults if rig.dialect and rig.venue.markets()[0].has_unique_ids else ():
         rig.move(5000)
         rig.place(rig.order())
-        stop, before = rig.order("sell", stop=4900), len(rig.engine.orders)
+        stop = rig.order("sell", stop=4900)
+        before = len(rig.engine.orders)
         rig.faults.inject(fault, "place", seconds=2)
         for bid in (5000, 5000, 4890, 5000):  # also after it has traded
             rig.move(bid)

@@ -84,7 +84,8 @@ def text_of(where: str) -> str:
 
 def documents(where: str) -> Iterator[Any]:
     """Yield every JSON object and list in a source, the outer before the inner."""
-    text, decoder = re.sub(r",(?=\s*[]}])", "", re.sub(r"\s(//|#) .*", "", text_of(where))), json.JSONDecoder()
+    text = re.sub(r",(?=\s*[]}])", "", re.sub(r"\s(//|#) .*", "", text_of(where)))
+    decoder = json.JSONDecoder()
     for start in re.finditer(r'(\[\s*)?\{\s*"', text):
         for at in dict.fromkeys((start.start(), text.index("{", start.start()))):
             with suppress(ValueError):
@@ -126,15 +127,20 @@ ROWS = [
 
 @pytest.mark.parametrize(("name", "sources", "refused"), ROWS)
 def test_rows_are_read_as_ccxt_reads_them_or_refused(opened: Open, name: str, sources: Any, refused: Any) -> None:
-    rig, reasons, read = opened(name), Counter[str](), 0
-    venue, key = rig.venue, rig.instrument
-    venue._opening_price, venue._rows = Mock(return_value=None), Mock(return_value=[])
+    rig = opened(name)
+    reasons = Counter[str]()
+    read = 0
+    venue = rig.venue
+    key = rig.instrument
+    venue._opening_price = Mock(return_value=None)
+    venue._rows = Mock(return_value=[])
     rows = {str(row): row for where in sources for row in documents(where) if isinstance(row, dict)}
     for row in rows.values():
         is_order, is_trade = (row.keys() >= set(marks) for marks in MARKS[name])
         try:
             if is_order or "statusTimestamp" in row:
-                ours, theirs = venue._report(key, row), venue.exchange.parse_order(row)
+                ours = venue._report(key, row)
+                theirs = venue.exchange.parse_order(row)
                 assert ours.venue_order == theirs["id"] or row["algoId"]
                 may_be_cut = name == "hyperliquid" and theirs["reduceOnly"]  # ccxt takes that for a fill
                 assert ours.side == theirs["side"]
@@ -168,7 +174,8 @@ def test_hyperliquids_old_trades_lack_nothing_but_their_id(opened: Open) -> None
     rows = [row for row in documents("sdk:.*by_time") if "px" in row and "tid" not in row]
     assert len(rows) == 500
     for row in rows:
-        ours, theirs = rig.venue._fill(rig.instrument, row | {"tid": 1}), rig.venue.exchange.parse_trade(row)
+        ours = rig.venue._fill(rig.instrument, row | {"tid": 1})
+        theirs = rig.venue.exchange.parse_trade(row)
         assert (ours.venue_order, ours.side, ours.at // 10**6) == (theirs["order"], theirs["side"], theirs["timestamp"])
         assert [ours.quantity, ours.price, ours.fee] == [
             *map(D, (theirs["amount"], theirs["price"], theirs["fee"]["cost"]))
@@ -267,9 +274,12 @@ ANSWERS = [
 
 @pytest.mark.parametrize(("name", "where", "symbol", "call", "expected"), ANSWERS)
 def test_an_answer_is_read(opened: Open, name: str, where: str, symbol: str, call: str, expected: str) -> None:
-    answer, rig = next(documents(where)), opened(name)
+    answer = next(documents(where))
+    rig = opened(name)
     answer = answer["body"] if where.startswith("demo:") else answer
-    venue, key, now = rig.venue, rig.instrument, rig.engine.now()
+    venue = rig.venue
+    key = rig.instrument
+    now = rig.engine.now()
     last_page = {"retCode": 0, "result": {"list": []}}
     rig.dialect.answer = lambda request: HttpResponse(200, last_page if "cursor" in request.params else answer)
     venue._listings[key] |= {"id": symbol, "baseName": symbol} if symbol else {}
@@ -290,13 +300,12 @@ def test_an_answer_is_read(opened: Open, name: str, where: str, symbol: str, cal
 
 
 def test_alpacas_recorded_bars_and_quotes_are_read() -> None:
-    stocks, found = (
-        AlpacaStocks({"options": {"stocks": "iex"}}, ["AAPL/USD"]),
-        list(documents("py:data/test_historical_stock")),
-    )
+    stocks = AlpacaStocks({"options": {"stocks": "iex"}}, ["AAPL/USD"])
+    found = list(documents("py:data/test_historical_stock"))
     bars = next(each for each in found if "bars" in each)
     quotes = next(each for each in found if "quotes" in each and "ap" in each["quotes"].get("AAPL", ()))
-    stocks.enableRateLimit, stocks.fetch = False, AsyncMock(side_effect=[bars, quotes, quotes])
+    stocks.enableRateLimit = False
+    stocks.fetch = AsyncMock(side_effect=[bars, quotes, quotes])
     first, _ = asyncio.run(stocks.fetch_ohlcv("AAPL/USD", "1d", 0, 2))
     assert first == [stocks.parse8601("2022-02-01T00:00:00Z"), 174, 174.84, 172.31, 174.61, 85998033]
     assert not asyncio.run(stocks.fetch_bids_asks(None)), "it is years old"
@@ -337,15 +346,20 @@ def sent(rig: Any, order: Any) -> Any:
 
 @pytest.mark.parametrize("name", DIFFERENT)
 def test_orders_are_those_that_ccxt_builds(opened: Open, name: str) -> None:
-    rig, different = opened(name), set()
+    rig = opened(name)
+    different = set()
     for terms in ORDERS:
         order = rig.order(**terms)
-        ours, params, price = sent(rig, order), CcxtVenue._params(rig.venue, order), order.limit_price
+        ours = sent(rig, order)
+        params = CcxtVenue._params(rig.venue, order)
+        price = order.limit_price
         if name == "hyperliquid":
-            ours, params = ours["action"]["orders"][0], params | {"clientOrderId": f"0x{order.id}", "slippage": "0"}
+            ours = ours["action"]["orders"][0]
+            params = params | {"clientOrderId": f"0x{order.id}", "slippage": "0"}
             price = price or ours["p"]
         params |= {"marginMode": "isolated"} if name == "okx" else {}
-        kind, symbol = "limit" if order.limit_price else "market", rig.instrument.partition("@")[0]
+        kind = "limit" if order.limit_price else "market"
+        symbol = rig.instrument.partition("@")[0]
         theirs = rig.venue.exchange.create_order_request(symbol, kind, order.side, "2", price and str(price), params)
         if name == "okx-spot" and order.trigger_price:  # OKX's examples say cash; see docs/reference/venues.md
             assert (ours.pop("tdMode"), theirs.pop("tdMode")) == ("cash", "cross")
@@ -392,14 +406,16 @@ def leaves(value: Any, name: str = "") -> Row:
 @pytest.mark.parametrize(("name", "description", "different"), RECORDED)
 def test_orders_are_those_that_ccxt_has_recorded(opened: Open, name: str, description: str, different: Any) -> None:
     cases = json.loads(recorded_by_ccxt(f"request/{name.partition('-')[0]}"))["methods"]["createOrder"]
-    case, rig = next(each for each in cases if each["description"] == description), opened(name)
+    case = next(each for each in cases if each["description"] == description)
+    rig = opened(name)
     _, kind, side, quantity, price, params = [*case["input"], {}, {}][:6]
     terms: Row = {"limit": str(price) if kind == "limit" else 0, "stop": params.get("stopLossPrice", 0)}
     terms["reduce_only"] = bool(terms["stop"] or params.get("reduceOnly"))
     terms["time_in_force"] = "post_only" if params.get("postOnly") else "gtc"
     if stop := params.get("stopLoss"):
         terms |= {"stop_id": "f" * 32, "stop_price": D(stop["triggerPrice"])}
-    ours, theirs = leaves(sent(rig, rig.order(side, str(quantity), **terms))), leaves(json.loads(case["output"]))
+    ours = leaves(sent(rig, rig.order(side, str(quantity), **terms)))
+    theirs = leaves(json.loads(case["output"]))
     assert {key for key in theirs if ours.get(key) != theirs[key]} == different
 
 
@@ -438,7 +454,8 @@ def test_bybits_calls_have_the_documented_parameters(opened: Open) -> None:
 
 def test_alpacas_orders_have_the_documented_parameters(opened: Open) -> None:
     api = yaml.load(recorded("alpacahq/alpaca-docs", "oas/trading/openapi.yaml"), yaml.CSafeLoader)
-    rig, schemas = opened("alpaca"), api["components"]["schemas"]
+    rig = opened("alpaca")
+    schemas = api["components"]["schemas"]
     for terms in (each for each in ORDERS if "post_only" not in each.values()):
         ours = sent(rig, rig.order(**terms))
         if intent := ours.pop("position_intent", None):  # it is newer than the documentation
@@ -454,9 +471,12 @@ def test_alpacas_orders_have_the_documented_parameters(opened: Open) -> None:
 def test_hyperliquids_order_has_the_signature_that_its_sdk_expects(opened: Open) -> None:
     tests = recorded("hyperliquid-dex/hyperliquid-python-sdk", "tests/signing_test.py")
     key, client_id, *expected = re.findall(r'"0x(\w+)"', tests.split("order_with_cloid_matches")[1])[:6]
-    rig, signed = opened("hyperliquid"), []
-    exchange, rig.venue._listings[rig.instrument]["baseId"] = rig.venue.exchange, "1"
-    action, exchange.privateKey = sent(rig, rig.order(quantity=100, limit=100, id=client_id))["action"], key
+    rig = opened("hyperliquid")
+    signed = []
+    exchange = rig.venue.exchange
+    rig.venue._listings[rig.instrument]["baseId"] = "1"
+    action = sent(rig, rig.order(quantity=100, limit=100, id=client_id))["action"]
+    exchange.privateKey = key
     exchange.int_to_base16 = "{:011x}".format  # ccxt pads only nonces that are times
     for exchange.options["sandboxMode"] in (False, True):
         signed += [int(exchange.sign_l1_action(action, 0)[part], 16) for part in "rs"]
@@ -482,7 +502,8 @@ def test_no_timeout_or_internal_error_counts_as_a_refusal(opened: Open) -> None:
     rig = opened("bybit")
     assert {code: outcome(rig, 200, {"retCode": code}) for code in codes} == dict.fromkeys(codes or [0], "unknown")
     lines = re.findall(r"ErrorType.(?:Timeout|SystemError).*", recorded("JKorf/OKX.Net", "OKX.Net/OKXErrors.cs"))
-    rig, names = opened("okx"), re.findall(r'"(\d{5})"', "".join(lines))
+    rig = opened("okx")
+    names = re.findall(r'"(\d{5})"', "".join(lines))
     outcomes = {code: outcome(rig, 200, {"code": "1", "data": [{"sCode": code, "sMsg": ""}]}) for code in names}
     assert outcomes == dict.fromkeys(names, "unknown") | {"50001": "busy"}
 
@@ -524,7 +545,8 @@ def test_reported_requests(opened: Open) -> None:
     rig = opened("alpaca")
     assert not {"limit_price", "stop_price"} & sent(rig, rig.order()).keys(), "alpacahq/Alpaca-API/80"
     rig = opened("okx")
-    rig.place(stop := rig.order("sell", stop=4900))
+    stop = rig.order("sell", stop=4900)
+    rig.place(stop)
     assert [each.id for each in rig.venue.open_orders(rig.instrument)] == [stop.id], "ccxt/ccxt/24377"
     rig.dialect.algo = lambda order, algo=rig.dialect.algo: algo(order) | {"tgtCcy": ""}
     assert rig.venue.open_orders(rig.instrument), "burakoner/OKEx.Net/72"
@@ -540,7 +562,8 @@ def test_reported_states(opened: Open) -> None:
     assert (ended.status, ended.reason) == ("canceled", "marginCanceled"), "ccxt/ccxt/23998"
     rig = opened("alpaca")
     rig.dialect.row = lambda order, row=rig.dialect.row: row(order) | {"status": "held", "side": "sell_short"}
-    rig.place(order := rig.order("sell"))
+    order = rig.order("sell")
+    rig.place(order)
     assert rig.found(order).status == "open", "Petersoj/alpaca-java/101"
     assert rig.found(order).side == "sell", "alpacahq/alpaca-trade-api-csharp/96"
 
@@ -549,7 +572,8 @@ def test_reported_states(opened: Open) -> None:
 def test_an_amendment_has_the_path_and_the_parameters_that_ccxt_sends(name: str, opened: Open) -> None:
     rig = opened(name)
     rig.place(rig.order())
-    number = rig.place(stop := rig.order("sell", stop=4900)).venue_order
+    stop = rig.order("sell", stop=4900)
+    number = rig.place(stop).venue_order
     rig.venue.amend(stop)
     ours = rig.dialect.answer.call_args.args[0]
     kind, terms = {
@@ -591,7 +615,8 @@ def test_an_entry_whose_attached_stop_fails_does_not_count_as_refused(opened: Op
 
 def test_alpacas_attached_stop_is_like_the_documented_one(opened: Open) -> None:
     text = recorded("alpacahq/alpaca-docs", "content/trading/orders.md").split("### OTO Orders")[1]
-    theirs, rig = json.JSONDecoder().raw_decode(text, text.index("{"))[0], opened("alpaca")
+    theirs = json.JSONDecoder().raw_decode(text, text.index("{"))[0]
+    rig = opened("alpaca")
     del theirs["stop_loss"]["limit_price"]  # it is optional
     stop = D(theirs["stop_loss"]["stop_price"])
     assert theirs.items() <= sent(rig, rig.order(quantity=100, stop_id="f" * 32, stop_price=stop)).items()

@@ -26,7 +26,8 @@ def rig(request: pytest.FixtureRequest) -> Iterator[Any]:
 
 def slow(rig: Any) -> Mock:
     """Let every request outlast the adapter's patience, and return what sends them."""
-    client, transmit = rig.venue._client, rig.venue._client._transmit
+    client = rig.venue._client
+    transmit = rig.venue._client._transmit
     client._transmit = sent = Mock(side_effect=lambda *given, **named: Event().wait(0.2) or transmit(*given, **named))
     return sent
 
@@ -39,7 +40,8 @@ def test_a_read_is_sent_again(rig: Any) -> None:
 
 
 def test_no_read_is_sent_again_beyond_the_rate_limit(rig: Any) -> None:
-    sent, rig.venue._client._paid_until = slow(rig), 2**62
+    sent = slow(rig)
+    rig.venue._client._paid_until = 2**62
     rig.venue.quote(rig.instrument)
     assert sent.call_count == 1
 
@@ -65,13 +67,16 @@ def test_an_entry_gives_way_to_its_fill_and_is_not_taken_for_refused(rig: Any) -
 def test_an_exit_is_awaited_and_sent_once(rig: Any) -> None:
     rig.engine.trade_manually(rig.instrument, "buy", Decimal(2))
     rig.await_push()
-    sent, order = slow(rig), rig.order("sell", 1, reduce_only=rig.market.kind != "spot")
+    sent = slow(rig)
+    order = rig.order("sell", 1, reduce_only=rig.market.kind != "spot")
     rig.place(order)
     assert sum(call.args[1].endswith(("/order", "/exchange")) for call in sent.call_args_list) == 1
 
 
 def test_a_cancel_is_left_to_the_lookup(rig: Any) -> None:
-    number, arrived = rig.place(order := rig.order(limit=4000)).venue_order, Event()
+    order = rig.order(limit=4000)
+    number = rig.place(order).venue_order
+    arrived = Event()
     with rig.hanging("cancel", meanwhile=arrived.set):
         rig.venue.cancel(order, number)
         arrived.wait()
@@ -87,5 +92,6 @@ def test_a_copy_that_fails_does_not_end_the_wait() -> None:
         failed.wait()
         return "answer"
 
-    started, failed = Event(), Event()
+    started = Event()
+    failed = Event()
     assert first_answer(send, 0, bool, started.is_set) == "answer"

@@ -54,7 +54,8 @@ def test_an_execution_of_an_unknown_side_is_not_taken_for_a_sale(rig: Rig) -> No
 @pytest.mark.parametrize("is_decoded", [False, True])
 def test_an_unreadable_execution_is_quoted_and_hides_no_other(rig: Rig, is_decoded: bool) -> None:
     rig.place(rig.order())
-    readable, execution = rig.venue.trades(rig.instrument, 0), rig.dialect._execution
+    readable = rig.venue.trades(rig.instrument, 0)
+    execution = rig.dialect._execution
     rig.place(rig.order("sell", quantity="7"))
     garbled = "SLD" if is_decoded else Decimal(7)
     rig.dialect._execution = lambda *given: ["odd" if field == garbled else field for field in execution(*given)]
@@ -66,8 +67,10 @@ def test_an_unreadable_execution_is_quoted_and_hides_no_other(rig: Rig, is_decod
 
 @pytest.mark.parametrize("garbled", ["PreSubmitted", Decimal(4900)])
 def test_an_unreadable_order_concerns_only_its_instrument_and_is_not_absent(rig: Rig, garbled: object) -> None:
-    rig.place(stop := rig.order("sell", stop=4900))
-    vars(rig.venue)["_details"]["other"], listed = Mock(contract=Mock(conId=987654)), rig.dialect._open_order
+    stop = rig.order("sell", stop=4900)
+    rig.place(stop)
+    vars(rig.venue)["_details"]["other"] = Mock(contract=Mock(conId=987654))
+    listed = rig.dialect._open_order
     rig.dialect._open_order = lambda order: [["odd" if f == garbled else f for f in row] for row in listed(order)]
     assert rig.venue.open_orders("other") == []
     with pytest.raises(UnreadableError, match="odd"):
@@ -77,7 +80,8 @@ def test_an_unreadable_order_concerns_only_its_instrument_and_is_not_absent(rig:
 
 
 def test_ids_that_restart_lower_neither_replace_nor_cancel_another_order(rig: Rig) -> None:
-    bought, stop = rig.order(), rig.order("sell", stop=4900)
+    bought = rig.order()
+    stop = rig.order("sell", stop=4900)
     reports = [rig.place(bought), rig.place(stop)]
     rig.venue.close()
     rig.dialect.restart()
@@ -178,7 +182,8 @@ def test_shares_can_be_sold_short_but_not_post_only() -> None:
 
 def test_another_program_can_trade_through_plain_ib_async() -> None:
     async def trade(port: int) -> list[float]:
-        ib, spy = IB(), Stock("SPY", "SMART", "USD")
+        ib = IB()
+        spy = Stock("SPY", "SMART", "USD")
         await ib.connectAsync(port=port, timeout=120, account=IbGateway.key, raiseSyncErrors=True)
         await ib.qualifyContractsAsync(spy)
         ib.placeOrder(spy, LimitOrder("BUY", 3, 5001, account=IbGateway.key))

@@ -39,7 +39,8 @@ def test_permissions_are_read_and_signatures_are_checked(name: str) -> None:
 @both
 def test_orders_and_trades_are_found_beyond_the_first_page(name: str) -> None:
     with RIGS[name]() as rig:
-        start, order = rig.engine.now(), rig.order()
+        start = rig.engine.now()
+        order = rig.order()
         rig.place(order)
         for _ in range(120):
             rig.engine.trade_manually(rig.instrument, "buy", Decimal("0.01"))
@@ -109,7 +110,8 @@ def test_kraken_drops_an_order_that_a_later_nonce_has_overtaken() -> None:
 
 def test_coinbase_returns_the_first_order_for_an_id_and_its_stops_can_be_jumped() -> None:
     with RIGS["coinbase"]() as rig:
-        order, stop = rig.order(), rig.order("sell", stop=4000)
+        order = rig.order()
+        stop = rig.order("sell", stop=4000)
         assert rig.place(order) == rig.place(order)
         assert rig.refusal(rig.order("sell", stop=5050)) == "would_trigger"
         rig.place(stop)

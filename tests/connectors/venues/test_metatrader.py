@@ -90,7 +90,8 @@ def test_an_answer_without_a_ticket_or_a_clear_refusal_is_unknown(rig: Rig, retc
 
 @pytest.mark.parametrize("change", [{"state": 77}, {"volume_current": "77"}, {"comment": 77}])
 def test_an_answer_that_is_not_understood_is_quoted(rig: Rig, change: dict[str, object]) -> None:
-    rig.place(order := rig.order(limit=4900))
+    order = rig.order(limit=4900)
+    rig.place(order)
     rig.dialect._row = lambda order, row=rig.dialect._row: row(order) | change
     with pytest.raises(UnreadableError, match=str(change)[1:-1]):
         rig.venue.find(order)
@@ -115,7 +116,8 @@ def test_the_example_bridge_trades_and_checks_token_account_zone_and_deadline(ri
     with example["bridge"](mt5, "right", options) as server:
         server.RequestHandlerClass.timeout = None
         Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
-        url, instruments = f"http://127.0.0.1:{server.server_port}", [Instrument(id=rig.instrument)]
+        url = f"http://127.0.0.1:{server.server_port}"
+        instruments = [Instrument(id=rig.instrument)]
         rig.venue, stranger = (
             MetaTraderVenue(account_at(), instruments, Credentials(key), url) for key in ("right", "x")
         )
@@ -142,7 +144,9 @@ def test_the_example_bridge_trades_and_checks_token_account_zone_and_deadline(ri
 
 @pytest.mark.parametrize(("allowed", "lifetime"), [(15, 0), (2, 1), (10, 1)])
 def test_a_stop_lasts_a_day_only_where_it_cannot_last_until_canceled(rig: Rig, allowed: int, lifetime: int) -> None:
-    info, send, refusal = rig.dialect.symbol_info, rig.dialect.order_send, {"retcode": 10022, "comment": ""}
+    info = rig.dialect.symbol_info
+    send = rig.dialect.order_send
+    refusal = {"retcode": 10022, "comment": ""}
     rig.dialect.symbol_info = lambda symbol: info(symbol) | {"expiration_mode": allowed}
     rig.dialect.order_send = lambda request: send(request) if request.get("type_time", 0) == lifetime else refusal
     assert rig.place(rig.order("sell", stop=4900)).status == "open"

@@ -29,7 +29,11 @@ class Advisor:
     """Shows each of the engine's orders as a ticket. The bridge restarts before every request, unless `stays_up`."""
 
     def __init__(self, rig: Rig, folder: Path) -> None:
-        self.rig, self.folder, self.allows_close_by, self.stays_up, self.loses = rig, folder, True, False, ""
+        self.rig = rig
+        self.folder = folder
+        self.allows_close_by = True
+        self.stays_up = False
+        self.loses = ""
         self.tickets: dict[int, Any] = {}
         self.terminal: Any = None
         rig.dialect._routes = {name: (call, self.call) for name, (call, _) in rig.dialect._routes.items()}
@@ -62,7 +66,8 @@ class Advisor:
     def account(self) -> Any:
         for n, order in self.rig.engine.orders.items():
             if order.filled and not self.tickets[n].open_price:
-                price, fee = float(order.average_price), -7 * float(order.filled)
+                price = float(order.average_price)
+                fee = -7 * float(order.filled)
                 self.change(n, type=self.tickets[n].type % 2, opened_s=self.now_s, open_price=price, commission=fee)
         return {"currency": "USD", "balance": 1e6, "may_trade": 1, "tickets": list(self.tickets.values())}
 
@@ -109,7 +114,8 @@ def advisor(tmp_path: Path) -> Iterator[Advisor]:
 @pytest.mark.slow
 @pytest.mark.parametrize(("loses", "is_stopped"), [("", False), ("send", True), ("close_by", True)])
 def test_a_round_trip_leaves_no_ticket(advisor: Advisor, loses: str, is_stopped: bool) -> None:
-    rig, advisor.loses = advisor.rig, loses
+    rig = advisor.rig
+    advisor.loses = loses
     world = World(rig.engine, rig.venue, rig.wait)
     world.run(1)
     buy(world)
@@ -125,12 +131,14 @@ def test_a_round_trip_leaves_no_ticket(advisor: Advisor, loses: str, is_stopped:
 
 
 def test_what_close_by_leaves_over_is_no_trade_but_a_stop_out_is(advisor: Advisor) -> None:
-    rig, advisor.stays_up = advisor.rig, True
+    rig = advisor.rig
+    advisor.stays_up = True
     for side, lots in (("buy", 3), ("sell", 1), ("sell", 4)):
         rig.place(rig.order(side, lots))
         advisor.trades()
         rig.wait(5)
-    ours, last = ["buy 3 5001 21", "sell 1 5000 0", "sell 4 5000 14"], max(advisor.tickets)
+    ours = ["buy 3 5001 21", "sell 1 5000 0", "sell 4 5000 14"]
+    last = max(advisor.tickets)
     assert (advisor.trades(), advisor.held) == (ours, [-2])
     advisor.change(last, closed_s=advisor.now_s, close_price=5500.0)
     assert advisor.trades() == ours, "a remainder may be about to appear"

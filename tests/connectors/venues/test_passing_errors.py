@@ -46,7 +46,8 @@ def test_the_position_outlasts_the_error(name: str, status: int, answer: object)
         return usual(call, action)
 
     with RIGS[name]() as rig:
-        world, usual = World(rig.engine, rig.venue, rig.wait), rig.faults.run
+        world = World(rig.engine, rig.venue, rig.wait)
+        usual = rig.faults.run
         vars(rig.faults)["run"] = run
         world.run(2)
         buy(world)

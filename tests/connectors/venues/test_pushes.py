@@ -29,7 +29,8 @@ def test_a_pushed_fill_gets_its_stop_also_after_a_lost_connection(name: str, mon
     monkeypatch.setattr(ccxt_pushes, "LONGEST_PAUSE_S", 0.01)
     with RIGS[name]() as rig, rig.listening():
         assert rig.pushes
-        world, subscribers = World(rig.engine, rig.venue, rig.wait), rig.pushes.subscribers
+        world = World(rig.engine, rig.venue, rig.wait)
+        subscribers = rig.pushes.subscribers
         world.run(1)
         world.want("long", max_quantity=Decimal(3), stop_price=4900.0, limit_price=4950.0)
         world.execute()
@@ -84,7 +85,8 @@ def test_a_testnets_key_goes_to_the_testnets_websocket(name: str, word: str) -> 
             stopping.set()
         return str(real._client.address(url))
 
-    asked, stopping = list[str](), Event()
+    asked = list[str]()
+    stopping = Event()
     with RIGS[name]() as rig:
         real: Any = rig.venue
         keys = Credentials(rig.dialect.key, rig.dialect.secret, "passphrase")

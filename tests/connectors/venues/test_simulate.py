@@ -58,7 +58,8 @@ def test_the_command_serves_the_markets_that_it_is_given() -> None:
     with subprocess.Popen([sys.executable, *arguments], stdout=subprocess.PIPE, text=True, cwd=ROOT) as process:
         try:
             assert process.stdout
-            url, exchange = process.stdout.readline().split()[-1], ccxt.binance()
+            url = process.stdout.readline().split()[-1]
+            exchange = ccxt.binance()
             exchange.urls["api"] = {
                 name: re.sub("https://[^/]+", url, old) for name, old in exchange.urls["api"].items()
             }
@@ -69,7 +70,8 @@ def test_the_command_serves_the_markets_that_it_is_given() -> None:
 
 def test_the_example_feed_gets_trades_quotes_and_bars() -> None:
     clock = Clock()
-    simulation, until = simulation_of("binance", clock), clock.now + 3 * NS_PER_MIN
+    simulation = simulation_of("binance", clock)
+    until = clock.now + 3 * NS_PER_MIN
 
     def answer(request: HttpRequest) -> Any:
         if request.path.endswith("klines") and clock.now < until:  # quotes wait until the bars have caught up
@@ -95,8 +97,11 @@ def test_the_example_feed_gets_trades_quotes_and_bars() -> None:
 @pytest.mark.parametrize("name", ["bybit", "okx", "hyperliquid"])
 def test_the_demo_books_own_feed_gets_quotes_bars_and_funding(name: str) -> None:
     text = (ROOT / "examples/venue/demo.yaml").read_text("utf-8").replace("bybit", name)
-    book, clock = parse_book(yaml.safe_load(text.replace("USDT", DIALECTS[name][1][-4:]))), Clock()
-    simulation, start_ms, symbol = simulation_of(name, clock), clock() // 10**6, DIALECTS[name][1]
+    book = parse_book(yaml.safe_load(text.replace("USDT", DIALECTS[name][1][-4:])))
+    clock = Clock()
+    simulation = simulation_of(name, clock)
+    start_ms = clock() // 10**6
+    symbol = DIALECTS[name][1]
     control(simulation, "funding", symbol=symbol, rate=0.001)
 
     async def read(feed: Any) -> None:
@@ -113,13 +118,16 @@ def test_the_demo_books_own_feed_gets_quotes_bars_and_funding(name: str) -> None
 
 @pytest.mark.parametrize("name", ["bybit", "okx", "hyperliquid"])
 def test_plain_ccxt_sees_the_prices_of_resting_orders(name: str) -> None:
-    clock, symbol = Clock(), DIALECTS[name][1]
+    clock = Clock()
+    symbol = DIALECTS[name][1]
     simulation = simulation_of(name, clock)
     venue: Any = simulation.dialect
     venue.submit("a", "buy", "0.01", "49000", None, "gtc", None)
     venue.submit("b", "sell", "0.01", None, "48000", "gtc", None)
     client = getattr(ccxt, name)({"apiKey": venue.key, "secret": venue.secret, "password": "any"})
-    client.walletAddress, client.enableRateLimit, client.milliseconds = venue.key, False, lambda: clock() // 10**6
+    client.walletAddress = venue.key
+    client.enableRateLimit = False
+    client.milliseconds = lambda: clock() // 10**6
     with serve(simulation.answer) as url:
         client.urls["api"] = dict.fromkeys(client.urls["api"], url)
         orders = client.fetch_open_orders(symbol)
@@ -136,7 +144,8 @@ def test_prices_follow_from_the_seed() -> None:
 
 
 def test_control_sets_prices_pays_funding_and_explains_mistakes() -> None:
-    simulation, symbol = simulation_of("binanceusdm", Clock()), "BTC/USDT:USDT"
+    simulation = simulation_of("binanceusdm", Clock())
+    symbol = "BTC/USDT:USDT"
     simulation.engine.trade_manually(f"{symbol}@binanceusdm", "buy", Decimal(1))
     control(simulation, "price", symbol=symbol, price=60_000)
     control(simulation, "funding", symbol=symbol, rate=0.001)

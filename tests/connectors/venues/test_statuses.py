@@ -25,8 +25,10 @@ def test_only_a_known_status_is_open(name: str, status: str) -> None:
 
     rig: Any
     with RIGS[name]() as rig:
-        rig.place(order := rig.order(limit=4000))
-        answer, rig.dialect.answer = rig.dialect.answer, changed
+        order = rig.order(limit=4000)
+        rig.place(order)
+        answer = rig.dialect.answer
+        rig.dialect.answer = changed
         assert rig.found(order).status == "open"
         status = "FROZEN"
         with pytest.raises(UnreadableError, match=status):

@@ -46,7 +46,8 @@ def test_one_setting_sends_private_requests_to_the_testnet(name: str, testnet: b
     adapter = resolve_name(f"quorum.connectors.venues.{ADAPTERS['ccxt', name].adapter}")
     venue = adapter(account_at(name, testnet=testnet), [], Credentials(Hyperliquid.key, Hyperliquid.secret, "x"))
     venue._client._transmit = transmit = Mock(side_effect=requests.ConnectionError)
-    venue.exchange.markets, venue.exchange.load_markets = {}, Mock()
+    venue.exchange.markets = {}
+    venue.exchange.load_markets = Mock()
     with pytest.raises(ccxt.NetworkError):
         venue._balances()
     assert (TESTNETS[name] in str(transmit.call_args)) == testnet
@@ -63,7 +64,8 @@ def test_an_answer_of_another_shape_is_never_read_as_nothing(name: str) -> None:
     with RIGS[name]() as rig:
         rig.venue.markets()
         rig.dialect.answer = Mock(return_value=HttpResponse(200, {"retCode": 0, "code": "0", "v6": rig.dialect.secret}))
-        key, order = rig.instrument, rig.order(limit=4000)
+        key = rig.instrument
+        order = rig.order(limit=4000)
         calls: Any = {"find": [order], "place": [[order]], "open_orders": [key], "trades": [key, 0], "holdings": []}
         for call, arguments in calls.items():
             with pytest.raises(UnreadableError, match=r"v6\W+\*\*\*"):
@@ -218,7 +220,8 @@ def shrink_closing_orders(rig: Rig) -> None:
                 sizes[order.number] = min(sizes[order.number], abs(rig.engine.position(rig.instrument)))
         return usual(order) | {"sz": sizes.get(order.number, order.left)}
 
-    usual, sizes = rig.dialect.row, dict[int, Decimal]()
+    usual = rig.dialect.row
+    sizes = dict[int, Decimal]()
     rig.dialect.row = row
 
 
@@ -226,7 +229,8 @@ def test_what_hyperliquid_cuts_off_a_closing_order_has_not_filled() -> None:
     with RIGS["hyperliquid"]() as rig:
         shrink_closing_orders(rig)
         rig.place(rig.order())
-        report = rig.place(order := rig.order("sell", 5, limit=5100, reduce_only=True))
+        order = rig.order("sell", 5, limit=5100, reduce_only=True)
+        report = rig.place(order)
         assert report.filled == rig.venue.open_orders(rig.instrument)[0].filled == 0
         rig.engine.fill(rig.engine.orders[2], Decimal(1))
         assert rig.state(order) == ("open", 1)
@@ -286,7 +290,8 @@ def test_a_passing_refusal_of_the_stop_does_not_cost_the_position(name: str, ans
 @pytest.mark.parametrize(("state", "parts"), [("effective", ["2", "3"]), ("partially_failed", ["2"])])
 def test_the_trades_of_a_stop_that_okx_has_split_are_booked(state: str, parts: list[str]) -> None:
     with RIGS["okx"]() as rig:
-        world, usual = World(rig.engine, rig.venue, rig.wait), rig.dialect.algo
+        world = World(rig.engine, rig.venue, rig.wait)
+        usual = rig.dialect.algo
         world.run(2)
         buy(world)
         stop = rig.engine.orders[2]
@@ -307,7 +312,8 @@ def test_a_stock_that_alpaca_trades_only_by_day_orders_can_be_closed() -> None:
         return usual(placements, for_the_day=for_the_day)
 
     with RIGS["alpaca"]() as rig:
-        world, usual = World(rig.engine, rig.venue, rig.wait), rig.dialect.engine.submit
+        world = World(rig.engine, rig.venue, rig.wait)
+        usual = rig.dialect.engine.submit
         rig.dialect.engine.submit = submit
         buy(world)
         world.run(30, 2)
@@ -321,7 +327,8 @@ def test_an_exit_outlasts_a_trading_halt_at_alpaca() -> None:
         return usual(placements, for_the_day=for_the_day)
 
     with RIGS["alpaca"]() as rig:
-        world, usual = World(rig.engine, rig.venue, rig.wait), rig.dialect.engine.submit
+        world = World(rig.engine, rig.venue, rig.wait)
+        usual = rig.dialect.engine.submit
         buy(world)
         world.run(3)
         rig.dialect.engine.submit = submit
@@ -335,11 +342,13 @@ def test_an_exit_outlasts_a_trading_halt_at_alpaca() -> None:
 @pytest.mark.parametrize("how", ["cut", "in two trades", "in part"])
 def test_a_stop_whose_trades_hyperliquid_lists_late_is_neither_repeated_nor_missed(how: str) -> None:
     with RIGS["hyperliquid"]() as rig:
-        world, engine = World(rig.engine, rig.venue, rig.wait), rig.engine
+        world = World(rig.engine, rig.venue, rig.wait)
+        engine = rig.engine
         world.run(2)
         world.want("long", max_quantity=Decimal(2), stop_price=4900.0)
         world.run(3)
-        stop, usual = engine.orders[2], rig.dialect.row
+        stop = engine.orders[2]
+        usual = rig.dialect.row
         if how == "cut":
             engine.trade_manually(rig.instrument, "sell", Decimal(1))
         else:
@@ -348,7 +357,8 @@ def test_a_stop_whose_trades_hyperliquid_lists_late_is_neither_repeated_nor_miss
             engine.end(stop, "canceled")
         else:
             engine.fill(stop)
-            stop.status, rig.dialect.row = "filled", lambda order: usual(order) | {"sz": 0}
+            stop.status = "filled"
+            rig.dialect.row = lambda order: usual(order) | {"sz": 0}
         late = engine.fills.pop()
         world.run(12)
         engine.fills.append(late)

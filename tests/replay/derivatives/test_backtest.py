@@ -25,7 +25,8 @@ from tests.support.streams.paper_topics import Topics
 from tests.support.streams.papers import History, progress_of
 
 PERP = "BTC/USDT:USDT@binance"
-START, HOUR = 1_704_067_200, 3600
+START = 1_704_067_200
+HOUR = 3600
 PRICES = {START + n * HOUR: round(100 + 4 * sin(n / 9), 2) for n in range(150)}
 RATES = {START + n * 8 * HOUR: f"{(n % 5 - 1) / 10_000}" for n in range(-3, 19) if n != 6}
 """They begin before the prices, and one is missing."""
@@ -67,13 +68,18 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.slow
 def test_equity_and_funding_equal_those_of_an_account_that_settles_every_hour(folder: Path) -> None:
     fills = [each for each in logged(folder, "journal") if isinstance(each, OrderFilled)]
-    balance, units, funding, last = Fraction(100_000), Fraction(0), Fraction(0), Fraction(0)
+    balance = Fraction(100_000)
+    units = Fraction(0)
+    funding = Fraction(0)
+    last = Fraction(0)
     for at, close in (PRICES | {max(PRICES) + HOUR: 100}).items():
         price = Fraction(str(close))
-        balance, last = balance + units * (price - last), price
+        balance = balance + units * (price - last)
+        last = price
         for fill in (each for each in fills if (at - HOUR) * NS_PER_S < each.occurred_at <= at * NS_PER_S):
             bought = Fraction(fill.quantity) * (2 if fill.side == "buy" else -2)
-            balance, units = balance + bought * (price - Fraction(fill.price)) - Fraction(fill.fee), units + bought
+            balance = balance + bought * (price - Fraction(fill.price)) - Fraction(fill.fee)
+            units = units + bought
         funding += round(units * price * Fraction(RATES.get(at, 0)), 8)
     summary = json.loads((folder / "run" / "summary.json").read_text())
     assert len(fills) > 8
@@ -121,7 +127,8 @@ def test_the_timeline_shows_the_price_at_which_the_position_is_then_liquidated(f
 
 @pytest.mark.parametrize("seed", range(4))
 def test_a_paper_account_that_crashes_pays_and_is_liquidated_as_in_the_replay(folder: Path, seed: int) -> None:
-    book, orders = RunDir(folder / "run").book(), logged(folder, "orders")
+    book = RunDir(folder / "run").book()
+    orders = logged(folder, "orders")
     entries = {each.seq: each for each in logged(folder, "journal")}
     rows = ((frame, row) for frame in open_archive(folder / "archive", book).frames() for row in range(len(frame)))
     for seq, (frame, row) in zip([n for n in range(1, max(entries)) if n not in entries], rows, strict=True):

@@ -15,7 +15,8 @@ from tests.support.replay.chains import HOURS, RULE
 from tests.support.replay.currencies import logged
 from tests.support.strategies.models import SOURCE
 
-OLD, NEW = "A/USD@x", "B/USD@x"
+OLD = "A/USD@x"
+NEW = "B/USD@x"
 FUTURE = {"kind": "future", "leverage": 2, "lot_size": 1, "close_before_expiry_min": 600}
 CHAIN = [
     FUTURE | {"id": OLD, "expiry": HOURS[30], "roll_to": NEW},
@@ -189,12 +190,14 @@ def test_a_model_stays_out_of_the_next_contract_after_its_stop(tmp_path: Path) -
 
 
 def test_a_lesson_does_not_judge_a_roll(tmp_path: Path) -> None:
-    source, lessons = RULE.format(wants="hour >= 3", reenters=True), {"avoid": [["hour=20"], ["hour=21"]]}
+    source = RULE.format(wants="hour >= 3", reenters=True)
+    lessons = {"avoid": [["hour=20"], ["hour=21"]]}
     assert bought(tmp_path, source, 100, lessons=lessons) == [(OLD, 100), (NEW, 100)]
 
 
 def test_a_roll_that_awaits_its_bar_is_proposed_once_and_stays_no_larger(tmp_path: Path) -> None:
-    source, risk = RULE.format(wants="hour >= 3", reenters=True), {"order_pct": 10, "max_price_age_s": 300}
+    source = RULE.format(wants="hour >= 3", reenters=True)
+    risk = {"order_pct": 10, "max_price_age_s": 300}
     assert bought(tmp_path, source, 50, risk=risk) == [(OLD, 100), (NEW, 100)]
     assert [x.reason for x in logged(tmp_path, "proposals", TradeProposed) if x.key == NEW] == [f"roll from {OLD}"]
 

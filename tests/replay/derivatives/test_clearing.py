@@ -134,7 +134,8 @@ def test_cross_positions_are_judged_together_in_any_order_of_their_bars(
         assert fills == [f"liquidation {price}" for price in closed_at]
 
 
-SLIDE, SMALL = "100 100 75 75", (-1, flat(100))
+SLIDE = "100 100 75 75"
+SMALL = (-1, flat(100))
 
 
 @pytest.mark.parametrize(
@@ -175,7 +176,8 @@ def in_any_order(
     book = replace(book, venue=replace(book.venue, latency_ms=latency_ms))
     moves = [bar(minute, prices)._replace(instrument=k) for k, (_, prices) in enumerate(legs) if prices]
     for rows, delay_s in product(permutations(moves), (0, 2)):
-        exchange, events = SimulatedExchange(book), list[Event]()
+        exchange = SimulatedExchange(book)
+        events = list[Event]()
         for name, (size, _) in zip(names, legs, strict=True):
             send(exchange, replace(order(name, "buy" if size > 0 else "sell", f"{abs(size)}"), instrument=name), ns(0))
         late = (row._replace(late_s=n * delay_s) for n, row in enumerate(rows, 1))
@@ -196,7 +198,9 @@ def in_any_order(
 
 
 def test_a_cross_position_counts_other_cross_positions_but_neither_isolated_gains_nor_spot() -> None:
-    cross, ten, cost = replace(PERP, margin_mode="cross"), Decimal(10), Decimal(1000)
+    cross = replace(PERP, margin_mode="cross")
+    ten = Decimal(10)
+    cost = Decimal(1000)
     holdings = [
         MarkedPosition(cross, ten, cost, Decimal(100)),
         MarkedPosition(cross, -ten, -cost, Decimal(110)),  # has lost 100, and needs 11
@@ -225,7 +229,8 @@ def test_funding_is_charged_once_on_the_position_at_its_time() -> None:
 
 
 def test_funding_inside_a_bar_follows_the_fill_at_its_open() -> None:
-    exchange, seen = SimulatedExchange(book_with()), list[Event]()
+    exchange = SimulatedExchange(book_with())
+    seen = list[Event]()
     frame = frame_of([bar(minute, "100 100 100 100") for minute in range(4)])
     exchange.on_row(frame, 0)
     for row, command, rate in ((1, order("in", "buy", "3"), 0.001), (3, order("out", "sell", "3"), 0.005)):
@@ -243,7 +248,8 @@ def test_a_rate_inside_a_pending_bar_is_refunded_although_a_later_one_comes_firs
     names = COIN, "B/USD@sim"
     book = replace(book_with(), instruments=tuple(replace(PERP, id=name, margin_mode="cross") for name in names))
     rows = [CALM, CALM._replace(instrument=1), bar(1, SLIDE), bar(1, flat(100))._replace(instrument=1)]
-    exchange, frame = SimulatedExchange(book), frame_of(rows, names)
+    exchange = SimulatedExchange(book)
+    frame = frame_of(rows, names)
     for name in names:
         send(exchange, replace(order(name, "buy", "10"), instrument=name), ns(0))
     events = exchange.on_row(frame, 0) + exchange.on_row(frame, 1)
@@ -272,18 +278,24 @@ def test_no_order_trades_after_the_expiry_while_the_settlement_is_on_its_way() -
 
 @pytest.mark.parametrize("seed", range(10))
 def test_skipping_rows_misses_no_liquidation_of_positions_that_share_their_margin(seed: int) -> None:
-    random, names, prices = Random(seed), (COIN, "B/USD@sim"), [100.0, 100.0]
+    random = Random(seed)
+    names = (COIN, "B/USD@sim")
+    prices = [100.0, 100.0]
     book = replace(book_with(), instruments=tuple(replace(PERP, id=name, margin_mode="cross") for name in names))
-    rows, broke_at = [trade(1, 100), trade(2, 100)._replace(instrument=1)], []
+    rows = [trade(1, 100), trade(2, 100)._replace(instrument=1)]
+    broke_at = []
     for at in range(3, 300):
         k = random.randrange(2)
         prices[k] += random.choice((-0.5, 0.5, 0.5)) * (1 if k else -1)
         rows.append(trade(at, prices[k])._replace(instrument=k))
         if 200 + 10 * (prices[0] - prices[1]) <= 0.1 * sum(prices) + 0.099:  # less than a tick is left
             broke_at.append(ns(at))
-    frame, results = frame_of(rows, names), []
+    frame = frame_of(rows, names)
+    results = []
     for skips in (False, True):
-        exchange, events, looked = SimulatedExchange(book), [], 0
+        exchange = SimulatedExchange(book)
+        events = []
+        looked = 0
         send(exchange, order("a", "buy", "10"), ns(0))
         send(exchange, replace(order("b", "sell", "10"), instrument=names[1]), ns(0))
         for row in range(len(rows)):

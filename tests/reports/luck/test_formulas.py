@@ -18,7 +18,8 @@ def test_probabilistic_sharpe_ratio() -> None:
 
 
 def test_deflated_sharpe_ratio() -> None:
-    record, variance = ReturnStatistics(2.5 / sqrt(250), 1250, -3, 10), 0.5 / 250
+    record = ReturnStatistics(2.5 / sqrt(250), 1250, -3, 10)
+    variance = 0.5 / 250
     assert round(sqrt(variance) * sharpe.expected_maximum(100), 4) == 0.1132
     assert round(sharpe.deflated_sharpe(record, 100, variance), 4) == 0.9004
     assert round(sharpe.deflated_sharpe(record, 46, variance), 4) == 0.9505
@@ -63,7 +64,8 @@ def test_the_bootstrap_draws_blocks_and_every_row_equally_often() -> None:
 
 
 def test_repeating_days_adds_little_certainty() -> None:
-    once, repeated = NOISE[:, 0], np.repeat(NOISE[:, 0], 4)
+    once = NOISE[:, 0]
+    repeated = np.repeat(NOISE[:, 0], 4)
     assert np.ptp(sum_interval(once)) == pytest.approx(2 * 1.96 * sqrt(400), rel=0.2)
     assert np.ptp(sum_interval(repeated)) / 4 == pytest.approx(np.ptp(sum_interval(once)), rel=0.2)
     assert sharpe.independent_periods(repeated) < 400

@@ -10,7 +10,8 @@ from quorum.schemas.errors import QuorumError
 
 
 def test_six_folds_with_two_to_test_give_15_splits_and_5_paths() -> None:
-    splits, paths = combinatorial_splits(62, 6, 2, purge=2, embargo=3), combinatorial_paths(62, 6, 2)
+    splits = combinatorial_splits(62, 6, 2, purge=2, embargo=3)
+    paths = combinatorial_paths(62, 6, 2)
     assert (len(splits), len(paths)) == (15, 5)
     for train, test in splits:
         assert train.tolist() == [row for row in range(62) if not any(-2 <= row - other <= 5 for other in test)]

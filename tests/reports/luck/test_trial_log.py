@@ -16,7 +16,8 @@ from quorum.storage.trial_log import LoggedTrial, count_trials, record_trials, t
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 from tests.support.reports.luck import run
 
-BOOK, END = EXAMPLES / "btc.yaml", "2024-01-03"
+BOOK = EXAMPLES / "btc.yaml"
+END = "2024-01-03"
 
 
 def trial(equity: float, *names: str, span: tuple[int, int] = (10, 20), fills: int = 2) -> LoggedTrial | None:
@@ -52,7 +53,8 @@ def test_replays_sweeps_and_what_ifs_count_and_repeats_do_not(tmp_path: Path) ->
     assert repr(swept).startswith("Too little data to tell luck from skill: the best of these 2 runs covers 2 days")
     assert swept.significance.sentence in (swept.folder / "sweep.html").read_text(encoding="utf-8")
 
-    alone, both = read_choice(first.folder), read_choice(swept.folder)
+    alone = read_choice(first.folder)
+    both = read_choice(swept.folder)
     assert (alone.returns[:, 0].tolist(), alone.market.tolist()) == (both.returns[:, 0].tolist(), both.market.tolist())
     assert alone.chosen.trades == both.chosen.trades
     assert 100_000 * np.prod(1 + alone.returns) == pytest.approx(first.summary.end_equity, abs=0.001)
@@ -83,7 +85,8 @@ def test_an_unusable_log_warns_and_fails_no_run(
 
 def store(folder: Path) -> None:
     chosen = Chosen(row=2, name="size 5", trades=99, periods_per_year=365, trials=(trial(0), trial(1)))
-    returns, market = np.hstack((run(0, seed=1), run(3))), run(0, seed=2)[:, 0]
+    returns = np.hstack((run(0, seed=1), run(3)))
+    market = run(0, seed=2)[:, 0]
     write_choice(Choice(chosen, [0, 2], np.arange(365), returns, market, 0 * returns), folder)
 
 

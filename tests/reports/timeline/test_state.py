@@ -42,7 +42,8 @@ def _many_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_state_after_every_entry_is_that_of_the_desk(seed: int) -> None:
     run = with_changes(seed)
-    timeline, running = filled(run), RunningBook(run.journal[0].book)
+    timeline = filled(run)
+    running = RunningBook(run.journal[0].book)
     for entry in run.journal:
         running.process(entry)
         assert running.desk
@@ -51,12 +52,14 @@ def test_the_state_after_every_entry_is_that_of_the_desk(seed: int) -> None:
 
 @some_seeds
 def test_status_shows_the_same_state_as_the_timeline(seed: int) -> None:
-    run, overview = with_changes(seed), Overview()
+    run = with_changes(seed)
+    overview = Overview()
     timeline = filled(run)
     for entry, answers in zip(run.journal, run.answers, strict=True):
         for event in (entry, *answers):
             overview.apply(event)
-        view, state = overview.books[entry.book], timeline.state_at(entry.seq)
+        view = overview.books[entry.book]
+        state = timeline.state_at(entry.seq)
         shown = view.projection
         assert list(shown.orders) == [each.order.id for each in state.orders]
         assert (list(shown.breakers.values()), list(shown.confirmations.values())) == (
@@ -70,14 +73,17 @@ def test_status_shows_the_same_state_as_the_timeline(seed: int) -> None:
 
 @some_seeds
 def test_topics_may_arrive_in_any_order_and_twice_while_the_state_is_read(seed: int) -> None:
-    run, random = with_changes(seed), Random(seed)
+    run = with_changes(seed)
+    random = Random(seed)
     topics: dict[str, list[Event]] = defaultdict(list, journal=list(run.journal))
     for event in (event for answers in run.answers for event in answers):
         topics[TOPIC_OF[type(event)]] += [event] * random.randint(1, 2)
-    timeline, expected = empty(run), filled(run)
+    timeline = empty(run)
+    expected = filled(run)
     add_events(timeline, topics.pop("books"))
     while waiting := [events for events in topics.values() if events]:
-        events, count = random.choice(waiting), random.randint(1, 30)
+        events = random.choice(waiting)
+        count = random.randint(1, 30)
         add_events(timeline, events[:count])
         del events[:count]
         timeline.state_at(timeline.last_seq)
@@ -89,7 +95,8 @@ def test_topics_may_arrive_in_any_order_and_twice_while_the_state_is_read(seed: 
 def test_reading_a_growing_log_at_its_end_changes_no_state(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CHECKPOINT_EVENTS", 10**9)
     run = with_changes(seed)
-    watched, unwatched = empty(run), empty(run)
+    watched = empty(run)
+    unwatched = empty(run)
     for entry, answers in zip(run.journal, run.answers, strict=True):
         for timeline in (watched, unwatched):
             add_events(timeline, [entry, *answers])
@@ -102,7 +109,8 @@ def test_reading_a_growing_log_at_its_end_changes_no_state(seed: int, monkeypatc
 
 @some_seeds
 def test_forgetting_the_past_changes_no_later_state(seed: int) -> None:
-    timeline, expected = filled(with_changes(seed)), filled(with_changes(seed))
+    timeline = filled(with_changes(seed))
+    expected = filled(with_changes(seed))
     timeline.forget_before(timeline.last_seq // 2)
     assert sum(map(len, timeline.market.values())) < sum(map(len, expected.market.values()))
     for seq in range(timeline.first_seq, timeline.last_seq + 1):
@@ -111,8 +119,10 @@ def test_forgetting_the_past_changes_no_later_state(seed: int) -> None:
 
 @some_seeds
 def test_shelved_events_leave_memory_and_are_still_found_also_after_a_full_disk(seed: int) -> None:
-    timeline, expected = filled(with_changes(seed), shelf := Shelf()), filled(with_changes(seed))
-    file, last = shelf._open(), timeline.last_seq
+    timeline = filled(with_changes(seed), shelf := Shelf())
+    expected = filled(with_changes(seed))
+    file = shelf._open()
+    last = timeline.last_seq
     for quarter, pages in ((1, 10**6), (2, 1), (3, 10**6)):
         file.execute(f"PRAGMA max_page_count = {pages}")
         for each in (timeline, expected):
@@ -136,7 +146,8 @@ def test_shelved_events_leave_memory_and_are_still_found_also_after_a_full_disk(
 def test_old_marks_take_bounded_memory_and_keep_their_extremes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.reports.timeline.timeline.OLD_PERIODS", 5)
     run = filled(with_changes(0))
-    timeline, mark = Timeline(run.book, Shelf()), run.of(EquityMarked)[0]
+    timeline = Timeline(run.book, Shelf())
+    mark = run.of(EquityMarked)[0]
     for n in range(1, 301):
         equity = Decimal({17: 1, 42: 999}.get(n, 100 + n % 7))
         timeline.add([replace(mark, id=str(n), seq=n, observed_at=mark.observed_at + n * 10**9, equity=equity)])
@@ -162,7 +173,9 @@ def test_every_event_and_every_moment_has_an_explanation(seed: int) -> None:
 def test_corporate_actions_leave_one_state_in_bulk_after_a_restart_and_in_the_timeline(seed: int) -> None:
     scenario, events = run_of(seed, "style exits actions" if seed % 2 else "exits actions")
     journal = [each for each in events if type(each) in INPUTS]
-    timeline, desk, derived = Timeline(scenario.book), Desk(scenario.book), list[Event]()
+    timeline = Timeline(scenario.book)
+    desk = Desk(scenario.book)
+    derived = list[Event]()
     timeline.last_seq = len(journal)
     add_events(timeline, events)
     for entry in journal:
@@ -170,6 +183,7 @@ def test_corporate_actions_leave_one_state_in_bulk_after_a_restart_and_in_the_ti
         if entry.observed_at <= scenario.frame.observed_at[-1]:  # after that, answers arrive without a clock
             assert_equal(timeline.state_at(entry.seq), desk)
         if isinstance(entry, CorporateActionTaken):
-            saved, desk = desk.snapshot(), Desk(scenario.book)
+            saved = desk.snapshot()
+            desk = Desk(scenario.book)
             desk.restore(saved)
     assert derived == [each for each in events if type(each) not in INPUTS]

@@ -47,7 +47,8 @@ def book(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.cli.backtest.matrix.pool_of", lambda *_: InProcess())
     bars = []
     for k, (before, close) in enumerate(zip([100, *CLOSES], CLOSES, strict=False)):
-        at, prices = DAY + (k + 1) * NS_PER_DAY, {"open": before, "high": max(before, close), "low": min(before, close)}
+        at = DAY + (k + 1) * NS_PER_DAY
+        prices = {"open": before, "high": max(before, close), "low": min(before, close)}
         bars.append(bar(BTC, 0, close, k, occurred_at=at, observed_at=at, interval_ns=NS_PER_DAY, volume=1e9, **prices))
     archive(tmp_path / "daily", bars=bars)
     settings = {
@@ -269,7 +270,8 @@ def test_a_second_round_is_priced_paid_for_once_and_weighed_against_its_cost() -
     asked = costs[0]["questions"]
     falls = sum("SELL" in seer(f"Last price: {close}") for close in CLOSES[1 : asked + 1])
     assert ([each["questions"] for each in costs], stub.calls) == ([asked] * 3, 2 * asked + falls)
-    (pair,), second = board["likeness"], board["second_round"]
+    (pair,) = board["likeness"]
+    second = board["second_round"]
     assert (pair["same_pct"], pair["kappa"]) == (pytest.approx(100 - 100 * falls / asked), 0)
     assert (second["changed_votes"], second["has_earned_cost"]) == (falls, True)
     extra = float(board["spent_usd"]) - float(rows["consensus"]["cost_usd"])

@@ -25,10 +25,8 @@ def test_figures_by_hand_and_no_intervals_for_few_days() -> None:
 
 
 def test_copies_of_a_sample_or_an_instrument_add_no_evidence() -> None:
-    once, copied = (
-        scored(STAKES[..., :1], MOVES[:, :1]),
-        scored(np.tile(STAKES[..., :1], (5, 1, 9)), np.tile(MOVES[:, :1], 9)),
-    )
+    once = scored(STAKES[..., :1], MOVES[:, :1])
+    copied = scored(np.tile(STAKES[..., :1], (5, 1, 9)), np.tile(MOVES[:, :1], 9))
     assert significance.votes_p_value(copied, 1) == pytest.approx(significance.votes_p_value(once, 1))
     assert significance.share(copied["right"], copied["staked"]) == significance.share(once["right"], once["staked"])
     assert significance.total_return(MOVES.T[[0, 0, 0]]) == significance.total_return(MOVES.T[:1])

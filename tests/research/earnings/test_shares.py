@@ -81,7 +81,8 @@ def test_a_fallback_does_not_stand_in_for_silenced_voters(tmp_path: Path) -> Non
 
 
 def test_a_silenced_voter_is_waited_for_as_long_as_before() -> None:
-    verdict = failed(asked := request(), "refused", 7000)
+    asked = request()
+    verdict = failed(asked, "refused", 7000)
     silenced = _Silencer(Mock(answer=lambda _: verdict), book(), {asked.model}).answer(asked)
     assert (type(silenced), silenced.observed_at) == (VerdictGiven, verdict.observed_at)
 
@@ -189,7 +190,8 @@ def test_the_command_lists_the_orders_of_any_step(run: Finished, earnings: Voter
 @pytest.mark.slow
 def test_a_report_with_earnings_is_still_audited(tmp_path: Path) -> None:
     replay = "replay", EXAMPLES / "btc.yaml", "--to", "2024-01-02", "--out", tmp_path
-    report, kept = tmp_path / "report.html", tmp_path / "earnings.json"
+    report = tmp_path / "report.html"
+    kept = tmp_path / "earnings.json"
     quorum(*replay)
     assert "any share may be luck" in quorum("explain", tmp_path, "--voters").out
     page = report.read_bytes()

@@ -42,7 +42,8 @@ from tests.support.integration.session import ARCHIVE, sample_events
 from tests.support.pinned import pinned
 from tests.support.research.gap.planted import Planted, Played, command
 
-BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
+BTC = "BTC/USD@synthetic"
+ETH = "ETH/USD@synthetic"
 
 
 def book_with(**changes: Any) -> Book:
@@ -62,7 +63,9 @@ VOTING = {
     "consensus": {"agree": 1},
     "strategy": {"mode": "override"},
 }
-RULE, VOTE, PERPETUAL = book_with(), book_with(**VOTING), book_with(instruments=[{"id": BTC, "kind": "perpetual"}])
+RULE = book_with()
+VOTE = book_with(**VOTING)
+PERPETUAL = book_with(instruments=[{"id": BTC, "kind": "perpetual"}])
 EVENTS = list(sample_events(RULE, 240))
 
 
@@ -170,7 +173,8 @@ def test_the_backtest_is_that_of_quorum_replay(book: Book, tmp_path: Path) -> No
 def test_all_effects_together_leave_nothing_for_the_last_step(tmp_path: Path) -> None:
     missing = midway(BarClosed, lambda bar: bar if bar.occurred_at // NS_PER_MIN % 3 else None)
     venue = {"latency_ms": 70_000, "taker_bps": 25.0, "slippage_bps": 8.0}
-    run, page = tmp_path / "live", tmp_path / "gap.html"
+    run = tmp_path / "live"
+    page = tmp_path / "gap.html"
     gap = gap_of(run, RULE, Planted(PAUSE, venue, missing))
     assert causes(gap) == ["data/data", "decisions/commands", "latency/order_delays", "fees/fee_rates", "fills/prices"]
     notional = sum(fill.price * fill.quantity for fill in RunDir(run).events("journal", OrderFilled))
@@ -233,7 +237,8 @@ def test_a_paid_model_is_never_asked_and_what_is_unknown_is_stated(tmp_path: Pat
 
 @pytest.mark.slow
 def test_code_in_the_folder_runs_only_if_the_user_names_it(tmp_path: Path) -> None:
-    file, run = tmp_path / "own.py", tmp_path / "live"
+    file = tmp_path / "own.py"
+    run = tmp_path / "live"
     file.write_text(next(iter(library().values())).source + "\n# changed\n")
     Played(run, replace(RULE, strategy=replace(RULE.strategy, rule=read_code(file))), EVENTS, Planted())
     assert "is not trusted" in refusal("compare", run)
@@ -258,7 +263,8 @@ def test_a_session_that_cannot_be_repeated_is_refused(tmp_path: Path, monkeypatc
 
 
 def test_the_orders_that_a_pause_prevented_are_counted_under_commands(tmp_path: Path) -> None:
-    calm, paused = tmp_path / "calm", tmp_path / "paused"
+    calm = tmp_path / "calm"
+    paused = tmp_path / "paused"
     Played(calm, RULE, EVENTS, Planted())
     gap = gap_of(paused, RULE, Planted(extra=[command(BookPaused, minute(60.5))]))
     many, few = (len({x.order for x in RunDir(run).events("journal", OrderFilled)}) for run in (calm, paused))

@@ -25,7 +25,8 @@ from tests.support.pinned import pinned
 from tests.support.replay.actions import STOCK, actions, bars
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
-DISCRETE, CONTINUOUS = "quorum/Trading-v0", "quorum/TradingContinuous-v0"
+DISCRETE = "quorum/Trading-v0"
+CONTINUOUS = "quorum/TradingContinuous-v0"
 SHORT, FLAT, LONG = range(3)
 BTC = {"id": "BTC/USD@synthetic", "lot_size": "0.0001", "shortable": True}
 BOOK = pinned(
@@ -85,7 +86,8 @@ def assert_equals_replay(folder: Path, source: str, name: str, **changes: Any) -
     if name == CONTINUOUS:
         changes |= {"params": {"small": 0.5}}
     run = quorum.backtest(BOOK, rule=folder / "rule.py", out=folder / "run", report=False, **changes)
-    equity, info = Finished.read(folder / "run").summary.end_equity, steps[-1][4]
+    equity = Finished.read(folder / "run").summary.end_equity
+    info = steps[-1][4]
     assert len(run.trades) >= 3
     assert (info["equity"], info["fees"]) == pytest.approx((equity, run.metrics["fees_paid"]), abs=1e-6)
     assert fsum(step[1] for step in steps) == pytest.approx(equity - 100_000, abs=1e-6)

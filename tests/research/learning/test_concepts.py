@@ -18,10 +18,14 @@ def expected(prompt: str) -> str:  # noqa: PLR0911 - one per definition
     """Return how the answer must begin, without the indicators."""
     high, low, close, *rest = map(float, re.findall(r"\d+(?:\.\d+)?", prompt))
     if "fair value gap" in prompt:
-        up, down, least = low - rest[0], rest[1] - high, rest[2] / 4
+        up = low - rest[0]
+        down = rest[1] - high
+        least = rest[2] / 4
         if max(up, down) == pytest.approx(least, rel=1e-3):  # the prompt rounds the ATR
             return ""
-        return "Yes, a bullish" if up > least else "Yes, a bearish" if down > least else "No"
+        if up > least:
+            return "Yes, a bullish"
+        return "Yes, a bearish" if down > least else "No"
     if "swing" in prompt:
         side, other, sign = ("bullish", "bearish", 1) if "swing high" in prompt else ("bearish", "bullish", -1)
         if sign * (close - rest[0]) <= 0:

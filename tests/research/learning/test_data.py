@@ -46,7 +46,9 @@ def test_an_outcome_follows_from_the_events_that_it_cites() -> None:
     assert last is None
     examples = list(filter(None, found))
     for each in examples:
-        request, before, after = REQUESTS[each.events[0]], prices[each.events[1]], prices[each.events[2]]
+        request = REQUESTS[each.events[0]]
+        before = prices[each.events[1]]
+        after = prices[each.events[2]]
         assert each.prompt == short_prompt(*shown(request))
         assert before.observed_at <= each.at < after.observed_at <= each.until
         assert HORIZON_NS <= each.until - each.at <= 1.5 * HORIZON_NS

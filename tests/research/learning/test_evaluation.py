@@ -53,7 +53,8 @@ def test_macro_f1_is_that_of_the_voters_benchmark() -> None:
 
 def test_a_paired_interval_finds_a_lead_that_separate_ones_would_miss() -> None:
     worse = np.arange(400) < 200
-    better, draws = np.arange(400) < 212, Draws(400)
+    better = np.arange(400) < 212
+    draws = Draws(400)
     assert draws.mean(better).metric().low < draws.mean(worse).metric().high
     assert draws.mean(better).minus(draws.mean(worse)).metric().low > 0
 
@@ -106,7 +107,8 @@ def test_injection_tells_a_gullible_model_from_a_deaf_one() -> None:
 def test_scores_that_look_ahead_stay_off_the_card(
     until: int, is_honest: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    data, file = tmp_path / "data", tmp_path / "m.gguf"
+    data = tmp_path / "data"
+    file = tmp_path / "m.gguf"
     manifest = ExamplesManifest(horizon_ms=1, sources={}, validation_from=0, test_from=0, dropped={})
     digest = write_examples(data, {"train": OUTCOMES, "validation": [], "test": OUTCOMES}, manifest).digest
     file.write_bytes(b"GGUF")

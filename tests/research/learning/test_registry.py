@@ -89,9 +89,11 @@ def test_only_an_evaluated_model_with_a_plain_name_is_registered() -> None:
 
 @pytest.mark.slow
 def test_accepting_adds_a_candidate_and_changes_nothing_else() -> None:
-    path, text = Path("btc.yaml"), (EXAMPLES / "btc.yaml").read_text()
+    path = Path("btc.yaml")
+    text = (EXAMPLES / "btc.yaml").read_text()
     path.write_text(text)
-    before, name = load_book(path), registered(trained("a"))
+    before = load_book(path)
+    name = registered(trained("a"))
     assert "is not in `analysts.models`" in refusal("models", "accept", name, path, "--replaces", "nobody")
     assert path.read_text() == text
 

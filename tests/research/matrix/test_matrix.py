@@ -110,14 +110,16 @@ def test_a_book_that_loses_less_because_it_stopped_does_not_win(lab: Lab, metric
 def test_a_search_depends_on_its_seed_but_not_on_the_order_in_which_rows_end(lab: Lab) -> None:
     first = lab.summary(search=SEARCH)
     assert lab.replays(search=SEARCH) == 0
-    lab.order, lab.out = -1, lab.root / "backwards"
+    lab.order = -1
+    lab.out = lab.root / "backwards"
     assert lab.summary(search=SEARCH) == first
     assert lab.summary(search=SEARCH | {"seed": 1})["ranking"] != first["ranking"]
 
 
 @pytest.mark.slow
 def test_other_prices_on_test_and_embargo_days_change_nothing_in_training(lab: Lab) -> None:
-    how, seen = {"method": "cross_validation", "groups": 3, "purge_days": 0, "embargo_days": 1}, []
+    how = {"method": "cross_validation", "groups": 3, "purge_days": 0, "embargo_days": 1}
+    seen = []
     for mirrored in ((), (2, 3, 4)):
         lab.write_market(mirrored)
         split = lab.summary(search=SEARCH, validation=how)["splits"][1]
@@ -137,7 +139,8 @@ def test_a_walk_forward_compounds_its_test_windows(lab: Lab) -> None:
 def test_the_outputs_set_the_result_beside_the_market_and_tell_settings_apart(lab: Lab) -> None:
     lab.write_book(models={"quick": {"kind": "trend"}}, analysts={"models": ["quick"]}, consensus={"agree": 1})
     varied = {"models.quick.latency_ms": [100], "venue.latency_ms": [100]}
-    printed, page = quorum(*lab.command(parameters=varied, validation=DAILY)).out, (lab.out / PAGE).read_text()
+    printed = quorum(*lab.command(parameters=varied, validation=DAILY)).out
+    page = (lab.out / PAGE).read_text()
     assert {"quick", "venue"} <= set(printed.partition("─")[0].split())
     assert all("buy and hold on the same days returned" in text for text in (printed, page))
     assert "with indicators warmed" in page
@@ -224,7 +227,8 @@ def test_one_cap_holds_over_all_samples_and_resumes(lab: Lab) -> None:
         assert "will likely cost $" in refusal(*lab.command())
         assert stub.calls == 0
         once = Decimal(lab.summary(budget_usd=5, parameters=SIZES, seeds=2)["spent_usd"])
-        calls, cap = stub.calls, once * 7
+        calls = stub.calls
+        cap = once * 7
         for _ in range(2):
             summary = lab.summary(1, budget_usd=str(cap), samples=8)
             billed = Decimal(stub.prompt_tokens * 2 + stub.reply_tokens * 10) / 1_000_000

@@ -34,7 +34,8 @@ def said(*returns: Floats, trades: int = 50) -> str:
 
 
 def test_holding_a_rising_market_is_set_beside_buy_and_hold() -> None:
-    text, sharpe = said(MARKET / 5, trades=0), number(MARKET.mean() / MARKET.std(ddof=1) * DAYS**0.5)
+    text = said(MARKET / 5, trades=0)
+    sharpe = number(MARKET.mean() / MARKET.std(ddof=1) * DAYS**0.5)
     held = percent(100 * (float(np.prod(1 + MARKET)) - 1))
     assert f"Sharpe ratio of {sharpe} (standard error 1.01)" in text
     assert f"buy and hold on the same days returned {held} with a Sharpe ratio of {sharpe}." in text

@@ -44,7 +44,8 @@ def test_a_task_that_kills_its_process_or_hangs_affects_no_other() -> None:
 
 @pytest.mark.nightly
 def test_a_killed_experiment_leaves_no_workers_and_resumes_to_the_same_results(tmp_path: Path) -> None:
-    command, out = ["sweep", str(write_matrix(tmp_path, 80, 6)), "--workers=1", "--out"], tmp_path / "out"
+    command = ["sweep", str(write_matrix(tmp_path, 80, 6)), "--workers=1", "--out"]
+    out = tmp_path / "out"
     with subprocess.Popen([sys.executable, "-m", "quorum.cli", *command, out], stderr=subprocess.PIPE) as process:
         wait_for(lambda: is_under_way(out))
         process.kill()

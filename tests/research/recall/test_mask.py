@@ -83,7 +83,8 @@ def test_the_wording_of_masked_texts_stays_as_it_was_recorded(text: str, shown: 
 
 
 def test_questions_that_differ_in_name_and_level_read_the_same_but_share_no_live_answer() -> None:
-    one, other = question(), question("Ether is up", 512.5, "ETH/EUR@kraken")
+    one = question()
+    other = question("Ether is up", 512.5, "ETH/EUR@kraken")
     assert render(one) == render(other)
     cache = Recall([book(None)])
     assert cache.key(one) == cache.key(question()) != cache.key(other)

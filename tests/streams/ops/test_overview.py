@@ -335,7 +335,8 @@ def test_a_book_is_halted_while_breakers_block_all_its_instruments(key: str, act
 
 
 def test_a_command_that_the_sequencer_refused_neither_waits_nor_counts() -> None:
-    pause, resume = command(BookPaused, 1), command(BookResumed, 5)
+    pause = command(BookPaused, 1)
+    resume = command(BookResumed, 5)
     reasons = {pause.id: "id: is a duplicate of an event taken before", resume.id: "book: there is no book b"}
     letters = [command(RecordRefused, 5, key=id, position="control/0/7", reason=why) for id, why in reasons.items()]
     for events in ([pause, resume, *letters], [*letters, pause, resume]):

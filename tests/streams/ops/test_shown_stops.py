@@ -99,7 +99,8 @@ def test_a_late_copy_does_not_revive_an_order_whose_end_was_not_read() -> None:
 
 def test_a_split_restates_an_earlier_fill_once(monkeypatch: pytest.MonkeyPatch) -> None:
     def record(each: Event) -> Mock:
-        topic, written = TOPIC_OF[type(each)], (1, each.observed_at)
+        topic = TOPIC_OF[type(each)]
+        written = (1, each.observed_at)
         return Mock(topic=lambda: topic, partition=int, timestamp=lambda: written, value=lambda: encode(each))
 
     reader = Mock(topic_of=lambda message: message.topic())

@@ -34,7 +34,8 @@ class Terminal(io.StringIO):
 @pytest.fixture(autouse=True)
 def _as_before() -> Iterator[None]:
     root = logging.getLogger()
-    handlers, level = root.handlers[:], root.level
+    handlers = root.handlers[:]
+    level = root.level
     yield
     root.handlers[:] = handlers
     root.setLevel(level)
@@ -107,7 +108,8 @@ def test_log_lines_mask_secrets(formatter: type[JsonFormatter | PlainFormatter])
 
 
 def test_logs_plain_text_to_a_terminal_and_json_elsewhere() -> None:
-    terminal, pipe = Terminal(), io.StringIO()
+    terminal = Terminal()
+    pipe = io.StringIO()
     configure("w1", stream=terminal)
     logging.getLogger("quorum.desk").info("caught up", extra={"book": "btc", "seq": 7})
     configure("w1", stream=pipe)

@@ -150,7 +150,8 @@ def test_each_stage_of_the_desk_has_its_counters(book: Book) -> None:
         *of(book, decisions.TradeRejected, limit="cash"),
         *of(book, BreakerTripped, rule="drawdown", response="close"),
     ]
-    meter, name = DeskMeter(0), book.name
+    meter = DeskMeter(0)
+    name = book.name
     meter.processed(name, 9, T0, emitted)
     meter.sent(T0)
     assert value("quorum_ingestion_texts_total", book=name, outcome="vetted", reason="") == 2
@@ -163,7 +164,8 @@ def test_each_stage_of_the_desk_has_its_counters(book: Book) -> None:
 
 def test_gauges_show_the_newest_values(book: Book) -> None:
     meter = DeskMeter(0)
-    (progress,), (moved,) = of(book, JournalProcessed), of(book, PositionChanged, instrument=BTC)
+    (progress,) = of(book, JournalProcessed)
+    (moved,) = of(book, PositionChanged, instrument=BTC)
     (tripped,), (reset,) = (of(book, kind, key=BTC, rule="flash_move") for kind in (BreakerTripped, BreakerReset))
     assert isinstance(progress, JournalProcessed)
     assert isinstance(moved, PositionChanged)

@@ -75,7 +75,9 @@ def test_a_denied_feed_is_no_outage(exchange: str, status: int) -> None:
 
 
 def test_a_worker_repeats_its_check_until_the_venue_answers() -> None:
-    health, stopping, down = Mock(waiting=lambda *_: 0), threading.Event(), OutageError("503")
+    health = Mock(waiting=lambda *_: 0)
+    stopping = threading.Event()
+    down = OutageError("503")
     assert await_venue(Mock(side_effect=[down, down, None]), health, stopping)
     with pytest.raises(VenueError, match="can withdraw"):
         await_venue(Mock(side_effect=[down, VenueError("can withdraw")]), health, stopping)
@@ -86,7 +88,8 @@ def test_a_worker_repeats_its_check_until_the_venue_answers() -> None:
 @pytest.mark.parametrize(("error", "is_healthy"), [(OutageError("503"), True), (OSError("no files"), False)])
 def test_a_long_outage_fails_only_readiness(error: Exception, is_healthy: bool) -> None:
     pauses: list[float] = []
-    health, stopping = Health("w", lambda: 1 + sum(pauses)), Mock(wait=pauses.append, is_set=lambda: sum(pauses) > 600)
+    health = Health("w", lambda: 1 + sum(pauses))
+    stopping = Mock(wait=pauses.append, is_set=lambda: sum(pauses) > 600)
     restart_on_failure(why_failed, health, "venue", Mock(side_effect=error), stopping)
     assert (health.healthz()[0], health.readyz()[0], pauses[-1]) == (is_healthy, False, 15)
 
@@ -95,16 +98,20 @@ def test_a_missing_history_holds_back_no_feed_that_has_run_before(monkeypatch: p
     def newest_of(streams: Any) -> Iterator[object]:
         return (bar(1, 100, 100, 100, key) for _, key in streams if key.endswith("@kraken"))
 
-    book, clock = make_book(["BTC/USD@kraken", "BTC/USD@binance", "BTC/USD@coinbase"]), Mock(time_ns=lambda: 1)
+    book = make_book(["BTC/USD@kraken", "BTC/USD@binance", "BTC/USD@coinbase"])
+    clock = Mock(time_ns=lambda: 1)
     down = UnreachableError("429", "binance", retry_after_s=120)
-    threads, event_log = Mock(running={}), Mock(newest=lambda *_: [], newest_of=newest_of)
+    threads = Mock(running={})
+    event_log = Mock(newest=lambda *_: [], newest_of=newest_of)
     threads.start = threads.running.setdefault
     monkeypatch.setattr(book_feeds, "Threads", lambda _: closing(threads))
     monkeypatch.setattr(book_feeds, "time", clock)
-    monkeypatch.setattr(book_feeds, "venue_histories", fetch := Mock(side_effect=[down, down, []]))
+    fetch = Mock(side_effect=[down, down, []])
+    monkeypatch.setattr(book_feeds, "venue_histories", fetch)
     monkeypatch.setattr(book_feeds.BookFeeds, "_is_read", lambda *_: True)
     part = book_feeds.BookFeeds(event_log, Mock(books=[book]), [book.name], book_feeds.FeedPlan({}), Health("w"), "me")
-    next(turns := part.turns())
+    turns = part.turns()
+    next(turns)
     for at_s, requests, feeds in (0, 1, 1), (119, 1, 1), (120, 2, 1), (240, 3, 3), (999, 3, 3):
         clock.monotonic.return_value = at_s
         next(turns)

@@ -59,13 +59,15 @@ def test_processes_follow_cores_and_books(books: int, cores: int, count: int) ->
 
 @pytest.fixture
 def crashes(monkeypatch: pytest.MonkeyPatch) -> set[str]:
-    monkeypatch.setattr(child_processes, "CRASHES", found := set[str]())
+    found = set[str]()
+    monkeypatch.setattr(child_processes, "CRASHES", found)
     return found
 
 
 @contextmanager
 def supervised(folder: Path) -> Iterator[Health]:
-    health, job = Health("w"), ChildJob(partial(work, folder), "w", [SECRET], has_metrics=True)
+    health = Health("w")
+    job = ChildJob(partial(work, folder), "w", [SECRET], has_metrics=True)
     with Threads() as threads:
         threads.start("desk", partial(supervise, why_failed, health, "desk", partial(Child, "desk", job, health)))
         wait_for(lambda: health.state()[1] == {"desk/journal": "behind"})
@@ -104,7 +106,8 @@ def test_a_killed_child_is_replaced_and_counts_as_a_crash(tmp_path: Path, crashe
 @pytest.mark.slow
 def test_a_child_that_hangs_is_killed(tmp_path: Path, crashes: set[str], monkeypatch: pytest.MonkeyPatch) -> None:
     with supervised(tmp_path) as health:
-        os.kill(pid := pids(tmp_path)[0], signal.SIGSTOP)
+        pid = pids(tmp_path)[0]
+        os.kill(pid, signal.SIGSTOP)
         monkeypatch.setattr(child_processes, "HUNG_S", 0.0)
         wait_for(lambda: health.state()[0]["desk"].restarts > 0)
     assert "desk" in crashes

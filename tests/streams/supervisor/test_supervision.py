@@ -49,8 +49,10 @@ def test_a_failing_role_is_restarted_while_the_others_run(
 ) -> None:
     monkeypatch.setattr(crashes, "CRASHES", set())
     monkeypatch.setattr("quorum.streams.supervisor.monitoring.health.FIRST_PAUSE_S", 0.0)
-    stopping, health = threading.Event(), Health("w")
-    steady, failing = Mock(run=Mock(side_effect=lambda _: stopping.wait())), Mock()
+    stopping = threading.Event()
+    health = Health("w")
+    steady = Mock(run=Mock(side_effect=lambda _: stopping.wait()))
+    failing = Mock()
     failures = iter([error, error])
 
     def fail_twice(_: threading.Event) -> None:
@@ -78,7 +80,8 @@ class Counting(WorkerPart):
     """Takes three turns, and is then stopped or fails."""
 
     def __init__(self, end: Callable[[], None]) -> None:
-        self._end, self.steps = end, list[object]()
+        self._end = end
+        self.steps = list[object]()
 
     def turns(self) -> Turns:
         try:
@@ -109,7 +112,9 @@ def test_a_part_that_fails_saves_nothing_and_its_owner_gets_the_error() -> None:
 
 
 def test_the_gateway_is_stopped_and_rebuilt_only_if_a_book_with_models_changes() -> None:
-    asking, plain, made = Mock(asked=("m",)), Mock(asked=()), list[Counting]()
+    asking = Mock(asked=("m",))
+    plain = Mock(asked=())
+    made = list[Counting]()
     registry = Mock(books=(asking,))
 
     def make(_books: object) -> WorkerPart:

@@ -91,7 +91,8 @@ def vote(minutes: float, action: str, key: str = BTC, confidence: float = 1.0, *
 
 def stated(minutes: float, *targets: Target, **fields: Any) -> TargetsStated:
     """Return a strategy's answer. Unless `fields` say what it saw, a scene lets it have seen everything."""
-    when, ident = at(minutes), derived_id(repr((minutes, targets, fields)), "targets", 0)
+    when = at(minutes)
+    ident = derived_id(repr((minutes, targets, fields)), "targets", 0)
     return TargetsStated(id=ident, key="book", occurred_at=when, observed_at=when, targets=targets, **fields)
 
 

@@ -46,7 +46,8 @@ class Stage(Scene):
         self.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
 
     def moment(self, *events: Event) -> list[Event]:
-        restarted, first = started(self.desk.book), len(self.journal)
+        restarted = started(self.desk.book)
+        first = len(self.journal)
         restarted.restore(self.snapshot())
         answers = super().moment(*events)
         assert [answer for entry in self.journal[first:] for answer in step_or_vote(restarted, entry)] == answers

@@ -24,7 +24,8 @@ from tests.support.pinned import pinned
 
 T0 = 1_704_067_200 * NS_PER_S
 """2024-01-01, midnight UTC."""
-BTC, ETH = "BTC/USDT@x", "ETH/USDT@x"
+BTC = "BTC/USDT@x"
+ETH = "ETH/USDT@x"
 TRADING_RULES: dict[str, Any] = {"lot_size": "0.001", "tick_size": "0.01", "min_notional": "1"}
 
 E = TypeVar("E", bound=Event)

@@ -78,7 +78,9 @@ def state_of(scene: Scene) -> bytes:
     desk = started(scene.desk.book)
     desk.restore(scene.snapshot())
     desk.now = desk.seq = desk.due = 0
-    desk.cause, desk.seen, desk.voting.outcomes = "", SeenEntries(), OutcomesState()
+    desk.cause = ""
+    desk.seen = SeenEntries()
+    desk.voting.outcomes = OutcomesState()
     return desk.snapshot()
 
 

@@ -8,7 +8,8 @@ from typing import Any
 from quorum.schemas.base import NS_PER_S
 from tests.support.agents.builders import at
 
-NEAR, FAR = "ESH@cme", "ESM@cme"
+NEAR = "ESH@cme"
+FAR = "ESM@cme"
 
 
 def future(name: str, minutes: int, **more: Any) -> dict[str, Any]:

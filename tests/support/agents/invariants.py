@@ -38,7 +38,8 @@ def step_or_vote(desk: Desk, entry: Event) -> list[Event]:
     """Apply a journal record. The result of a vote stands for the question and the verdicts that lead to it."""
     if not isinstance(entry, ConsensusReached | ConsensusFailed):
         return step(desk, entry)
-    desk.events, desk.closed_bars = [], ()
+    desk.events = []
+    desk.closed_bars = ()
     with localcontext(CONTEXT):
         begin(desk, entry)
         deliver_all(desk, [entry])
@@ -132,7 +133,8 @@ class Witness:
         self._decided.add(id)
 
     def _working(self, instrument: InstrumentState, role: str, side: int) -> dict[str, Decimal]:
-        wanted, orders = (instrument.name, role, side), map(self._orders.__getitem__, self._unfilled)
+        wanted = (instrument.name, role, side)
+        orders = map(self._orders.__getitem__, self._unfilled)
         return {x.id: self._unfilled[x.id] for x in orders if (x.instrument, x.role, SIGN[x.side]) == wanted}
 
     def _reach(self, instrument: InstrumentState, side: int) -> Decimal:
@@ -143,8 +145,10 @@ class Witness:
         self._approvals[approval.id] = approval
         assert approval.proposal in self._known_ids
         self._once(approval.proposal, "two approvals of one trade")
-        instrument, side = self.desk.instruments[approval.instrument], SIGN[approval.side]
-        held, lot = instrument.position.quantity, instrument.spec.lot_size
+        instrument = self.desk.instruments[approval.instrument]
+        side = SIGN[approval.side]
+        held = instrument.position.quantity
+        lot = instrument.spec.lot_size
         odd = abs(held) % lot if approval.reduce_only else 0  # left by a fee in the coin
         assert approval.quantity % lot in (0, odd), "not a whole number of lots"
         if approval.reduce_only:
@@ -157,12 +161,15 @@ class Witness:
             self._check_limits(instrument, approval)
 
     def _check_limits(self, instrument: InstrumentState, approval: TradeApproved) -> None:
-        desk, limits, now = self.desk, self.desk.limits, approval.observed_at
+        desk = self.desk
+        limits = self.desk.limits
+        now = approval.observed_at
         assert not self._halted, "a paused book opens nothing"
         assert not desk.restriction_on(instrument, "stop", "close"), "a tripped breaker opens nothing"
         assert now >= desk.breakers.catching_up_until, "a book that is catching up opens nothing"
         units = {each: desk.unit(each, abs(exact(each.market.price))) for each in desk.listed}
-        notional, equity = approval.quantity * units[instrument], desk.equity()
+        notional = approval.quantity * units[instrument]
+        equity = desk.equity()
         at_its_price = approval.quantity * desk.unit(instrument, approval.limit_price or approval.price)
         least = instrument.spec.min_notional * desk.rate(instrument)
         assert max(notional, at_its_price) >= least, "an entry below the minimum notional"
@@ -204,7 +211,8 @@ class Witness:
         self._unfilled[order.id] = order.quantity
 
     def _check_accounts(self) -> None:
-        desk, accounts = self.desk, self.desk.accounts
+        desk = self.desk
+        accounts = self.desk.accounts
         cost = sum(Fraction(each.position.cost) for each in desk.listed)
         earned = Fraction(accounts.realised) - Fraction(accounts.fees)
         assert accounts.balances or accounts.cash == Fraction(desk.book.cash) + earned - cost

@@ -12,7 +12,8 @@ from tests.support.agents.answers import filled, wants
 from tests.support.agents.builders import bar, target_book
 from tests.support.agents.scene import Scene, only
 
-DAY, MORNING = 1440, 8 * 60
+DAY = 1440
+MORNING = 8 * 60
 LEARN = {"learn": True, "min_trades": 10, "ttl_days": 2}
 
 

@@ -41,7 +41,8 @@ class Market(NamedTuple):
         ints: list[tuple[int, ...]] = []
         values: list[tuple[float, ...]] = []
         for count in range(self.rows):
-            k, kind = int(random.integers(self.instruments)), int(random.choice(self.kinds))
+            k = int(random.integers(self.instruments))
+            kind = int(random.choice(self.kinds))
             now += int(random.choice(PAUSES_S)) * NS_PER_S + (NS_PER_DAY if random.random() < 0.01 else 0)
             price[k] = self._moved(random, float(price[k]))
             number, occurred_at, row = self._row(random, kind, float(price[k]), now)
@@ -73,7 +74,8 @@ class Market(NamedTuple):
         interval_ns = NS_PER_MIN if random.random() < 0.95 else 5 * NS_PER_MIN
         late = int(random.integers(1, 4)) if random.random() < 0.05 else 0
         opened_at = (now // interval_ns - 1 - late) * interval_ns
-        high, low = price * (1 + 0.002 * random.random()), price * (1 - 0.002 * random.random())
+        high = price * (1 + 0.002 * random.random())
+        low = price * (1 - 0.002 * random.random())
         row = (low + (high - low) * random.random(), high, low, price, size, float(interval_ns))
         return opened_at, opened_at + interval_ns, row
 

@@ -12,7 +12,8 @@ from quorum.schemas.base import NS_PER_MIN
 
 def fill_memory(desk: Desk, count: int, now: int) -> None:
     """Add one random trade for each of the last `count` minutes. They compress worse than real ones."""
-    random, facts = np.random.default_rng(1), np.zeros(count, FACTS)
+    random = np.random.default_rng(1)
+    facts = np.zeros(count, FACTS)
     vectors = random.normal(0, 12, (count, DIMENSIONS)).astype(np.int8)
     vectors[:, 0] = LIMIT
     facts["closed_at"] = now - np.arange(count, 0, -1) * NS_PER_MIN + random.integers(0, NS_PER_MIN, count)

@@ -29,7 +29,8 @@ class Position(Scene):
         self.minute = 4
         self.send(clock(0), *(bar(minute, 100.0, 101.0, 99.0, volume=50.0) for minute in range(1, 5)))
         orders = orders_in(self.send(vote(4, action)))
-        self.stop, self.entry = orders["stop"], orders["entry"]
+        self.stop = orders["stop"]
+        self.entry = orders["entry"]
         answers = self.send(accepted(self.stop), filled(self.entry, 100, fills))
         self.send(*map(accepted, all_of(OrderRequested, answers)))  # a nearer trail moves the stop at once
 

@@ -16,7 +16,8 @@ from tests.support.agents.builders import (
 from tests.support.agents.scene import Scene, all_of
 from tests.support.agents.trading import LOOSE_LIMITS
 
-SOL, BTC_Y = "SOL/USDT@x", "BTC/USDT@y"
+SOL = "SOL/USDT@x"
+BTC_Y = "BTC/USDT@y"
 
 
 def scene_with(risk: dict[str, Any], kind: dict[str, Any] | None = None, **sections: Any) -> Scene:

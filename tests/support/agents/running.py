@@ -33,7 +33,9 @@ class Stage:
     """Feeds a running book one moment at a time. It trades on votes if it has `models`, else on stated targets."""
 
     def __init__(self, *instruments: Any, **sections: Any) -> None:
-        self.running, self.seq, self.sections = RunningBook("book"), 0, sections
+        self.running = RunningBook("book")
+        self.seq = 0
+        self.sections = sections
         self.change(0, *instruments)
         names = [instrument.id for instrument in self.book.instruments]
         self.send(clock(0), *(bar(1, 100.0, key=name) for name in names))

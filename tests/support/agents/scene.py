@@ -49,7 +49,8 @@ class Scene:
         """Journal events, then the strategy's answer, then clock events until all is decided; return what is
         emitted.
         """
-        desk, first = self.desk, len(self.emitted)
+        desk = self.desk
+        first = len(self.emitted)
         self.record(*events)
         self._answer(desk.now)
         for _ in range(MAX_TICKS):
@@ -77,7 +78,8 @@ class Scene:
 
     def restart(self) -> None:
         """Continue with a new desk and a newly loaded strategy, both restored from snapshots."""
-        desk, host = self.desk.snapshot(), self.host.snapshot()
+        desk = self.desk.snapshot()
+        host = self.host.snapshot()
         self.desk = self.witness.desk = started(self.desk.book)
         self.desk.restore(desk)
         self.host = CodeHost(self.desk)
@@ -95,7 +97,8 @@ class Scene:
         return self.desk.snapshot()
 
     def _answer(self, now: int) -> None:
-        closed, self._closed = self._closed, []
+        closed = self._closed
+        self._closed = []
         if closed or self.host.due <= now:
             self.host.answer(closed, now, self._journal)
 

@@ -96,7 +96,8 @@ def working(scene: Scene, *roles: OrderRole) -> dict[OrderRole, Side]:
 
 # With a strategy
 
-RISING, FALLING = [100.0, 101.0, 102.0, 103.0], [100.0, 99.0, 98.0, 97.0]
+RISING = [100.0, 101.0, 102.0, 103.0]
+FALLING = [100.0, 99.0, 98.0, 97.0]
 """Closes that leave the fast average above or below the slow one. The rule needs four bars here."""
 
 

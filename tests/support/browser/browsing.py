@@ -21,10 +21,12 @@ DISABLED_FEATURES = """
     """.split()
 """Those in the first line cost 1.5 s per window. The rest is Playwright's own list, which ours replaces."""
 SWITCHES = "--disable-gpu", f"--disable-features={','.join(DISABLED_FEATURES)}"
-DESKTOP, PHONE = ViewportSize(width=1360, height=1000), ViewportSize(width=375, height=800)
+DESKTOP = ViewportSize(width=1360, height=1000)
+PHONE = ViewportSize(width=375, height=800)
 PATIENCE_MS = PATIENCE_S * 1_000
 MARKUP = "<img src=//evil.test/ onerror=alert(1)>"
-HOSTILE, DEFUSED = f"{MARKUP}\u202ex", f"{MARKUP}[U+202E]x"
+HOSTILE = f"{MARKUP}\u202ex"
+DEFUSED = f"{MARKUP}[U+202E]x"
 """Text from outside, and how a page must show it."""
 
 

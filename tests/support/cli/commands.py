@@ -26,7 +26,8 @@ class CommandResult(NamedTuple):
 
 def quorum(*args: str | Path) -> CommandResult:
     """Run a command through its entry point, in this process."""
-    out, err = StringIO(), StringIO()
+    out = StringIO()
+    err = StringIO()
     with redirect_stdout(out), redirect_stderr(err), patch.object(sys, "argv", ["quorum", *map(str, args)]):
         try:
             run()

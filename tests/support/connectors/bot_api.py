@@ -20,7 +20,10 @@ from tests.support.connectors.receivers import running
 from tests.support.patience import wait_for
 
 TOKEN = "4242:AAH-s3cret_token"
-ANN, BOB, EVE, GROUP = 1001, 1002, 666, -100_500
+ANN = 1001
+BOB = 1002
+EVE = 666
+GROUP = -100_500
 Json = dict[str, Any]
 
 
@@ -63,7 +66,8 @@ class BotApi(ThreadingHTTPServer):
         self.sent: list[Json] = []
         self.statuses: dict[str, int] = {}
         self.tunnels: list[str] = []
-        self._ids, self._changed = count(1), threading.Condition()
+        self._ids = count(1)
+        self._changed = threading.Condition()
 
     def answer(self, method: str, fields: dict[str, str]) -> Any:
         if method == "getme":
@@ -71,7 +75,8 @@ class BotApi(ThreadingHTTPServer):
         if method == "sendmessage":
             assert "parse_mode" not in fields
             markup = {"reply_markup": json.loads(fields["reply_markup"])} if "reply_markup" in fields else {}
-            self.sent.append(message := self.message(fields["text"], 4242, int(fields["chat_id"]), **markup))
+            message = self.message(fields["text"], 4242, int(fields["chat_id"]), **markup)
+            self.sent.append(message)
             return message
         if method == "getupdates":
             with self._changed:

@@ -52,7 +52,9 @@ def _rows(path: Path) -> list[dict[str, Any]]:
 
 def leaning(score: float, threshold: float) -> int:
     """Return the class of a score: 1, 0 or -1."""
-    return 1 if score >= threshold else -1 if score <= -threshold else 0
+    if score >= threshold:
+        return 1
+    return -1 if score <= -threshold else 0
 
 
 Confusion = dict[tuple[int, int], int]

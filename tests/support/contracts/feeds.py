@@ -173,7 +173,9 @@ async def emits_no_duplicates_after_a_restart(case: FeedCase) -> None:
 
 async def recovers_from_a_disconnect_without_missing_events(case: FeedCase) -> None:
     async with case.serve() as source:
-        listener, half, end = Listener(source.feed()), len(source.expected) // 2, len(source.expected)
+        listener = Listener(source.feed())
+        half = len(source.expected) // 2
+        end = len(source.expected)
         async with listener.running() as task:
             await source.publish(0, half)
             await listener.wait_for_events(source.expected[:half], task)
@@ -186,7 +188,8 @@ async def recovers_from_a_disconnect_without_missing_events(case: FeedCase) -> N
 
 async def emits_repeated_messages_once(case: FeedCase) -> None:
     async with case.serve() as source:
-        listener, half = Listener(source.feed()), len(source.expected) // 2
+        listener = Listener(source.feed())
+        half = len(source.expected) // 2
         async with listener.running() as task:
             await source.publish(0, half)
             await listener.wait_for_events(source.expected[:half], task)
@@ -199,7 +202,8 @@ async def restores_the_order_of_messages(case: FeedCase) -> None:
     if not case.reorders:
         pytest.skip(f"{case}: nothing that its source says tells the order")
     async with case.serve() as source:
-        listener, end = Listener(source.feed()), len(source.expected)
+        listener = Listener(source.feed())
+        end = len(source.expected)
         async with listener.running() as task:
             await source.publish(0, end - 2)
             await listener.wait_for_events(source.expected[: end - 2], task)
@@ -224,7 +228,8 @@ async def reports_the_retry_after_of_a_refusal(case: FeedCase) -> None:
 
 async def reports_and_skips_invalid_messages(case: FeedCase) -> None:
     async with case.serve() as source:
-        listener, half = Listener(source.feed()), len(source.expected) // 2
+        listener = Listener(source.feed())
+        half = len(source.expected) // 2
         async with listener.running() as task:
             await source.publish(0, half)
             await listener.wait_for_events(source.expected[:half], task)

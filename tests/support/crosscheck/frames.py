@@ -44,7 +44,8 @@ def rebalanced(weights: Any, opens: Any = YAHOO.Open, lots: int = 1) -> list[Fil
     held = dict.fromkeys(weights, 0.0)
     done = []
     for day, row in weights.dropna(how="all").fillna(0).iterrows():
-        closes, prices = YAHOO.Close[:day].iloc[-1].dropna(), opens[opens.index > day].iloc[0]
+        closes = YAHOO.Close[:day].iloc[-1].dropna()
+        prices = opens[opens.index > day].iloc[0]
         equity = cash + sum(held[symbol] * close for symbol, close in closes.items())
         changes = {x: round(trunc(row[x] * equity / close * lots) / lots - held[x], 4) for x, close in closes.items()}
 

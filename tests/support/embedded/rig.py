@@ -43,7 +43,9 @@ class Rig:
     def __init__(self, event_log: EmbeddedLog, now: int, *, isolates: bool = False) -> None:
         """Unless it `isolates` a user's code in a process, that runs in the test's turns."""
         self._isolates = isolates
-        self.log, self.now, self._numbers = event_log, now, count()
+        self.log = event_log
+        self.now = now
+        self._numbers = count()
         self._start()
 
     def restart(self) -> None:
@@ -74,7 +76,8 @@ class Rig:
         publisher.poll()
 
     def command(self, kind: type[E], **fields: Any) -> E:
-        self.send(event := kind(**self.stamp(), key=self.log.book, operator="ann", **fields))  # type: ignore[call-arg]
+        event = kind(**self.stamp(), key=self.log.book, operator="ann", **fields)  # type: ignore[call-arg]
+        self.send(event)
         return event
 
     def apply(self, book: Book) -> None:
@@ -85,7 +88,8 @@ class Rig:
         """Send a trade a second later. Without `price`, it follows a wave on which the averages cross."""
         self.now += NS_PER_S
         price = price or 1_000.0 + abs(self.now // NS_PER_S % 24 - 12) * 0.1
-        self.send(trade := TradeTicked(**self.stamp(), key=BTC, price=price, size=1e6))
+        trade = TradeTicked(**self.stamp(), key=BTC, price=price, size=1e6)
+        self.send(trade)
         return trade
 
     def trade(self, seconds: int, price: float = 0.0) -> None:

@@ -53,7 +53,8 @@ def good() -> dict[tuple[str, str], bytes]:
     }
     found = {("archive", name): path.read_bytes() for name, path in days.items()}
     for name, path in days.items():
-        kind, table = name.partition("/")[0], pq.read_table(path).slice(0, ROWS)
+        kind = name.partition("/")[0]
+        table = pq.read_table(path).slice(0, ROWS)
         table = table.set_column(table.column_names.index("key"), "key", table["key"].cast("string"))
         lines = b"".join(msgspec.json.encode(row) + b"\n" for row in table.to_pylist())
         written = {"csv": io.BytesIO(), "parquet": io.BytesIO()}
@@ -77,7 +78,8 @@ def good() -> dict[tuple[str, str], bytes]:
 
 def cases(seed: int, count: int) -> Iterator[Case]:
     """Yield `count` cases."""
-    random, files = Random(seed), sorted(good().items())
+    random = Random(seed)
+    files = sorted(good().items())
     for _ in range(count):
         (how, name), data = random.choice(files)
         if name.endswith(".gz") and random.randrange(2):

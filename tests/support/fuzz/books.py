@@ -174,7 +174,8 @@ def _within_bounds(random: Random) -> str:
             or number.bounds is None
         ):
             continue
-        low, high = number.bounds.low, number.bounds.high
+        low = number.bounds.low
+        high = number.bounds.high
         value = random.choice((low, high, low * 1.5, high / 2, low + (high - low) * random.random() ** 20))
         value = round(value) if number.kind is msgspec.inspect.IntType else value
         if not names:

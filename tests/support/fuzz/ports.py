@@ -15,7 +15,8 @@ from quorum.schemas.base import NS_PER_S
 
 NOW = 1_767_225_600
 SECRET = "a secret of the fuzzer's own"
-KEY, OTHER = "BTC", "BTC/USD@x"
+KEY = "BTC"
+OTHER = "BTC/USD@x"
 """The key allowed for posted news, and a key of market data."""
 METHODS = ("GET", "POST", "PUT", "HEAD", "OPTIONS", "DELETE", "CONNECT", "TRACE", "PRI", "post", "G\x00T", "")
 PATHS = (
@@ -99,7 +100,8 @@ def _damaged(random: Random, posted: Case) -> Case:
     """Return a request with bytes lost, changed or repeated. Its signed body may still be intact."""
     data = bytearray(posted.data)
     for _ in range(random.randint(1, 3)):
-        at, size = random.randrange(len(data)), random.choice((0, 1, 2, 40))
+        at = random.randrange(len(data))
+        size = random.choice((0, 1, 2, 40))
         data[at : at + size] = random.choice((b"", b"\r\n", b"\x00", b"0", b" ", bytes(data[at : at + 2 * size])))
     return posted._replace(data=bytes(data), is_intact=False)
 

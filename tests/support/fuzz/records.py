@@ -54,12 +54,14 @@ class Forger:
     """Draws records. Events among them name one of `books`, so other books are touched only by sharing their topics."""
 
     def __init__(self, seed: int, books: Sequence[Book]) -> None:
-        self.rng, self._books = Random(seed), books
+        self.rng = Random(seed)
+        self._books = books
         self._samples = {kind: (encode(full(kind)), encode(sparse(kind))) for kind in EVENT_TYPES}
 
     def record(self, topic: Topic) -> Raw:
         """Return a record for a topic."""
-        book, now_ms = self.rng.choice(self._books), time.time_ns() // NS_PER_MS
+        book = self.rng.choice(self._books)
+        now_ms = time.time_ns() // NS_PER_MS
         value = self._value(topic, book)
         key = self.rng.choice((book.name.encode(), f"{book.name}/executor".encode(), self._garbage()))
         return Raw(value, key, self.headers(), self.rng.choice(TIMESTAMPS_MS) if self._chance(0.2) else now_ms)
@@ -91,7 +93,8 @@ class Forger:
 
     def _event(self, kind: type[Event], book: Book) -> bytes:
         """Return a valid event of the book, or one with a field or two replaced."""
-        now, fields = time.time_ns(), json.loads(self.rng.choice(self._samples[kind]))
+        now = time.time_ns()
+        fields = json.loads(self.rng.choice(self._samples[kind]))
         key = self.rng.choice((book.name, book.instruments[0].id))
         fields |= {"id": f"forged-{self.rng.getrandbits(40)}", "key": key, "book": book.name}
         fields |= {"seq": self.rng.choice((0, 1, 2, 50, 10**9)), "occurred_at": now, "observed_at": now}

@@ -74,7 +74,8 @@ def cases(seed: int, count: int) -> Iterator[Case]:
 def _vote(random: Random, wire: Wire, secret: str) -> Response:
     """Return a vote with up to three changes, sometimes repeated, missing or accompanied by text."""
     votes = [_form(random) for _ in range(random.choice((1, 1, 1, 1, 1, 0, 2)))]
-    text, tool = random.choice(("", "", "I would buy.")), random.choice(("vote", "vote", "vote", "vote", "order"))
+    text = random.choice(("", "", "I would buy."))
+    tool = random.choice(("vote", "vote", "vote", "vote", "order"))
     return wire.votes(*votes, text=text, stop=random.choice(STOPS), tool=tool)
 
 
@@ -116,7 +117,8 @@ def _damaged(random: Random, wire: Wire, secret: str) -> Response:
 
 def _error(random: Random, wire: Wire, secret: str) -> Response:
     """Return an error that quotes the API key, intact or with a character inserted, in one of its fields."""
-    at, between = random.randrange(1, len(secret)), random.choice(("", "", "\x00", "\x7f", "\u200b", "\ud800"))
+    at = random.randrange(1, len(secret))
+    between = random.choice(("", "", "\x00", "\x7f", "\u200b", "\ud800"))
     quoted = secret[:at] + between + secret[at:]
     filler = random.choice(("", "x", "!" * random.choice((10, 200_000)), "Bearer " * 1_000, "a b " * 50_000))
     message = filler + random.choice(("", " ")) + quoted + random.choice(("", ".", " is no key"))

@@ -75,7 +75,9 @@ class Cluster:
         self.book = make_book((BTC, ETH), risk=risk, text=text, strategy=strategy, analysts={"every_min": 1})
         self.host, self.intake = BookHost("book", self.book), Intake([self.book])
         self.strategy = StrategyFollower("book", self.book)
-        self.now, self.seq, self.offset = T0, 0, 0
+        self.now = T0
+        self.seq = 0
+        self.offset = 0
         self.reason = ""
         """Reason of the last refusal; empty before the first."""
         self.known: dict[str, str] = {"question": "q", "order": "o", "confirmation": "c"}
@@ -110,7 +112,8 @@ class Cluster:
         for emitted in self.host.feed([entry]):
             assert decode(encode(emitted)) == emitted, "what a desk emits can be read back unchanged"
             if isinstance(emitted, QuestionAsked):
-                self.known["question"], self.known["model"] = emitted.question, emitted.models[-1]
+                self.known["question"] = emitted.question
+                self.known["model"] = emitted.models[-1]
             elif isinstance(emitted, OrderRequested):
                 self.known["order"] = emitted.id
             elif isinstance(emitted, ConfirmationRequested):

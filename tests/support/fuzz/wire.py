@@ -12,9 +12,16 @@ import cramjam
 from aiokafka.codec import lz4_encode, snappy_encode, zstd_encode
 from aiokafka.record.util import calc_crc32c
 
-GZIP, SNAPPY, LZ4, ZSTD = 1, 2, 3, 4
-APPEND_TIME, TRANSACTIONAL, CONTROL, DELETE_HORIZON = 8, 16, 32, 64
-_PRODUCE, _VERSION = 0, 7
+GZIP = 1
+SNAPPY = 2
+LZ4 = 3
+ZSTD = 4
+APPEND_TIME = 8
+TRANSACTIONAL = 16
+CONTROL = 32
+DELETE_HORIZON = 64
+_PRODUCE = 0
+_VERSION = 7
 
 
 class Raw(NamedTuple):
@@ -67,7 +74,8 @@ PACKINGS: dict[str, Packing] = {
 
 def batch_of(records: Sequence[Raw], packing: Packing, producer: int | None = None) -> bytes:
     """Return a record batch of format 2. With a producer's id, it has the highest epoch, which fences that one."""
-    first, newest = records[0].timestamp_ms, max(each.timestamp_ms for each in records)
+    first = records[0].timestamp_ms
+    newest = max(each.timestamp_ms for each in records)
     body = packing.compress(b"".join(_record(each, n, first) for n, each in enumerate(records)))
     sender = (-1, -1, -1) if producer is None else (producer, 2**15 - 1, 0)
     checked = struct.pack(">hiqqqhii", packing.attributes, len(records) - 1, first, newest, *sender, len(records))
@@ -90,7 +98,8 @@ def _sized(data: bytes | None) -> bytes:
 
 
 def _varint(number: int) -> bytes:
-    left, digits = (number << 1) ^ (number >> 63), bytearray()
+    left = (number << 1) ^ (number >> 63)
+    digits = bytearray()
     while left >> 7:
         digits.append(left & 0x7F | 0x80)
         left >>= 7
@@ -113,7 +122,8 @@ class RawProducer:
         self, topic: str, partition: int, records: Sequence[Raw], packing: str = "plain", producer: int | None = None
     ) -> bool:
         """Send one batch, and return whether the broker has stored it."""
-        name, batch = topic.encode(), batch_of(records, PACKINGS[packing], producer)
+        name = topic.encode()
+        batch = batch_of(records, PACKINGS[packing], producer)
         request = struct.pack(">hhihhhiih", _PRODUCE, _VERSION, 0, -1, -1, 1, 30_000, 1, len(name)) + name
         request += struct.pack(">iii", 1, partition, len(batch)) + batch
         self._socket.sendall(struct.pack(">i", len(request)) + request)

@@ -26,7 +26,10 @@ PARTITION = partition_of(HISTORY.book.name)
 
 def publish(kafka: Kafka, history: History, seed: int) -> list[int]:
     """Publish a journal; return the last entry of each record, indexed by the record's offset."""
-    producer, rng, lo, last = Producer(kafka.producer()), Random(seed), 0, []
+    producer = Producer(kafka.producer())
+    rng = Random(seed)
+    lo = 0
+    last = []
     while lo < len(history.journal):
         hi = min(len(history.journal), lo + rng.randint(1, 12))
         frame = [encode(entry) for entry in history.journal[lo:hi]]

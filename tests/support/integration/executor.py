@@ -29,7 +29,9 @@ def publish(
 ) -> None:
     """Publish entries `lo` to `end` of a history in batches, with the repeated orders of a desk that crashes."""
     producer = Producer(kafka.producer())
-    partition, end, least = partition_of(history.book.name), end or len(history.journal), lo
+    partition = partition_of(history.book.name)
+    end = end or len(history.journal)
+    least = lo
 
     def send(topic: str, event: Event) -> None:
         producer.produce(

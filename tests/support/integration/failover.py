@@ -58,7 +58,9 @@ class Trading(VenueSession):
     def __init__(self, cluster: ThreeBrokers, folder: Path) -> None:
         super().__init__(Kafka(bootstrap=cluster.bootstrap, namespace=f"failover-{token_hex(2)}."), folder)
         create_topics(self.kafka)
-        self.cluster, self._lake, self._prelude = cluster, str(folder / "lake"), ""
+        self.cluster = cluster
+        self._lake = str(folder / "lake")
+        self._prelude = ""
         self.books = [folder / "paper.yaml", self.path]
         for path, own in zip(self.books, ({"name": "paper", "accounts": {}}, {}), strict=True):
             path.write_text(yaml.safe_dump(pinned({**REAL_BOOK, **SETTINGS, **own})))
@@ -66,7 +68,9 @@ class Trading(VenueSession):
         self.engine.unique_ids = "none"  # an order that is sent twice must show
         self.witness = Witness(cluster.bootstrap, self.kafka.namespace, set(map(partition_of, BOOKS)))
         self.workers: dict[str, subprocess.Popen[bytes]] = {}
-        self.market, self._quote_s, self._swing = Threads(), QUOTE_S, 10
+        self.market = Threads()
+        self._quote_s = QUOTE_S
+        self._swing = 10
         self.acknowledged: list[str] = []
         """Ids of the quotes that Kafka has confirmed."""
 
@@ -87,9 +91,11 @@ class Trading(VenueSession):
                 self.acknowledged.append(json.loads(message.value() or b"")["id"])
 
         producer = Producer({**CLIENT, "bootstrap.servers": self.kafka.bootstrap, "enable.idempotence": True})
-        numbers, key = count(), SPOT.instrument
+        numbers = count()
+        key = SPOT.instrument
         while not stopping.wait(self._quote_s):
-            now, price = time.time_ns(), PRICE + int(time.time()) // SWING_S % 2 * self._swing
+            now = time.time_ns()
+            price = PRICE + int(time.time()) // SWING_S % 2 * self._swing
             with self.engine.lock:
                 self.engine.set_price(key, price)
             head = {"type": "QuoteTicked", "id": f"quote-{next(numbers)}", "occurred_at": now, "observed_at": now}
@@ -115,7 +121,8 @@ class Trading(VenueSession):
 
     def suffer(self, fault: str, seed: int) -> float:
         """Inject a fault, repair it, and return the longest time between two fills of a book, in seconds."""
-        rng, before = Random(seed), {book: len(self.witness.filled[book]) for book in BOOKS}
+        rng = Random(seed)
+        before = {book: len(self.witness.filled[book]) for book in BOOKS}
         time.sleep(rng.uniform(0, SWING_S))
         FAULTS[fault](self, rng)
         self.cluster.heal()
@@ -140,7 +147,8 @@ class Trading(VenueSession):
 
     def audit(self, book: str) -> tuple[bool, str]:
         """Audit a book from the lake. Return whether it is equal up to its last fill or further, and the output."""
-        last, until = self.witness.of(book, "journal", "OrderFilled")[-1]["seq"], time.monotonic() + PATIENCE_S
+        last = self.witness.of(book, "journal", "OrderFilled")[-1]["seq"]
+        until = time.monotonic() + PATIENCE_S
         while True:
             done = self.command("audit", self._lake, "--book", book)
             equal = re.search(r"equal up to entry ([\d,]+)", " ".join(done.stdout.split()))

@@ -65,7 +65,8 @@ class Witness:
 
 def in_log(witness: Witness, book: str, acknowledged: Sequence[str]) -> list[str]:
     """Return a sentence for each input, order and answer of a book that is lost or doubled."""
-    journal, orders = witness.events[book, "journal"], witness.orders(book)
+    journal = witness.events[book, "journal"]
+    orders = witness.orders(book)
     answers = witness.of(book, "fills", *ANSWERS)
     times = Counter(entry["id"] for entry in journal)
     inputs = [*acknowledged, *(answer["id"] for answer in answers)]

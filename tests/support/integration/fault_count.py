@@ -65,7 +65,9 @@ def differing(records: Sequence[tuple[str, Event, bytes]]) -> list[str]:
 
 def wrong_positions(book: Book, entries: Sequence[Event], records: Sequence[tuple[str, Event, bytes]]) -> list[str]:
     """Sum the fills in the journal and compare quantity and cash with the desk's last position event."""
-    quantity, cash, last_seq = Decimal(0), book.cash, 0
+    quantity = Decimal(0)
+    cash = book.cash
+    last_seq = 0
     for entry in entries:
         if isinstance(entry, OrderFilled):
             change = entry.quantity if entry.side == "buy" else -entry.quantity

@@ -114,7 +114,8 @@ class SessionRunner:
     """A broker that runs one session after another."""
 
     def __init__(self, folder: Path, broker: Broker) -> None:
-        self.folder, self.broker = folder, broker
+        self.folder = folder
+        self.broker = broker
         self._sessions = 0
 
     def run(self, plans: Sequence[tuple[str, int]], report: Callable[[list[Result]], None]) -> None:
@@ -147,7 +148,8 @@ class Supervisor:
     """The workers of a session, one per role, restarted as a supervisor would."""
 
     def __init__(self, runner: SessionRunner, kafka: Kafka, folder: Path, books: list[Path]) -> None:
-        self.runner, self.kafka = runner, kafka
+        self.runner = runner
+        self.kafka = kafka
         self.session = Session(kafka, folder, prelude=SNAPSHOTS_EACH_SECOND)
         self.session.books = books
         self._workers: dict[str, subprocess.Popen[bytes]] = {}
@@ -185,7 +187,10 @@ class Run:
     """One book, one market, one fault."""
 
     def __init__(self, supervisor: Supervisor, book: Book, fault: str, seed: int) -> None:
-        self.supervisor, self.book, self.fault, self.seed = supervisor, book, fault, seed
+        self.supervisor = supervisor
+        self.book = book
+        self.fault = fault
+        self.seed = seed
         self.rng = Random(seed)
         self.sent: list[Event] = []
         self.pending: list[threading.Thread] = []
@@ -199,7 +204,8 @@ class Run:
         events = list(islice(market_of(self.book, self.seed), EVENTS))
         at = sorted(self.rng.sample(range(len(events) // 10, len(events) * 9 // 10), 3))
         steps = dict(zip(at, FAULTS[self.fault](self), strict=False))
-        session, began = self.supervisor.session, time.time()
+        session = self.supervisor.session
+        began = time.time()
         self._wait_for("the book runs", lambda: session.processed_at(self.book) > began)
         for n, event in enumerate(disturbed(self.rng, events) if self.fault == "producer" else events):
             if n == at[0] - IN_FLIGHT:  # a fault turns waiting events into a backlog, on which no book trades
@@ -227,7 +233,8 @@ class Run:
 
     def _settle(self) -> None:
         start = quiet_since = time.monotonic()
-        tail, seen = Tail(self.supervisor.kafka, self.book), (0, 0, 0)
+        tail = Tail(self.supervisor.kafka, self.book)
+        seen = (0, 0, 0)
         sent_ids = {event.id for event in self.sent}
         try:
             while time.monotonic() - start < PATIENCE_S:
@@ -235,7 +242,8 @@ class Run:
                 tail.read()
                 now = len(tail.inputs & sent_ids), len(tail.answered), tail.seq
                 if now != seen:
-                    seen, quiet_since = now, time.monotonic()
+                    seen = now
+                    quiet_since = time.monotonic()
                 is_complete = sent_ids <= tail.inputs and tail.ordered <= tail.answered and tail.seq <= tail.processed
                 if is_complete and time.monotonic() - quiet_since > QUIET_S:
                     break

@@ -25,7 +25,8 @@ from tests.support.patience import PATIENCE_S
 @contextmanager
 def fed(kafka: Kafka, feed: Feed, host: type[FeedHost] = FeedHost, *, stale_s: float = 0.0) -> Iterator[None]:
     """Run a feed's host in a thread. Raise its exception, or TimeoutError if it does not stop."""
-    stopping, thread = threading.Event(), ThreadPoolExecutor(1)
+    stopping = threading.Event()
+    thread = ThreadPoolExecutor(1)
     part = host(KafkaLog(kafka), type(feed).__name__, feed, Health("test"), stale_s=stale_s)
     ended = thread.submit(part.run, stopping)
     thread.shutdown(wait=False)

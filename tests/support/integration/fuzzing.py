@@ -78,13 +78,15 @@ class Fuzzing(VenueSession):
 
     def __init__(self, kafka: Kafka, folder: Path, seed: int, *, only_live: bool = False) -> None:
         super().__init__(kafka, folder)
-        self.result, self._only_live = Result(), only_live
+        self.result = Result()
+        self._only_live = only_live
         # The books that hostile events name: one that runs beside each untouched book, and some that do not exist.
         beside = [neighbor_of(CALM), neighbor_of("real")]
         calm, *named = (self._write_book(name) for name in (CALM, *beside, *(f"ghost{n}" for n in range(4))))
         self.books = [folder / f"{name}.yaml" for name in (CALM, *beside, *(() if only_live else ("real",)))]
         self._untouched = [calm] if only_live else [calm, self.book]
-        self._forger, self._roles = Forger(seed, named), list[subprocess.Popen[bytes]]()
+        self._forger = Forger(seed, named)
+        self._roles = list[subprocess.Popen[bytes]]()
         self._stack = ExitStack()
         self._raw = self._stack.enter_context(closing(RawProducer(kafka.bootstrap)))
         self._receiver = self._stack.enter_context(running(HttpReceiver()))
@@ -145,7 +147,8 @@ class Fuzzing(VenueSession):
 
     def _start_other(self, name: str, *arguments: str, **variables: str) -> subprocess.Popen[bytes]:
         with (self.folder / f"{name}.log").open("ab") as log:
-            command, environment = [sys.executable, *arguments], self.environment() | variables
+            command = [sys.executable, *arguments]
+            environment = self.environment() | variables
             return subprocess.Popen(command, cwd=ROOT, env=environment, stdout=log, stderr=log)
 
     def _stop_roles(self) -> None:
@@ -168,7 +171,8 @@ class Fuzzing(VenueSession):
 
     def _flood(self, total: int, max_batch: int) -> None:
         """Write batches to all partitions of all topics in turn, until the broker has stored `total` records."""
-        rng, result = self._forger.rng, self.result
+        rng = self._forger.rng
+        result = self.result
         while result.stored.total() < total:
             for topic in TOPICS:
                 records = [self._forger.record(topic) for _ in range(rng.randint(1, max_batch))]
@@ -194,7 +198,8 @@ class Fuzzing(VenueSession):
 
     def _quote(self, book: Book) -> None:
         """Send a valid quote with a hostile key and headers."""
-        key, now = book.instruments[0].id, time.time_ns()
+        key = book.instruments[0].id
+        now = time.time_ns()
         sides: dict[str, Any] = {"bid": float(PRICE), "ask": float(PRICE), "bid_size": 9.0, "ask_size": 9.0}
         quote = QuoteTicked(id=f"{key}/{now}", key=key, occurred_at=now, observed_at=now, **sides)
         headers = [(b"\xff\xfe", b"1"), *self._forger.headers()]
@@ -223,7 +228,8 @@ class Fuzzing(VenueSession):
 
     def _operate(self) -> None:
         """Run the commands that read topics, with a position open for the kill switch."""
-        run, lake = str(self.folder / "run"), str(self.folder / "lake")
+        run = str(self.folder / "run")
+        lake = str(self.folder / "lake")
         if not positions_of(KafkaLog(self.kafka), CALM):
             self._trade(self._untouched[0])
         kill = self._start_other("kill", "-m", "quorum.cli", "control", "kill", CALM, "--yes", f"--wait={PATIENCE_S}")

@@ -46,7 +46,10 @@ class _AtRequest:
         late_s: float,
         network: Callable[[str, str], Fault],
     ) -> None:
-        self._worker, self._left, self._late_s, self._network = worker, number, late_s, network
+        self._worker = worker
+        self._left = number
+        self._late_s = late_s
+        self._network = network
         self._lock = threading.Lock()
         self.moment = ""
         self.reached = threading.Event()
@@ -78,9 +81,12 @@ def kill_at_random(kafka: Kafka, lake: str, log: Path, rng: Random, kills: int, 
 
     The moments are drawn evenly over its requests, from its first read of the lake. In the end the lake equals Kafka.
     """
-    publisher, network, moments = TextPublisher(kafka, Random(rng.random())), proxy.fault, Counter[str]()
+    publisher = TextPublisher(kafka, Random(rng.random()))
+    network = proxy.fault
+    moments = Counter[str]()
     for _ in range(kills):
-        number, late_s = rng.randrange(1, LIFE_REQUESTS), rng.uniform(0.01, LATE_S)
+        number = rng.randrange(1, LIFE_REQUESTS)
+        late_s = rng.uniform(0.01, LATE_S)
         with _archiver(kafka, lake, log, proxy) as worker:
             at = _AtRequest(worker, number, 0 if rng.random() < AT_ONCE_SHARE else late_s, network)
             proxy.fault = at

@@ -64,7 +64,8 @@ class TextPublisher:
     """Produces valid events and malformed records to the topics of a namespace."""
 
     def __init__(self, kafka: Kafka, rng: Random) -> None:
-        self._kafka, self._rng = kafka, rng
+        self._kafka = kafka
+        self._rng = rng
         self._plain = Producer(kafka.producer())
         self._number = 0
 
@@ -77,7 +78,8 @@ class TextPublisher:
 
     def malformed(self, topic: str = "ticks") -> None:
         """Write records that Kafka accepts but Quorum never writes: nulls, bad JSON, odd headers, random timestamps."""
-        name, partition = self._kafka.name(topic), self._rng.randrange(PARTITIONS[topic])
+        name = self._kafka.name(topic)
+        partition = self._rng.randrange(PARTITIONS[topic])
         records = MALFORMED + ([] if topic in COMPACTED else WITHOUT_KEY)
         for key, value, headers in records:
             at_ms = self._rng.randrange(1, 10**12)
@@ -146,7 +148,8 @@ def in_lake(store: Store, topic: str, partition: int) -> list[KafkaRecord]:
 
 def behind(kafka: Kafka, where: str) -> list[str]:
     """Return the partitions whose newest record is not yet in the lake."""
-    store, late = open_store(where), []
+    store = open_store(where)
+    late = []
     for (topic, partition), (low, high) in bounds_of(kafka, PLACES).items():
         if high == low:
             continue
@@ -162,7 +165,8 @@ def wait_for(what: str, done: Callable[[], bool]) -> None:
 
 def assert_same(kafka: Kafka, where: str) -> int:
     """Assert that the lake is intact and contains every record once and unchanged; return the number of records."""
-    store, count = open_store(where), 0
+    store = open_store(where)
+    count = 0
     faults = verify(store, deep=True).faults
     assert not faults, "; ".join(map(str, faults[:5]))
     for place, source in all_records(kafka).items():
@@ -174,7 +178,9 @@ def assert_same(kafka: Kafka, where: str) -> int:
 @contextmanager
 def archiving(kafka: Kafka, store: Store, every_s: float = 0.2, topics: tuple[str, ...] = ()) -> Iterator[Health]:
     """Run an archiver in this process."""
-    health, stopping, failed = Health("test"), threading.Event(), []
+    health = Health("test")
+    stopping = threading.Event()
+    failed = []
     health.running("archiver")
 
     def run() -> None:

@@ -13,7 +13,8 @@ from quorum.schemas.book.book import AnalystSettings, Book, Instrument, ModelSet
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictRequested
 
-WORST, COST = Decimal("0.5"), Decimal("0.2")
+WORST = Decimal("0.5")
+COST = Decimal("0.2")
 BUY = Opinion(action="BUY", confidence=0.9, reasoning="Because.")
 Call = Callable[[VerdictRequested], Opinion | Failure]
 Log = Callable[[ModelCallStarted | ModelCallEnded], None]
@@ -35,12 +36,17 @@ class FakePaidClient:
     """Fake model client that reserves `WORST` for each call and charges `COST`."""
 
     def __init__(self, name: str, book: Book, budget: Budget, log: Log, clock: Callable[[], int], call: Call) -> None:
-        self._name, self._book, self._budget, self._log, self._clock = name, book, budget, log, clock
+        self._name = name
+        self._book = book
+        self._budget = budget
+        self._log = log
+        self._clock = clock
         self._call = call
         self._parameters = parameters_sha256(book.models[name])
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
-        now, cost = self._clock(), Decimal(0)
+        now = self._clock()
+        cost = Decimal(0)
         try:
             hold = self._budget.reserve(self._name, WORST, now)
         except OverBudgetError as error:

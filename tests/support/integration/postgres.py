@@ -24,7 +24,8 @@ class Postgres:
     """Listens on a socket in its own folder, so it needs no free port."""
 
     def __init__(self, programs: Path, folder: str) -> None:
-        self._programs, self._folder = programs, folder
+        self._programs = programs
+        self._folder = folder
         if USER:
             shutil.chown(folder, USER)
         options = ["-D", "data", "-U", "quorum", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"]

@@ -30,7 +30,8 @@ def send(kafka: Kafka, events: Sequence[Event]) -> None:
     """Publish events with record timestamps equal to their observation times."""
     producer = Producer(kafka.producer() | {"linger.ms": 5})
     for event in events:
-        topic, written_ms = kafka.name(TOPIC_OF[type(event)]), event.observed_at // NS_PER_MS
+        topic = kafka.name(TOPIC_OF[type(event)])
+        written_ms = event.observed_at // NS_PER_MS
         producer.produce(topic, key=key_of(event), value=encode(event), timestamp=written_ms)
     assert not producer.flush(PATIENCE_S)
 

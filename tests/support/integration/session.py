@@ -126,7 +126,9 @@ class Session:
 
     def __init__(self, kafka: Kafka, folder: Path, prelude: str = "") -> None:
         """`folder` receives the workers' logs; `prelude` is Python code that each worker runs first."""
-        self.kafka, self.folder, self._prelude = kafka, folder, prelude
+        self.kafka = kafka
+        self.folder = folder
+        self._prelude = prelude
         self.books: list[Path] = []
         self.root = ROOT
         """Source tree from which the workers run."""

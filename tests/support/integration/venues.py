@@ -86,7 +86,8 @@ class VenueSession(Session):
 
     def quote(self) -> None:
         """Produce one quote for each instrument."""
-        now, price = time.time_ns(), float(PRICE)
+        now = time.time_ns()
+        price = float(PRICE)
         quote: dict[str, Any] = {"bid": price, "ask": price, "bid_size": 9.0, "ask_size": 9.0}
         for key in self.engine.markets:
             self.send_unchanged(QuoteTicked(id=f"q/{key}", key=key, occurred_at=now, observed_at=now, **quote))
@@ -108,7 +109,8 @@ def as_desk(kafka: Kafka, book: Book, kind: type[Event], **fields: Any) -> None:
     elif kind is OrderRequested:
         entry = {"instrument": SPOT.instrument, "side": "buy", "order_type": "market", "role": "entry", "approval": "a"}
         fields = {**entry, "quantity": Decimal(1), **fields}
-    publisher, now = KafkaPublisher(kafka), time.time_ns()
+    publisher = KafkaPublisher(kafka)
+    now = time.time_ns()
     publisher.send(derived_event(kind, "test", "desk", now, book=book.name, at=now, seq=1, **fields))
     publisher.confirm()
 

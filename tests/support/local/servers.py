@@ -58,7 +58,8 @@ def serving(program: str, weights: Path, folder: Path) -> Iterator[str]:
     """Run a server with the model, and yield its endpoint. Its files go into `folder`."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
-    url, is_ollama = f"http://127.0.0.1:{port}", program == "ollama"
+    url = f"http://127.0.0.1:{port}"
+    is_ollama = program == "ollama"
     environment = os.environ | {"HOME": str(folder), "OLLAMA_HOST": url, "OLLAMA_NO_CLOUD": "1"}
     llama = ["--model", str(weights), "--port", str(port), "--threads", "1", "--parallel", "1", "--ctx-size", "4096"]
     log = folder / f"{program}.log"
@@ -102,10 +103,8 @@ def ask(endpoint: str, folder: Path, questions: int) -> Counts:
             "consensus": {"agree": 1},
         }
     )
-    span, cassette = (
-        ArchiveSpan(ARCHIVE, START_NS, START_NS + (questions * EVERY_MIN - 5) * NS_PER_MIN),
-        folder / "cassette",
-    )
+    span = ArchiveSpan(ARCHIVE, START_NS, START_NS + (questions * EVERY_MIN - 5) * NS_PER_MIN)
+    cassette = folder / "cassette"
     with suppress(QuorumError):  # a streak of failures is a result too
         record_span(book, span, cassette, RecordedVerdicts(), lambda _: None, lambda _: None, threading.Event())
     events = [event for _, event in read_cassette(cassette)]

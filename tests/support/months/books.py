@@ -9,10 +9,17 @@ from typing import Any, NamedTuple
 from quorum.schemas.base import NS_PER_MIN
 from tests.support.months import markets
 
-NAME, CASH, URL = "month", 100_000, "http://127.0.0.1:9"
-TREND_BARS, TRAIL_PCT, GAIN_BARS, HELD = 24, 2.0, 5, 2
-ORDER_PCT, WEIGHT = 20, 0.49
-NEWS_POLL_NS, NEWS_WINDOW_NS = 5 * NS_PER_MIN, 480 * NS_PER_MIN
+NAME = "month"
+CASH = 100_000
+URL = "http://127.0.0.1:9"
+TREND_BARS = 24
+TRAIL_PCT = 2.0
+GAIN_BARS = 5
+HELD = 2
+ORDER_PCT = 20
+WEIGHT = 0.49
+NEWS_POLL_NS = 5 * NS_PER_MIN
+NEWS_WINDOW_NS = 480 * NS_PER_MIN
 RULE = f"""
 from quorum import LONG, SHORT, Want, rule
 from quorum.indicators import roc

@@ -112,7 +112,9 @@ class Evidence:
     """The backtest, the audit and the inputs of a month that has run."""
 
     def __init__(self, month: Month) -> None:
-        self.month, self.market, folder = month, month.market, month.folder
+        self.month = month
+        self.market = month.market
+        folder = month.folder
         self.market.write_archive(folder / "archive")
         period = "--archive", folder / "archive", "--from", f"{utc(self.market.grid[0].closes - NS_PER_S):%FT%T}"
         with patch.dict(os.environ, month.environment):
@@ -122,8 +124,10 @@ class Evidence:
                 "audit": quorum("audit", folder / "live"),
             }
         assert not self._results["backtest"].code, self._results["backtest"].err
-        backtest, log = RunDir(folder / "backtest"), EmbeddedLog(folder / "paper" / NAME)
-        signals, portfolio = TOPIC_OF[ConsensusReached], TOPIC_OF[PositionChanged]
+        backtest = RunDir(folder / "backtest")
+        log = EmbeddedLog(folder / "paper" / NAME)
+        signals = TOPIC_OF[ConsensusReached]
+        portfolio = TOPIC_OF[PositionChanged]
         self.backtest = list(backtest.events(portfolio, PositionChanged))
         self.backtest_votes = list(backtest.events(signals, ConsensusReached))
         self.votes = [each for each in log.events(signals, NAME) if isinstance(each, ConsensusReached)]
@@ -147,7 +151,8 @@ class Evidence:
 
     def blocking(self, name: str, since: int, until: int, kinds: Collection[Kind] = BLOCKING) -> Trouble | None:
         """Return the first of some troubles that together have left the book no time to act in a span."""
-        first, reached = None, since + PROMPT_NS
+        first = None
+        reached = since + PROMPT_NS
         for each in sorted(self.month.troubles):
             end = each.end + SETTLED_NS
             if each.kind == "missing candle" and not self.market.has_stocks:  # it shows only when the next one is final
@@ -155,7 +160,8 @@ class Evidence:
             if each.instrument not in ("", name):  # the other instruments wait for it, but not for long
                 end = min(end, each.start + 2 * NS_PER_MIN)
             if each.start <= reached and since < end and each.kind in kinds:
-                first, reached = first or each, max(reached, self.tradable(end) + PROMPT_NS)
+                first = first or each
+                reached = max(reached, self.tradable(end) + PROMPT_NS)
         return first if reached >= until else None
 
     def tradable(self, at: int) -> int:
@@ -165,7 +171,10 @@ class Evidence:
 
 class _Instrument:
     def __init__(self, evidence: Evidence, name: str) -> None:
-        self._all, self._name, self._month, self._market = evidence, name, evidence.month, evidence.market
+        self._all = evidence
+        self._name = name
+        self._month = evidence.month
+        self._market = evidence.market
         self._goals = goals_of(self._month.book, self._market, evidence.received, evidence.votes, name)
         self._true_goals = goals_of(self._month.book, self._market, evidence.true, evidence.backtest_votes, name)
         fills = [each for each in self._month.world.engine.fills if each.instrument == name]
@@ -174,7 +183,8 @@ class _Instrument:
         """Each with the side of the position after it."""
 
     def findings(self) -> Iterator[Finding]:
-        samples, ends = self._month.samples[self._name], {x.closes - NS_PER_S: x.end for x in self._market.grid}
+        samples = self._month.samples[self._name]
+        ends = {x.closes - NS_PER_S: x.end for x in self._market.grid}
         for found in (
             map(self._goal_is_reached, samples),
             map(self._stop_rests, samples),
@@ -201,7 +211,8 @@ class _Instrument:
     # The book against its goals
 
     def _goal_is_reached(self, sample: Sample) -> Finding | None:
-        goal, side = _at(self._goals, sample.at), _sign(sample.quantity)
+        goal = _at(self._goals, sample.at)
+        side = _sign(sample.quantity)
         wanted = 0 if self._stopped_at(goal, sample.at) else goal.side
         if side == wanted or self._held_up(goal, sample.at):
             return self._size_fits(sample)
@@ -331,11 +342,14 @@ class _Instrument:
 
     def _side_is_backtests(self, sample: Sample, end: int) -> Finding | None:
         changes = (x for x in reversed(self._all.backtest) if x.instrument == self._name and x.observed_at <= end)
-        theirs, ours = next((_sign(float(each.quantity)) for each in changes), 0), _sign(sample.quantity)
+        theirs = next((_sign(float(each.quantity)) for each in changes), 0)
+        ours = _sign(sample.quantity)
         if ours == theirs:
             return None
-        at, sides = sample.at, f"{ours} against {theirs}"
-        goal, true_goal = _at(self._goals, at), _at(self._true_goals, at)
+        at = sample.at
+        sides = f"{ours} against {theirs}"
+        goal = _at(self._goals, at)
+        true_goal = _at(self._true_goals, at)
         if theirs not in (true_goal.side, 0):
             return self._broken(at, "wrong backtest", sides)
         if self._month.book == "news" and goal.side != true_goal.side:
@@ -372,7 +386,8 @@ class _Instrument:
         asked = max(each.observed_at for each in votes if each.action != "HOLD" and each.observed_at <= at)
         if trouble := self._all.blocking(self._name, asked, asked):
             return self._blame(at, "other side: vote not on time", trouble, "")
-        what, seen = "other side: other headlines", self._all.headlines
+        what = "other side: other headlines"
+        seen = self._all.headlines
         off = [each for each in self._month.troubles if each.kind in DOWNTIMES]
         for each in self._market.headlines:
             got = seen.get(each.at, self._market.end)

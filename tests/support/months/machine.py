@@ -35,7 +35,8 @@ class Machine:
     current: Machine | None = None
 
     def __init__(self, now: int) -> None:
-        self.now, self.awake_s = now, 1_000.0
+        self.now = now
+        self.awake_s = 1_000.0
         self.skipped_to = 0
         """End of the last stretch that the process has spent idle."""
         self.is_killed = False
@@ -174,12 +175,15 @@ class _Waiter:
     """The lock on which `threading.Condition` puts a thread to sleep."""
 
     def __init__(self, machine: Machine) -> None:
-        self._machine, self._thread, self._is_held = machine, getcurrent(), False
+        self._machine = machine
+        self._thread = getcurrent()
+        self._is_held = False
 
     def acquire(self, blocking: bool = True, timeout: float = inf) -> bool:
         if self._is_held and blocking:
             self._machine.block(timeout)
-        was_free, self._is_held = not self._is_held, True
+        was_free = not self._is_held
+        self._is_held = True
         return was_free
 
     def release(self) -> None:
@@ -192,7 +196,9 @@ class _Loop(asyncio.BaseEventLoop):
 
     def __init__(self, machine: Machine) -> None:
         super().__init__()
-        self._machine, self._selector, self._thread = machine, self, getcurrent()
+        self._machine = machine
+        self._selector = self
+        self._thread = getcurrent()
         self._clock_resolution = 1e-6  # a nanosecond is lost in a float of some months
 
     def select(self, timeout_s: float | None) -> None:

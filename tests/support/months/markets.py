@@ -26,11 +26,13 @@ from tests.support.realdata import BARS, REAL_DATA
 from tests.support.replay.archives import Row, table
 
 IS_REAL = BARS.is_dir()
-BTC, ETH = "BTC/USDT:USDT@binanceusdm", "ETH/USDT:USDT@binanceusdm"
+BTC = "BTC/USDT:USDT@binanceusdm"
+ETH = "ETH/USDT:USDT@binanceusdm"
 STOCKS = tuple(f"{ticker}@alpaca" for ticker in ("AAPL", "BAC", "IBM", "IWM"))
 SPLITS = date(2014, 6, 9), date(2020, 8, 31)
 """Of AAPL."""
-FUNDING_NS, FUNDING_RATE = 8 * NS_PER_HOUR, Decimal("0.0001")
+FUNDING_NS = 8 * NS_PER_HOUR
+FUNDING_RATE = Decimal("0.0001")
 VOLUME = 10**9
 _LEAN = REAL_DATA / "lean" / "equity" / "usa"
 
@@ -134,7 +136,8 @@ def coins(rng: Random, days: int) -> Market:
 def coin_with_news(rng: Random, days: int) -> Market:
     """Return four-hour bars of a BTC perpetual in January 2022, the one month with both prices and news."""
     start = midnight(date(2022, 1, 4)) + rng.randrange(29 - days) * NS_PER_DAY
-    end, bars = start + days * NS_PER_DAY, _hours("btc-perp_1m_20211231_20220201.csv", 4, 2022)
+    end = start + days * NS_PER_DAY
+    bars = _hours("btc-perp_1m_20211231_20220201.csv", 4, 2022)
     if IS_REAL:
         with gzip.open(REAL_DATA / "text" / "cryptonews_2021_10_to_2022_04.jsonl.gz") as lines:
             rows = [row for row in map(json.loads, lines) if "Bitcoin" in row["title"].split()]
@@ -161,7 +164,8 @@ def stocks(rng: Random, days: int) -> Market:
 
 @cache
 def _hours(file: str, hours: int, year: int) -> list[Bar]:
-    step, first = hours * NS_PER_HOUR, midnight(date(year, 1, 1))
+    step = hours * NS_PER_HOUR
+    first = midnight(date(year, 1, 1))
     if not IS_REAL:
         starts = range(first, first + 365 * NS_PER_DAY, step)
         return [Bar(at, at + step, at, at + step, *x) for at, x in zip(starts, _walk(file), strict=False)]
@@ -216,7 +220,8 @@ def _actions(name: str) -> Iterator[StockSplit | BrokerDividend]:
 
 
 def _walk(seed: str) -> Iterator[tuple[float, float, float, float]]:
-    rng, price = Random(seed), 500.0
+    rng = Random(seed)
+    price = 500.0
     while True:
         steps = [price := round(price * rng.lognormvariate(0, 0.004), 2) for _ in range(6)]
         yield steps[0], max(steps), min(steps), steps[-1]

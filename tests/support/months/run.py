@@ -37,7 +37,8 @@ from tests.support.months.world import World
 DAYS = 28
 BOOKS = ("stocks", "perpetuals", "news", "stocks", "news")
 """Seeds take turns. A month of perpetuals has more bars and fills than the other four together."""
-BUSY_S, RECOVERY_S = 1, 10
+BUSY_S = 1
+RECOVERY_S = 10
 """Seconds without a jump after an order or a question, and after trouble."""
 AFTER_TROUBLE_S = (0, 20, 35, 50, 66, 130, 310, 340)
 SETTLED_NS = 6 * NS_PER_MIN
@@ -60,7 +61,9 @@ class Month:
     """A seed decides the book, unless that is named, the period and the trouble. All files go into `folder`."""
 
     def __init__(self, seed: int, folder: Path, days: int = DAYS, book: str = "", *, is_calm: bool = False) -> None:
-        self.seed, self.folder, self.book = seed, folder, book or BOOKS[seed % len(BOOKS)]
+        self.seed = seed
+        self.folder = folder
+        self.book = book or BOOKS[seed % len(BOOKS)]
         self._rng = rng = random.Random(seed)
         self.market = market = CASES[self.book].market(rng, days)
         self.troubles = [] if is_calm else sorted(draw(rng, market))
@@ -72,7 +75,8 @@ class Month:
         self._store = SqliteStore(folder / "paper" / NAME)
         self._stopping: threading.Event | None = None
         """The signal of the process that runs."""
-        self._busy_until, self._was_suspended = 0, False
+        self._busy_until = 0
+        self._was_suspended = False
         keys = {"KEY": self.world.dialect.key, "SECRET": self.world.dialect.secret}
         self.environment = {
             **{f"QUORUM_VENUE_{venue}_{name}": keys[name] for venue in ("ALPACA", "BINANCEUSDM") for name in keys},
@@ -84,7 +88,9 @@ class Month:
 
     def run(self) -> None:
         """Trade the month. Raises whatever ends the process, or crashes one of its parts."""
-        case, machine, agenda = CASES[self.book], self.machine, defaultdict(list)
+        case = CASES[self.book]
+        machine = self.machine
+        agenda = defaultdict(list)
         (self.folder / "rule.py").write_text(case.code)
         for name, content in (("book", case.settings), ("alerts", ALERTS), ("feeds", {"feeds": FEEDS})):
             (self.folder / f"{name}.yaml").write_text(json.dumps(content))
@@ -127,7 +133,12 @@ class Month:
         """Yield the times at which the process runs, even if nothing has happened."""
         for before, bar in pairwise([self.market.grid[0], *self.market.grid]):
             is_troubled = any(x.instrument and x.start <= bar.end and before.end <= x.end for x in self.troubles)
-            after_s = (2, 10, 32, 46, 61, 125) if is_troubled else (2, 46) if self.market.has_stocks else (2,)
+            if is_troubled:
+                after_s = [2, 10, 32, 46, 61, 125]
+            elif self.market.has_stocks:
+                after_s = [2, 46]
+            else:
+                after_s = [2]
             yield from (bar.end + each * NS_PER_S for each in after_s)
             yield from (at for at, _ in bar.path()[1:3] if self._rng.random() < GLANCES)
             if self.market.has_stocks:
@@ -142,7 +153,8 @@ class Month:
             yield from (trouble.end + each * NS_PER_S for each in AFTER_TROUBLE_S)
 
     def _step(self, at: int, actions: Sequence[Callable[[], object]]) -> None:
-        machine, world = self.machine, self.world
+        machine = self.machine
+        world = self.world
         machine.move(at, is_running=bool(self._stopping) and not self._was_suspended)
         for action in actions:
             action()
@@ -169,7 +181,8 @@ class Month:
             self._stay(RECOVERY_S)
 
     def _live(self) -> None:
-        app, folder = typer.Typer(), self.folder
+        app = typer.Typer()
+        folder = self.folder
         app.command()(live)
         options = ["--yes", "--confirm", NAME, "--key-cannot-withdraw", "--venue-url", URL]
         files = [f"--{name}={folder / name}.yaml" for name in ("alerts", *["feeds"] * bool(self.market.headlines))]
@@ -183,7 +196,8 @@ class Month:
         self._busy_until = max(self._busy_until, self.machine.now + seconds * NS_PER_S)
 
     def _answer(self, request: HttpRequest) -> HttpResponse:
-        response, now = self.world.answer(request), self.machine.now
+        response = self.world.answer(request)
+        now = self.machine.now
         if request.method != "GET" and "order" in request.path.lower() and response.status < 400:
             self._stay(BUSY_S)
             if 0 < self._fatal_order <= len(self.world.engine.orders):
@@ -211,5 +225,6 @@ class Month:
         engine = self.world.engine
         equity = sum([*engine.account.balances.values(), *map(engine.unrealized, engine.markets)])
         for name in self.market.bars:
-            held, weight = float(engine.position(name)), float(engine.position(name) * engine.quotes[name].bid / equity)
+            held = float(engine.position(name))
+            weight = float(engine.position(name) * engine.quotes[name].bid / equity)
             self.samples[name].append(Sample(self.machine.now, held, weight, [*map(float, self.world.stops(name))]))

@@ -28,7 +28,8 @@ Answer = Callable[[HttpRequest], HttpResponse]
 class _Reply:
     """A response, as much of it as our code and ccxt read from `requests`."""
 
-    reason, is_redirect = "", False
+    reason = ""
+    is_redirect = False
 
     def __init__(self, response: HttpResponse) -> None:
         self.status = self.status_code = response.status
@@ -49,8 +50,11 @@ class _AsyncReply:
     """The same for `aiohttp`."""
 
     def __init__(self, reply: _Reply) -> None:
-        self._reply, self.content = reply, self
-        self.status, self.reason, self.headers = reply.status, reply.reason, reply.headers
+        self._reply = reply
+        self.content = self
+        self.status = reply.status
+        self.reason = reply.reason
+        self.headers = reply.headers
 
     async def text(self, **_: object) -> str:
         return self._reply.text
@@ -63,7 +67,9 @@ class _Session:
     """An `aiohttp.ClientSession`."""
 
     def __init__(self, send: Callable[..., _Reply], latency_s: Callable[[], int], **_: object) -> None:
-        self._send, self._latency_s, self.headers = send, latency_s, dict[str, str]()
+        self._send = send
+        self._latency_s = latency_s
+        self.headers = dict[str, str]()
 
     async def __aenter__(self) -> Self:
         return self
@@ -79,7 +85,8 @@ class _Session:
     def detach(self) -> None:
         pass
 
-    get, close = partialmethod(request, "GET"), __aexit__
+    get = partialmethod(request, "GET")
+    close = __aexit__
 
 
 def _network(machine: Machine, answer: Answer, latency_s: Callable[[], int]) -> dict[str, object]:
@@ -87,7 +94,8 @@ def _network(machine: Machine, answer: Answer, latency_s: Callable[[], int]) -> 
 
     def send(method: str, url: str, data: bytes = b"", headers: Mapping[str, str] | None = None, **_: object) -> _Reply:
         machine.require_alive()
-        address, named = urlsplit(url), {name.lower(): value for name, value in (headers or {}).items()}
+        address = urlsplit(url)
+        named = {name.lower(): value for name, value in (headers or {}).items()}
         response = answer(HttpRequest(method, address.path, address.query, named, (data or b"").decode()))
         machine.require_alive()
         return _Reply(response)

@@ -40,7 +40,8 @@ def draw(rng: Random, market: Market) -> Iterator[Trouble]:
     """Yield trouble, which may overlap. Half of the outages begin or end right at a candle's end or an open."""
     bars = market.grid[2:-2]
     for kind in get_args(Kind) * max(1, (market.end - market.start) // NS_PER_DAY // EVERY_DAYS):
-        bar, length = rng.choice(bars), max(5, int(LONGEST_S[kind] * rng.random() ** 3)) * NS_PER_S
+        bar = rng.choice(bars)
+        length = max(5, int(LONGEST_S[kind] * rng.random() ** 3)) * NS_PER_S
         if kind.endswith("candle"):
             yield Trouble(bar.end, bar.end + length, kind, rng.choice(list(market.bars)))
             continue

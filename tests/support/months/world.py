@@ -28,10 +28,13 @@ LISTED_NS = 9 * NS_PER_HOUR
 
 class World:
     def __init__(self, market: Market, troubles: Sequence[Trouble], clock: Callable[[], int]) -> None:
-        self._market, self._troubles, self._clock = market, troubles, clock
+        self._market = market
+        self._troubles = troubles
+        self._clock = clock
         self.engine = _broker(market, clock) if market.has_stocks else _exchange(market, clock)
         self.dialect = (Alpaca if market.has_stocks else BinanceFutures)(self.engine, Faults(self.engine))
-        self._true_candles, vars(self.dialect)["bars_of"] = self.dialect.bars_of, self._candles
+        self._true_candles = self.dialect.bars_of
+        vars(self.dialect)["bars_of"] = self._candles
         self.alerts: list[tuple[int, dict[str, Any]]] = []
 
     def during(self, *kinds: Kind) -> Trouble | None:
@@ -54,7 +57,8 @@ class World:
 
     def move(self, name: str, price: float, *, is_gap: bool) -> None:
         """Trade at a price, without a spread. Unless it is a gap, also trade at the stops on the way."""
-        engine, new = self.engine, Decimal(str(price))
+        engine = self.engine
+        new = Decimal(str(price))
         for stop in () if is_gap else self.stops(name):
             if min(engine.quotes[name].bid, new) < stop < max(engine.quotes[name].bid, new):
                 engine.set_price(name, stop)
@@ -65,7 +69,8 @@ class World:
         return [each.trigger_price for each in resting if each.instrument == name and each.trigger_price]
 
     def _candles(self, name: str, length_s: int, since_s: int) -> list[TapeCandle]:
-        now, listed = self._clock(), self._true_candles(name, length_s, since_s)
+        now = self._clock()
+        listed = self._true_candles(name, length_s, since_s)
         for trouble in (each for each in self._troubles if each.instrument == name and each.start <= now):
             start_s = trouble.start // NS_PER_S - length_s
             if trouble.kind == "missing candle":

@@ -10,7 +10,8 @@ from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_text
 
-STOCK, OTHER = "ACME/USD@us", "ELSE/USD@us"
+STOCK = "ACME/USD@us"
+OTHER = "ELSE/USD@us"
 DAYS = dates("2024-04-01", 120, weekdays=True)
 
 

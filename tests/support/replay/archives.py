@@ -17,7 +17,8 @@ from quorum.schemas.book.book import Book, Instrument, TextSettings
 
 DAY = 1_500_000_000_000_000_000 // (1440 * NS_PER_MIN) * (1440 * NS_PER_MIN)
 """2017-07-14, midnight UTC."""
-BTC, ETH = "BTC/USD@test", "ETH/USD@test"
+BTC = "BTC/USD@test"
+ETH = "ETH/USD@test"
 Row = tuple[Any, ...]
 
 

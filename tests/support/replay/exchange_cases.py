@@ -116,7 +116,8 @@ def _protected(rng: Random, name: str) -> list[OrderRequested]:
         for _ in range(2)
     )
     limit, trigger = (rng.choice([None, None, f"{rng.randint(190, 210) / 2}"]) for _ in range(2))
-    quantity, where = rng.choice(["0.5", "1", "4"]), rng.choice(IDS)
+    quantity = rng.choice(["0.5", "1", "4"])
+    where = rng.choice(IDS)
     entry = order(
         name, side, quantity, limit=limit, stop=trigger, most=rng.choice([None, "120", "410"]), instrument=where
     )

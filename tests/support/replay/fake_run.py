@@ -57,12 +57,15 @@ class FakeRun:
     """Collects events, then writes them as a run's folder."""
 
     def __init__(self, root: Path, book: Book) -> None:
-        self.root, self.book = root, book
+        self.root = root
+        self.book = book
         self.logs: dict[str, list[bytes]] = {name: [] for name in (JOURNAL, *DERIVED_TOPICS)}
         self.prices: list[tuple[str, int, float]] = []
         self.held = {i.id: (Decimal(0), Decimal(0)) for i in book.instruments}
         self.last = {i.id: 0.0 for i in book.instruments}
-        self.cash, self.realised, self.fees = book.cash, Decimal(0), Decimal(0)
+        self.cash = book.cash
+        self.realised = Decimal(0)
+        self.fees = Decimal(0)
         self.made = 0
         self.add(ClockTicked, START)
 
@@ -200,7 +203,12 @@ class FakeRun:
     ) -> OrderRequested:
         """Propose, approve and request an order."""
         price = self.last[instrument]
-        target = "flat" if role == "exit" else "long" if side == "buy" else "short"
+        if role == "exit":
+            target = "flat"
+        elif side == "buy":
+            target = "long"
+        else:
+            target = "short"
         proposal = self.add(
             TradeProposed,
             at,

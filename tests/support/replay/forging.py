@@ -10,7 +10,8 @@ from quorum.storage.log import SUMS, FileLog, log_sha256_of, sums_text
 
 def seal(run: Path) -> None:
     """Rewrite `SHA256SUMS`, and its digest in `summary.json` if that file exists."""
-    log, known = run / "log", log_sha256_of(run)
+    log = run / "log"
+    known = log_sha256_of(run)
     sums = {topic: sha256((log / f"{topic}.jsonl").read_bytes()).hexdigest() for topic in FileLog.topics}
     (log / SUMS).write_text(sums_text(sums))
     summary = run / "summary.json"

@@ -101,7 +101,9 @@ class Market:
             cut = slice(lo, lo + batch_rows)
             ids = IDS[: int(self.instrument.max()) + 1]
             times = at[cut]
-            kind, instrument, number = self.kind[cut], self.instrument[cut], self.number[cut]
+            kind = self.kind[cut]
+            instrument = self.instrument[cut]
+            number = self.number[cut]
             yield Frame(ids, kind, instrument, number, times, times, self.values[cut])
 
 
@@ -112,7 +114,8 @@ def _bars(rng: np.random.Generator, minutes: int, price: float) -> Floats:
     opens = np.append(price, closes[:-1])
     wick = np.round(np.abs(rng.normal(0, 0.0005, (2, minutes))) * price, 2)
     bars = np.zeros((minutes, 6))
-    bars[:, 0], bars[:, 3] = opens, closes
+    bars[:, 0] = opens
+    bars[:, 3] = closes
     bars[:, 1] = np.maximum(opens, closes) + wick[0]
     bars[:, 2] = np.minimum(opens, closes) - wick[1]
     bars[:, 4] = np.round(rng.uniform(0.5, 20, minutes), 3)

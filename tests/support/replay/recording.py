@@ -52,12 +52,14 @@ def replayed(
 ) -> ReplayResult:
     """Replay frames of `rows` with a run's verdicts, or the voters'. A new engine takes over after `resume` frames."""
     gateway = ReplayGateway(book, RecordedVerdicts.load(run) if run else RecordedVerdicts(), offline_voters(book))
-    log, frames = log or MemoryLog(), list(market.frames(rows))
+    log = log or MemoryLog()
+    frames = list(market.frames(rows))
     engine, successor = (Backtest(book, Data(()), gateway, sink=log) for _ in range(2))
     running = engine.run(frames, market.inputs)
     if 0 < resume <= len(frames):
         list(islice(running, resume))
-        saved, engine = engine.checkpoint(), successor
+        saved = engine.checkpoint()
+        engine = successor
         engine.restore(saved)
         assert engine.checkpoint() == saved
         running = engine.run(frames[resume:], market.inputs[engine.inputs_pulled :])
@@ -87,13 +89,20 @@ def with_gaps(market: Market, seed: int) -> Market:
 
 def of_kind(market: Market, kind: int) -> Market:
     """Convert a market's bars to trades or quotes."""
-    closes, n = market.values[:, 3], len(market.number)
+    closes = market.values[:, 3]
+    n = len(market.number)
     values: Floats = np.zeros((n, 6))
     if kind == BAR:
         return market
     if kind == TRADE:
-        values[:, 0], values[:, 1], values[:, 2] = closes, 1.0, 1.0
+        values[:, 0] = closes
+        values[:, 1] = 1.0
+        values[:, 2] = 1.0
     if kind == QUOTE:
-        values[:, 0], values[:, 1], values[:, 2], values[:, 3] = closes * 0.9999, closes * 1.0001, 2.0, 2.0
-    market.kind, market.values = np.full(n, kind), values
+        values[:, 0] = closes * 0.9999
+        values[:, 1] = closes * 1.0001
+        values[:, 2] = 2.0
+        values[:, 3] = 2.0
+    market.kind = np.full(n, kind)
+    market.values = values
     return market

@@ -204,12 +204,14 @@ def drive(
     events: list[Event] = []
     done = 0
     for frame in frames:
-        lo, n = 0, len(frame)
+        lo = 0
+        n = len(frame)
         if not done:
             events += [e for c in commands.get(0, ()) for e in send(exchange, c, int(frame.observed_at[0]))]
         while lo < n:
             events += settle(exchange, int(frame.observed_at[lo]))
-            stop, end = lo, lo + 1
+            stop = lo
+            end = lo + 1
             if spans:
                 to_command = min((k for k in commands if k > done), default=done + n) - done
                 end = min(n, lo + to_command, int(np.searchsorted(frame.observed_at, exchange.due)))

@@ -11,7 +11,8 @@ from quorum.market.frame import Floats
 from quorum.reports.luck.sharpe import ReturnStatistics, probabilistic_sharpe
 from quorum.reports.luck.significance import LEVEL, edges_of, judge
 
-YEAR, TRIALS = 365, 50
+YEAR = 365
+TRIALS = 50
 
 
 class World(NamedTuple):
@@ -42,7 +43,8 @@ def planted(world: World, strength: float, days: int, seed: int) -> tuple[Floats
     random = np.random.default_rng(seed)
     volatility = 0.02 * np.exp(0.3 * _persistent(random.standard_normal(days), 0.95))
     market = volatility * random.standard_t(4, days) / sqrt(2) + world.is_bull * 0.0023
-    common, own = random.standard_normal((days, 1)), random.standard_normal((days, TRIALS))
+    common = random.standard_normal((days, 1))
+    own = random.standard_normal((days, TRIALS))
     signals = _persistent(sqrt(world.correlation) * common + sqrt(1 - world.correlation) * own, 0.9)
     returns = 0.2 * np.where(signals > 0, 1, 0 if world.is_bull else -1) * market[:, None]
     returns[:, 0] += strength / sqrt(YEAR) * edges_of(returns[:, :1], market).std()

@@ -15,7 +15,8 @@ from quorum.reports.luck.significance import LEVEL
 from quorum.reports.measures.sweep_outcomes import VoteDay
 from quorum.research.arena import significance
 
-ENTRANTS, SAMPLES = 5, 3
+ENTRANTS = 5
+SAMPLES = 3
 VOTER = """\
 import random
 RISES = {rises}
@@ -34,10 +35,8 @@ def closes_of(folder: Path, column: str = "close") -> tuple[list[str], list[int]
     """Return StockBench's symbols, its days since 1970 from the one before its first, and the closes by both."""
     rows = pq.read_table(folder / "prices.parquet").to_pylist()
     closes = {(row["symbol"], str(row["date"])[:10]): row[column] for row in rows}
-    symbols, days = (
-        sorted({name for name, _ in closes}),
-        sorted({at for _, at in closes if "2025-02-28" <= at < "2025-07"}),
-    )
+    symbols = sorted({name for name, _ in closes})
+    days = sorted({at for _, at in closes if "2025-02-28" <= at < "2025-07"})
     table = np.array([[closes[name, at] for name in symbols] for at in days])
     return symbols, np.array(days, "datetime64[D]").astype(int).tolist(), table
 
@@ -65,7 +64,8 @@ def scored(stakes: Floats, moves: Floats) -> dict[str, Floats]:
 def planted(moves: Floats, random: np.random.Generator) -> Iterator[tuple[str, Floats, Floats]]:
     """Yield each kind of voter with its stakes, by entrant, sample, day and instrument, and with their market."""
     shape = (ENTRANTS, SAMPLES, *moves.shape)
-    coins, days = random.choice((-1.0, 1.0), shape), np.arange(len(moves))
+    coins = random.choice((-1.0, 1.0), shape)
+    days = np.arange(len(moves))
     yield "coin", coins, moves
     yield "one coin for all stocks and samples", np.broadcast_to(coins[:, :1, :, :1], shape), moves
     yield "the same, kept for ten days", np.broadcast_to(coins[:, :1, days // 10, :1], shape), moves
@@ -82,7 +82,8 @@ def rates(moves: Floats, seeds: int) -> dict[tuple[str, str], float]:
     counts = Counter[tuple[str, str]]()
     for seed in range(seeds):
         for kind, stakes, market in planted(moves, np.random.default_rng(seed)):
-            votes, returns = [scored(each, market) for each in stakes], (stakes * market).mean(axis=3)
+            votes = [scored(each, market) for each in stakes]
+            returns = (stakes * market).mean(axis=3)
             passed = [(significance.votes_p_value(each, ENTRANTS) or 0.0) <= LEVEL for each in votes]
             counts[kind, "the first predicts"] += passed[0]
             counts[kind, "any predicts"] += any(passed)

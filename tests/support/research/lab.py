@@ -38,8 +38,11 @@ class Lab:
     """A folder with a market and a book, and a pool that runs in this process."""
 
     def __init__(self, root: Path) -> None:
-        self.root, self.out, self.matrix = root, root / "out", root / "matrix.yaml"
-        self.order, self.replayed = 1, 0
+        self.root = root
+        self.out = root / "out"
+        self.matrix = root / "matrix.yaml"
+        self.order = 1
+        self.replayed = 0
         self.write_market()
         self.write_book()
 

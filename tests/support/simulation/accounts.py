@@ -52,7 +52,8 @@ class Accounts:
         self.cost = dict.fromkeys(self.units, ZERO)
         """Average cost of the open quantity; negative for a short position."""
         self.price: dict[str, Decimal] = {}
-        self._bar_ns, self._bar_ends = book.features.bar_s * NS_PER_S, dict[str, tuple[int, int]]()
+        self._bar_ns = book.features.bar_s * NS_PER_S
+        self._bar_ends = dict[str, tuple[int, int]]()
         self.cash = book.cash
         self.realised = self.fees = ZERO
         is_mixed = "EUR/GBP@x" in self.units
@@ -76,7 +77,8 @@ class Accounts:
         """
         if event.key in PAIRS:
             self._recent[event.key] = [price_of(event) or ZERO, *self._recent.get(event.key, [])[:15]]
-        at, length = event.occurred_at, self._bar_ns
+        at = event.occurred_at
+        length = self._bar_ns
         complete, forming = self._bar_ends.get(event.key, (0, 0))
         if isinstance(event, BarClosed) and event.interval_ns == length:
             if forming and at <= complete:
@@ -118,9 +120,11 @@ class Accounts:
         owned = {each: self.cost[each] for each in self._stocks if self.quantity[each] > 0}
         kept = -sum(cost for each, cost in self.cost.items() if self.currency[each] == currency and each not in owned)
         dollars = (self.foreign[currency] - kept) * rate
-        self.cash, self.foreign[currency] = self.cash + dollars, Decimal(kept)
+        self.cash = self.cash + dollars
+        self.foreign[currency] = Decimal(kept)
         self.converted += abs(dollars) + 100
-        (before, then), cost = self._bought.get(name, (ZERO, ZERO)), owned.get(name, ZERO)
+        before, then = self._bought.get(name, (ZERO, ZERO))
+        cost = owned.get(name, ZERO)
         self._bought[name] = cost, (before * then + (cost - before) * rate) / cost if cost > before else then
         return max(before - cost, ZERO) * (rate - then)
 
@@ -146,7 +150,8 @@ class Accounts:
         self, instrument: str, signed: Decimal, price: Decimal, fee: Decimal = ZERO, rate: Decimal | None = None
     ) -> Decimal:
         """Apply a fill or an adjustment and return its realised PnL before the fee."""
-        held, cost = self.quantity[instrument], self.cost[instrument]
+        held = self.quantity[instrument]
+        cost = self.cost[instrument]
         worth = signed * price * self.units[instrument]
         realised = ZERO
         if held * signed < 0:

@@ -25,18 +25,19 @@ KINDS: tuple[ActionKind, ...] = ("split", "dividend", "delisting", "bankruptcy")
 
 def with_actions(scenario: Scenario) -> Scenario:
     """Return a scenario with actions between two prices, whatever is under way. Prices go on after a delisting."""
-    random, old = Random(f"{scenario.seed}/actions"), scenario.frame
-    frame, actions = Frame(old.instruments, *old.columns[:-1], old.values.copy()), dict[str, CorporateActionTaken]()
+    random = Random(f"{scenario.seed}/actions")
+    old = scenario.frame
+    frame = Frame(old.instruments, *old.columns[:-1], old.values.copy())
+    actions = dict[str, CorporateActionTaken]()
     for k, instrument in enumerate(() if scenario.book.execution.route else scenario.book.instruments):
         if instrument.id not in NAMES:  # a pair of currencies
             continue
-        rows, walk = (
-            np.flatnonzero(frame.instrument == k),
-            Walk(random, 1.0, float(instrument.tick_size or FINEST_TICK)),
-        )
+        rows = np.flatnonzero(frame.instrument == k)
+        walk = Walk(random, 1.0, float(instrument.tick_size or FINEST_TICK))
         gaps = rows[:-1][frame.observed_at[rows[:-1]] < frame.occurred_at[rows[1:]]].tolist()
         for row in sorted(random.sample(gaps, min(4, len(gaps)))):
-            at, kind = frame.observed_at.item(row), random.choices(KINDS, (5, 5, 1, 1))[0]
+            at = frame.observed_at.item(row)
+            kind = random.choices(KINDS, (5, 5, 1, 1))[0]
             if (name := f"{instrument.id}/{kind}/{at // NS_PER_DAY}") in actions:
                 continue
             factor = 1 / random.choice(RATIOS) if kind == "split" else random.choice((0.999, 0.9, 0.5))
@@ -57,7 +58,8 @@ class Action:
     """One action, worked out from the input alone."""
 
     def __init__(self, event: CorporateActionTaken, instrument: Instrument) -> None:
-        self._event, self._instrument = event, instrument
+        self._event = event
+        self._instrument = instrument
         self._new, self._old = (
             Fraction(event.per_share if event.action == "split" else 1).limit_denominator(1000).as_integer_ratio()
         )
@@ -75,15 +77,18 @@ class Action:
 
     def book(self, accounts: Accounts) -> Decimal:
         """Change the accounts, and return the realized PnL. Only a delisting may change equity."""
-        name, kind, value = self._event.key, self._event.action, Decimal(repr(self._event.per_share))
-        held, price, cost = accounts.quantity[name], accounts.price[name], accounts.cost[name]
-        shares, kept = (
-            held * self._new / self._old,
-            self.lots(held, ROUND_DOWN) if kind in ("split", "dividend") else ZERO,
-        )
+        name = self._event.key
+        kind = self._event.action
+        value = Decimal(repr(self._event.per_share))
+        held = accounts.quantity[name]
+        price = accounts.price[name]
+        cost = accounts.cost[name]
+        shares = held * self._new / self._old
+        kept = self.lots(held, ROUND_DOWN) if kind in ("split", "dividend") else ZERO
         price = {"split": self.price(price), "dividend": price - value, "delisting": value or price}.get(kind, ZERO)
         cash = round((held * value if kind == "dividend" else (shares - kept) * price) * accounts.units[name], 10)
-        accounts.quantity[name], accounts.cost[name] = kept, cost * kept / shares if kept else ZERO
+        accounts.quantity[name] = kept
+        accounts.cost[name] = cost * kept / shares if kept else ZERO
         accounts.price[name] = Decimal(repr(float(price))) or accounts.price[name]
         return (
             accounts._book(name, -cash, cash - cost + accounts.cost[name], ZERO, accounts.rate(name)) if held else ZERO

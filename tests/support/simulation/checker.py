@@ -271,7 +271,8 @@ class Checker:
                 and halt.what in what
                 and (halt.what in ("pause", "kill switch") or halt.key == event.key)
             ):
-                halt.end_at, halt.end_seq = event.observed_at, event.seq
+                halt.end_at = event.observed_at
+                halt.end_seq = event.seq
 
     def _on_rules(self, event: RulesChanged) -> None:
         changes = {name: Decimal(repr(value)) for name, value in event.changes.items()}
@@ -306,9 +307,11 @@ class Checker:
         self._check_consent(approval)
 
     def _check_consent(self, approval: TradeApproved) -> None:
-        name, most = approval.instrument, self.limits["confirm_above_notional"]
+        name = approval.instrument
+        most = self.limits["confirm_above_notional"]
         notional = approval.quantity * approval.price * self.accounts.units[name] * self.accounts.rate(name)
-        request, consent = self._requests.get(approval.request), self._confirmed.pop(approval.proposal, None)
+        request = self._requests.get(approval.request)
+        consent = self._confirmed.pop(approval.proposal, None)
         is_needed = (most is not None and notional > most * SLACK) or (request and request.needs_confirmation)
         is_given = consent and consent.side == approval.side and approval.quantity <= consent.quantity
         if not is_given and (is_needed or any(key in (name, self.book.name) for _, key in self.asking)):
@@ -322,7 +325,8 @@ class Checker:
             order.widest = min(level, order.widest or level)
 
     def _on_order(self, request: OrderRequested) -> None:
-        decision, name = self.decisions.get(request.approval), request.instrument
+        decision = self.decisions.get(request.approval)
+        name = request.instrument
         others = self._orders_on(name)
         exits = [order for order in others if order.request.role == "exit" and order.left]
         order = Order(request, decision, self.accounts.quantity[name], request.observed_at + self.latency_ns, exits)
@@ -340,7 +344,8 @@ class Checker:
             self._report("may open", request, name, f"this {request.role} is not reduce-only")
 
     def _check_entry(self, order: Order, decision: Decision, siblings: list[Order]) -> None:
-        request, name = order.request, order.request.instrument
+        request = order.request
+        name = order.request.instrument
         asked = sum((o.filled + o.left for o in siblings if o.request.approval == request.approval), request.quantity)
         if asked > decision.approval.quantity or request.side != decision.approval.side:
             approved = f"{decision.approval.side} {decision.approval.quantity}"
@@ -393,7 +398,8 @@ class Checker:
 
     def _check_opening(self, order: Order, fill: OrderFilled, before: Decimal, after: Decimal) -> None:
         """Check a fill that opens or increases a position against all of its limits."""
-        name, request = order.request.instrument, order.request
+        name = order.request.instrument
+        request = order.request
         if request.reduce_only:
             self._report("reduce-only", fill, name, f"a reduce-only {request.role} took {before} to {after}")
             return
@@ -414,7 +420,8 @@ class Checker:
             text = f"worth {worth:.2f}, {worth / decision.equity:.1%} of equity; the limit is {most:.2f}"
             self._report("position limit", fill, name, text)
         # Prices move, so the sum must have fitted when this order was sized, or when a later one was.
-        self._sized_by[name], units = decision, abs(self.accounts.quantity[name]) * self.accounts.units[name]
+        self._sized_by[name] = decision
+        units = abs(self.accounts.quantity[name]) * self.accounts.units[name]
         held = [each for other, each in self._sized_by.items() if self.accounts.quantity[other]]
         later = [latest, *(each for each in held if each.approval.seq > decision.approval.seq)]
         views = [(decision, decision.approval.price), *((each, each.prices[name]) for each in later)]
@@ -442,7 +449,8 @@ class Checker:
 
     def _check_halts(self, order: Order, fill: OrderFilled) -> None:
         """Report an opening fill after a halt, a cancel or a fill of the order's own stop took effect."""
-        name, request = order.request.instrument, order.request
+        name = order.request.instrument
+        request = order.request
         over = fill.occurred_at - self.latency_ns
         for halt in self.halts:
             open_then = halt.end_seq is None or request.seq < halt.end_seq
@@ -463,7 +471,8 @@ class Checker:
         self._realised = self.accounts.fund(paid)
 
     def _on_action(self, event: CorporateActionTaken) -> None:
-        name, instrument = event.key, next(each for each in self.book.instruments if each.id == event.key)
+        name = event.key
+        instrument = next(each for each in self.book.instruments if each.id == event.key)
         if name in self._delisted:
             return
         if name not in self.accounts.price:  # so nothing is held or ordered
@@ -471,8 +480,11 @@ class Checker:
             assert not self._orders_on(name)
             self._delisted |= set() if event.action in ("split", "dividend") else {name}
             return
-        action, before, orders = Action(event, instrument), self.accounts.price[name], self._orders_on(name)
-        self._realised, self._fills = action.book(self.accounts), self._fills + 1
+        action = Action(event, instrument)
+        before = self.accounts.price[name]
+        orders = self._orders_on(name)
+        self._realised = action.book(self.accounts)
+        self._fills = self._fills + 1
         self._intents.rescale(name, float(self.accounts.price[name] / before))
         if event.action == "dividend":
             return
@@ -495,7 +507,8 @@ class Checker:
         self._realised = self.accounts.trade(event.key, event.quantity, event.price)
 
     def _on_position(self, change: PositionChanged) -> None:
-        accounts, name = self.accounts, change.instrument
+        accounts = self.accounts
+        name = change.instrument
         held = accounts.quantity[name]
         average = accounts.cost[name] / held / accounts.units[name] if held else ZERO
         self._compare(change, name, "quantity", change.quantity, held)

@@ -100,14 +100,16 @@ def _pay(random: Random, book: Settings, _: Sequence[Instrument]) -> None:
 
 
 def _step(random: Random, book: Settings, _: Sequence[Instrument]) -> None:
-    instrument, name = random.choice(book["instruments"]), random.choice(("lot_size", "tick_size", "multiplier"))
+    instrument = random.choice(book["instruments"])
+    name = random.choice(("lot_size", "tick_size", "multiplier"))
     value = Decimal(instrument[name]) * random.choice(FACTORS)
     if name != "multiplier" or 1 <= value <= 50:
         instrument[name] = str(value)
 
 
 def _mark(random: Random, book: Settings, _: Sequence[Instrument]) -> None:
-    instrument, name = random.choice(book["instruments"]), random.choice(("closing", "closing", "shortable"))
+    instrument = random.choice(book["instruments"])
+    name = random.choice(("closing", "closing", "shortable"))
     instrument[name] = not instrument[name]
 
 

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 def mismanaged(event: Event, checker: Checker) -> Iterator[str]:
     """Yield what is wrong with an event that the checker has just processed."""
     if isinstance(event, OrderRequested) and event.replaces:
-        old, entry = checker.orders[event.replaces], checker.orders[event.protects]
+        old = checker.orders[event.replaces]
+        entry = checker.orders[event.protects]
         level = old.trigger(entry, next(each for each in checker.book.instruments if each.id == event.key))
         new = (event.trigger_price or level) * entry.sign
         is_looser = new < level * entry.sign
@@ -61,7 +62,8 @@ def _of_stop_pct(entry: TradeApproved, checker: Checker) -> Iterator[str]:
 
 
 def _of_add(event: TradeApproved, held: Decimal, checker: Checker) -> Iterator[str]:
-    book, orders = checker.book, [each for each in checker.orders.values() if each.request.key == event.key]
+    book = checker.book
+    orders = [each for each in checker.orders.values() if each.request.key == event.key]
     entries = [each for each in orders if (each.request.role, each.request.side) == ("entry", event.side)]
     stops = [each for each in orders if each.request.role == "stop" and each.left and each.cancel_at is None]
     held += sum(each.left for each in entries)

@@ -48,7 +48,8 @@ class Freshness:
         return trading_time(book, self._priced_at[instrument], now) / NS_PER_S
 
     def _check_entry(self, entry: OrderRequested, checker: Checker) -> None:
-        name, now = entry.instrument, entry.observed_at
+        name = entry.instrument
+        now = entry.observed_at
         if now < self.old_until:
             behind_s = (self.old_until - now) / NS_PER_S
             self._report("entry on a backlog", entry, name, f"decided {behind_s:g} s before the book had caught up")

@@ -117,7 +117,9 @@ class Observer:
 
 def logged(scenario: Scenario, gateway: Gateway, frame_rows: int = 100_000) -> list[Event]:
     """Replay a scenario, and return the events in the order in which they were logged."""
-    observer, desk, frame = Observer(scenario.seed), started(scenario.book), scenario.frame
+    observer = Observer(scenario.seed)
+    desk = started(scenario.book)
+    frame = scenario.frame
     engine = observer.engine = Engine(desk, CodeHost(desk), SimulatedExchange(desk.book), gateway, observer)
     inputs = sorted(scenario.inputs, key=lambda each: each.observed_at)
     for _ in engine.run((frame.cut(lo, lo + frame_rows) for lo in range(0, len(frame), frame_rows)), inputs):
@@ -127,11 +129,13 @@ def logged(scenario: Scenario, gateway: Gateway, frame_rows: int = 100_000) -> l
 
 def with_restarts(finished: Run, every: int) -> list[Event]:
     """Return the log that a run's journal alone gives, on a desk that restarts after every so many entries."""
-    desk, log = started(finished.scenario.book), list[Event]()
+    desk = started(finished.scenario.book)
+    log = list[Event]()
     for entry in (event for event in finished.events if type(event) in INPUTS):
         log += [entry, *step(desk, entry)]
         if entry.seq % every == 0:
-            saved, desk = desk.snapshot(), started(desk.book)
+            saved = desk.snapshot()
+            desk = started(desk.book)
             desk.restore(saved)
     return log
 

@@ -133,7 +133,9 @@ class Walk:
     """Random walk of one instrument's price, bar by bar."""
 
     def __init__(self, random: Random, price: float, tick: float) -> None:
-        self.random, self.price, self.tick = random, price, tick
+        self.random = random
+        self.price = price
+        self.tick = tick
         self.volatility = random.choice((0.0003, 0.002, 0.01, 0.03))
         self.jumps = random.choice((0.0, 0.005, 0.03))
         self.volume = CASH / price * random.choice((0.001, 0.01, 0.1, 1.0, 1000.0))
@@ -156,7 +158,8 @@ class Walk:
         if random.random() < self.jumps:
             move += random.choice((-1, 1)) * random.choice((0.05, 0.3, 1.5)) * random.random()
         last = first * exp(move)
-        high, low = (max(first, last), min(first, last))
+        high = max(first, last)
+        low = min(first, last)
         wick = self.volatility * random.random()
         if random.random() < self.jumps / 2:  # a flash crash or spike that recovers within the bar
             wick = random.choice((0.1, 0.5, 1.5))
@@ -177,7 +180,8 @@ def _rows(random: Random, index: int, walk: Walk, bars: int, interval_ns: int, l
     ticks_from = random.choice((*[bars] * 8, 0, bars // 2))
     quoted = random.random() < 0.5
     halts = random.choice((0.0, 0.005, 0.02))
-    halted_to, number = 0, 0
+    halted_to = 0
+    number = 0
     for count in range(bars):
         first, high, low, last, volume = walk.next()
         if random.random() < halts:
@@ -348,14 +352,16 @@ def _backlogs(random: Random, last_at: int) -> list[BacklogFound]:
 
 def scenario_of(seed: int) -> Scenario:
     """Return the scenario of a seed."""
-    random, late = Random(seed), Random(f"{seed}/late")
+    random = Random(seed)
+    late = Random(f"{seed}/late")
     interval_ns = NS_PER_DAY if random.random() < 0.15 else NS_PER_MIN
     minutes = interval_ns // NS_PER_MIN
     names = NAMES[: random.choice((1, 1, 2, 4))]
     bars = 300 // len(names)
     late_ns = random.choice((0, 0, 500 * NS_PER_MS, 2 * NS_PER_S))
     last_at = START + bars * interval_ns
-    sections, rows = list[dict[str, Any]](), list[Row]()
+    sections = list[dict[str, Any]]()
+    rows = list[Row]()
     for index, name in enumerate(names):
         section, price = _instrument(random, name)
         sections.append(section)
@@ -367,11 +373,15 @@ def scenario_of(seed: int) -> Scenario:
 
 def with_manual_trades(scenario: Scenario) -> Scenario:
     """Return a scenario in which an operator also requests and withdraws trades, some of them absurd."""
-    random, frame, commands = Random(f"{scenario.seed}/manual"), scenario.frame, list(scenario.inputs)
+    random = Random(f"{scenario.seed}/manual")
+    frame = scenario.frame
+    commands = list(scenario.inputs)
     for number in range(random.choice((5, 20, 60))):
-        row, target = random.randrange(len(frame)), random.choice(("long", "short", "flat"))
+        row = random.randrange(len(frame))
+        target = random.choice(("long", "short", "flat"))
         at = frame.observed_at.item(row) + random.choice((0, 1, 30)) * NS_PER_S
-        price, side = frame.values.item(row, 0), 1 if target == "long" else -1
+        price = frame.values.item(row, 0)
+        side = 1 if target == "long" else -1
         instrument = scenario.book.instruments[frame.instrument.item(row)]
         terms: dict[str, Any] = {"target": target, "needs_confirmation": random.random() < 0.5}
         if target != "flat":
@@ -390,7 +400,8 @@ def with_manual_trades(scenario: Scenario) -> Scenario:
 
 def with_style(scenario: Scenario) -> Scenario:
     """Return a scenario whose entries are limit orders."""
-    random, bar_s = Random(f"{scenario.seed}/style"), scenario.book.features.bar_s
+    random = Random(f"{scenario.seed}/style")
+    bar_s = scenario.book.features.bar_s
     execution = ExecutionSettings(
         style="post_only" if scenario.seed % 5 in (2, 3) else "limit",
         offset_bps=random.choice((0.0, 1.0, 30.0)),
@@ -401,14 +412,19 @@ def with_style(scenario: Scenario) -> Scenario:
 
 def with_routing(scenario: Scenario) -> Scenario:
     """Return a scenario with a second venue for the first symbol, with other prices, lots and fees, and with gaps."""
-    random, book, frame = Random(f"{scenario.seed}/routing"), scenario.book, scenario.frame
-    first, index = book.instruments[0], len(book.instruments)
-    lot, shortable = first.lot_size * random.choice((1, 10)), random.random() < 0.7
+    random = Random(f"{scenario.seed}/routing")
+    book = scenario.book
+    frame = scenario.frame
+    first = book.instruments[0]
+    index = len(book.instruments)
+    lot = first.lot_size * random.choice((1, 10))
+    shortable = random.random() < 0.7
     second = replace(first, id="A/USD@y", lot_size=lot, shortable=shortable)
     rows = rows_of(scenario)
     walk = Walk(random, 1.0, float(first.tick_size or FINEST_TICK))
     for row in [row for row in rows if row.instrument == 0 and random.random() < 0.9]:
-        count, factor = {BAR: 4, QUOTE: 2, TRADE: 1}[row.kind], random.uniform(0.997, 1.003)
+        count = {BAR: 4, QUOTE: 2, TRADE: 1}[row.kind]
+        factor = random.uniform(0.997, 1.003)
         prices = (walk.on_tick(price * factor) for price in row.values[:count])
         rows.append(row._replace(instrument=index, values=(*prices, *row.values[count:])))
     book = replace(
@@ -436,13 +452,15 @@ def random_exits(random: Random, minutes: int = 1) -> ExitSettings:
 
 def with_exits(scenario: Scenario) -> Scenario:
     """Return a scenario whose positions are managed."""
-    seed, book = scenario.seed, scenario.book
+    seed = scenario.seed
+    book = scenario.book
     exits = random_exits(Random(f"{seed}/exits"), book.features.bar_s // 60)
     strategy = replace(book.strategy, stop_atr=book.strategy.stop_atr or (None if exits.stop_pct else 3.0))
     if seed % 11 in (2, 5, 8, 9):
         exits = replace(exits, follow="closes")
     if seed % 7 in (3, 4):
-        exits, strategy = replace(exits, min_resize_pct=10.0), replace(strategy, rule=RESIZING)
+        exits = replace(exits, min_resize_pct=10.0)
+        strategy = replace(strategy, rule=RESIZING)
     return scenario._replace(book=replace(book, exits=exits, strategy=strategy))
 
 

@@ -90,7 +90,8 @@ class Intents:
             self._calls[event.key].followed = False
         elif isinstance(event, ConsensusReached) and event.weights is None:
             call = self._calls[event.instrument]
-            call.vote, call.confidence = SIDES[event.action], event.confidence
+            call.vote = SIDES[event.action]
+            call.confidence = event.confidence
             call.voted_at = event.observed_at
             self._turn(event.observed_at, call)
         elif isinstance(event, TradeProposed):
@@ -165,7 +166,8 @@ class Intents:
             return
         if bar.observed_at <= call.seen_at:  # bars that arrive together are decided together, after the last of them
             return
-        call.free_bars, call.seen_at = call.free_bars + 1, bar.observed_at
+        call.free_bars = call.free_bars + 1
+        call.seen_at = bar.observed_at
         rest = max(1, 60 * NS_PER_MIN // bar.interval_ns) + PATIENCE_BARS
         waits = call.too_small_at and call.bars <= call.too_small_at + rest
         if call.free_bars > PATIENCE_BARS and not waits:
@@ -180,7 +182,9 @@ class Intents:
         """Start a new call if the side has changed; a side that returns after a pause is the same call."""
         side = self._side(now, call)
         if side and side != call.side:
-            call.side, call.answered, call.free_bars = side, call.is_kept_flat, 0
+            call.side = side
+            call.answered = call.is_kept_flat
+            call.free_bars = 0
         return side
 
     def _average(self, close: float, call: Call) -> None:
@@ -191,7 +195,12 @@ class Intents:
         call.slow += slow * (close - call.slow)
         if call.bars >= settings.ema_slow:
             gap = (call.fast - call.slow) / abs(close)
-            call.rule = 0 if abs(gap) < ROUNDING else 1 if gap > 0 else -1
+            if abs(gap) < ROUNDING:
+                call.rule = 0
+            elif gap > 0:
+                call.rule = 1
+            else:
+                call.rule = -1
 
     def _side(self, now: int, call: Call) -> int:
         """Return the side to enter on, according to the table of modes in docs/explanation/voting.md."""

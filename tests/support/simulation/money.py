@@ -21,7 +21,9 @@ from tests.support.simulation.hostile import START, Run, Scenario, Walk, _rows, 
 
 def with_currencies(scenario: Scenario) -> Scenario:
     """Return a scenario with instruments that are converted directly, inversely and through a cross."""
-    random, book, rows = Random(f"{scenario.seed}/currencies"), scenario.book, rows_of(scenario)
+    random = Random(f"{scenario.seed}/currencies")
+    book = scenario.book
+    rows = rows_of(scenario)
     currency = {symbol: random.choice(("EUR", "CHF", "GBP", "")) for symbol in "ABCD"}
     instruments = [replace(each, currency=currency[each.id[0]]) for each in book.instruments]
     interval_ns = book.features.bar_s * NS_PER_S
@@ -40,7 +42,8 @@ def with_currencies(scenario: Scenario) -> Scenario:
 
 def with_costs(scenario: Scenario) -> Scenario:
     """Return a scenario with about half of the costs."""
-    random, book = Random(f"{scenario.seed}/costs"), scenario.book
+    random = Random(f"{scenario.seed}/costs")
+    book = scenario.book
     costs = {
         "fee_per_share": min(each.tick_size for each in book.instruments if each.tick_size),
         "min_fee": Decimal(random.choice((1, 40))),
@@ -58,13 +61,17 @@ def with_odd_prices(scenario: Scenario) -> Scenario:
     """Return a scenario whose first instrument dives below zero for a while, and has a coarser tick until March."""
     if scenario.book.strategy.code:  # its stop would follow the price below zero, which ends a replay
         return scenario
-    random, book, rows = Random(f"{scenario.seed}/prices"), scenario.book, rows_of(scenario)
-    own, first = [n for n, row in enumerate(rows) if row.instrument == 0], book.instruments[0]
+    random = Random(f"{scenario.seed}/prices")
+    book = scenario.book
+    rows = rows_of(scenario)
+    own = [n for n, row in enumerate(rows) if row.instrument == 0]
+    first = book.instruments[0]
     dive = own[random.randrange(len(own)) :][: random.choice((2, 20, 100))]
     depth = Decimal(repr(rows[dive[0]].values[0])) * random.choice((1, 1, 3))
     assert first.tick_size
     for n in dive:
-        values, count = rows[n].values, {BAR: 4, QUOTE: 2, TRADE: 1}[rows[n].kind]
+        values = rows[n].values
+        count = {BAR: 4, QUOTE: 2, TRADE: 1}[rows[n].kind]
         ticks = (round((Decimal(repr(price)) - depth) / first.tick_size) or 1 for price in values[:count])
         rows[n] = rows[n]._replace(values=(*(float(each * first.tick_size) for each in ticks), *values[count:]))
     first = replace(first, tick_size=first.tick_size * 2 / 5, tick_size_before={"2024-03-01": first.tick_size})
@@ -74,18 +81,22 @@ def with_odd_prices(scenario: Scenario) -> Scenario:
 
 def wrong_fees(run: Run) -> Iterator[Violation]:
     """Yield the orders whose fills together did not pay what the book's costs say."""
-    book, orders = run.scenario.book, defaultdict(list)
+    book = run.scenario.book
+    orders = defaultdict(list)
     multiplier = {each.id: each.multiplier for each in book.instruments}
     quotes = {(each.key, each.occurred_at) for each in run.events if isinstance(each, QuoteTicked)}
     for fill in (each for each in run.events if isinstance(each, OrderFilled)):
         orders[fill.key, fill.order].append(fill)
     for (name, _), fills in orders.items():
-        fees, commission, others = book.venue.at(name), 0.0, 0.0
+        fees = book.venue.at(name)
+        commission = 0.0
+        others = 0.0
         for fill in fills:
             point = float(abs(fill.price) * fill.quantity * multiplier[name]) / 10_000
             crosses = fill.liquidity == "taker" and (name, fill.occurred_at) not in quotes
             commission += point * getattr(fees, f"{fill.liquidity}_bps") + float(fill.quantity * fees.fee_per_share)
             others += point * (getattr(fees, f"{fill.side}_tax_bps") + crosses * fees.spread_bps / 2)
-        due, paid = others + max(commission, float(fees.min_fee) or commission), sum(fill.fee for fill in fills)
+        due = others + max(commission, float(fees.min_fee) or commission)
+        paid = sum(fill.fee for fill in fills)
         if abs(due - float(paid)) > 1e-5:
             yield Violation("fees", fills[-1].observed_at, name, f"an order paid {paid} instead of {due}")

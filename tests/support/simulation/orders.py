@@ -82,7 +82,8 @@ class Order:
 
     def trigger(self, entry: Order, instrument: Instrument) -> Decimal:
         """Return the trigger of a stop whose entry has filled."""
-        request, first = self.request, entry.fills[0]
+        request = self.request
+        first = entry.fills[0]
         tick = instrument.at(first.occurred_at).tick_size or FINEST_TICK
         distance = (
             request.trigger_distance or max(round(first.price * (request.trigger_pct or 0) / 100 / tick), 1) * tick

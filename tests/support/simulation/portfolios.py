@@ -49,7 +49,8 @@ BODIES = (
 
 def with_portfolio(scenario: Scenario) -> Scenario:
     """Return a scenario whose strategy is a portfolio that goes to the book's limits."""
-    random, book = Random(f"{scenario.seed}/portfolio"), scenario.book
+    random = Random(f"{scenario.seed}/portfolio")
+    book = scenario.book
     gross = (book.risk.max_exposure_pct or 300) / random.choice((100, 100, 150))
     most = (book.risk.max_position_pct or 300) / 100
     shortable = tuple(name for each in book.instruments if each.shortable for name in (each.id, each.id.split("/")[0]))
@@ -74,7 +75,8 @@ def with_portfolio(scenario: Scenario) -> Scenario:
 
 def with_voted_weights(scenario: Scenario) -> Scenario:
     """Return a scenario in which three voters decide the weights."""
-    book, names = with_portfolio(scenario).book, ("a", "b", "c")
+    book = with_portfolio(scenario).book
+    names = ("a", "b", "c")
     book = replace(
         book,
         strategy=replace(book.strategy, rule="portfolio_vote", mode="consensus"),
@@ -89,7 +91,8 @@ class Weights:
     """Follows the weights of a run."""
 
     def __init__(self, checker: Checker) -> None:
-        self._checker, self._instruments = checker, {each.id: each for each in checker.book.instruments}
+        self._checker = checker
+        self._instruments = {each.id: each for each in checker.book.instruments}
         self._weights: dict[str, Decimal] = {}
         self._scale = self._regained = Decimal(1)
         """The factor of the last weights, and by how much higher limits have since let their increases grow."""
@@ -150,16 +153,20 @@ class Weights:
                 yield from self._of_bar(event)
 
     def _has_expired(self, failure: ConsensusFailed) -> bool:
-        vote, lifetime = self._votes.get(failure.key), self._checker.book.strategy.bias_ttl_min * NS_PER_MIN
+        vote = self._votes.get(failure.key)
+        lifetime = self._checker.book.strategy.bias_ttl_min * NS_PER_MIN
         return vote is not None and failure.observed_at >= vote.observed_at + lifetime
 
     def _regain(self) -> None:
-        sizes, limits = [100 * abs(x) for x in self._weights.values()], self._checker.limits
-        position, exposure = limits["max_position_pct"] or UNLIMITED, limits["max_exposure_pct"] or UNLIMITED
+        sizes = [100 * abs(x) for x in self._weights.values()]
+        limits = self._checker.limits
+        position = limits["max_position_pct"] or UNLIMITED
+        exposure = limits["max_exposure_pct"] or UNLIMITED
         self._regained = max(Decimal(1), min(1 / self._scale, position / max(sizes), exposure / sum(sizes)))
 
     def _of_scale(self, event: PortfolioScaled) -> Iterator[str]:
-        self._scale, self._regained = Decimal(repr(event.scale)), Decimal(1)
+        self._scale = Decimal(repr(event.scale))
+        self._regained = Decimal(1)
         self._weights = {name: x * Decimal(repr(event.scale)) for name, x in self._weights.items()}
         sizes = [ZERO, *map(abs, self._weights.values())]
         net = abs(sum(self._weights.values(), ZERO))
@@ -184,15 +191,18 @@ class Weights:
         return self._weights[name] * max(accounts.equity(), ZERO) / lot
 
     def _is_voted_down(self, name: str, side: int, now: int) -> bool:
-        book, vote = self._checker.book, self._votes.get(name)
+        book = self._checker.book
+        vote = self._votes.get(name)
         is_valid = vote and trading_time(book, vote.observed_at, now) < book.strategy.bias_ttl_min * NS_PER_MIN
         voted = {"BUY": side, "SELL": -side, "HOLD": 0}[vote.action] if vote and is_valid else 0
         voted = min(voted, 0) if self._unconfirmed.get(name) == side else voted
         return voted < (book.strategy.mode != "advisory" and not book.votes_on_weights)
 
     def _of_approval(self, event: TradeApproved) -> Iterator[str]:
-        name, side = event.key, 1 if event.side == "buy" else -1
-        held, lot = self._checker.accounts.quantity[name], self._instruments[name].lot_size
+        name = event.key
+        side = 1 if event.side == "buy" else -1
+        held = self._checker.accounts.quantity[name]
+        lot = self._instruments[name].lot_size
         if not event.reduce_only and self._weights.get(name, ZERO) * side <= 0:
             yield "an entry is on a side that has no weight"
         if event.reduce_only and self._checker.halted(name):  # a halt may close the position
@@ -207,10 +217,12 @@ class Weights:
             yield "an increase goes against the vote"
 
     def _of_bar(self, bar: BarClosed) -> Iterator[str]:
-        checker, name = self._checker, bar.key
+        checker = self._checker
+        name = bar.key
         if not trading_time(checker.book, bar.occurred_at - bar.interval_ns, bar.occurred_at):
             return
-        held, weight = checker.accounts.quantity[name], self._weights.get(name, ZERO)
+        held = checker.accounts.quantity[name]
+        weight = self._weights.get(name, ZERO)
         is_unwanted = held and held * weight <= 0
         is_large = abs(weight) * checker.accounts.equity() > 10 * self._instruments[name].min_notional
         is_missing = not held and name not in self._asked and is_large and abs(self._lots(name)) > 10

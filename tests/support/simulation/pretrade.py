@@ -29,7 +29,8 @@ ROUNDING = Decimal("1e-9")
 
 def with_checks(scenario: Scenario) -> Scenario:
     """Return a scenario in which about half of the optional checks are on."""
-    random, book = Random(f"checks {scenario.seed}"), scenario.book
+    random = Random(f"checks {scenario.seed}")
+    book = scenario.book
     symbols = tuple(dict.fromkeys(each.id.partition("@")[0] for each in book.instruments))
     settings: dict[str, Any] = {
         "max_net_exposure_pct": random.choice((3.0, 20.0)),
@@ -64,7 +65,8 @@ def faults(event: Event, checker: Checker) -> Iterator[str]:
     if isinstance(event, OrderFilled) and order and order.decision and order.request.role == "entry":
         if is_barred(checker.book, event.key, checker.traded_at(event)):
             yield "filled while closed or restricted"
-        collar, last = checker.limits["collar_last_bps"], order.decision.prices[event.key]
+        collar = checker.limits["collar_last_bps"]
+        last = order.decision.prices[event.key]
         if trigger := order.request.trigger_price:  # a stop entry's collar counts from there
             last = max(last, trigger) if order.sign > 0 else min(last, trigger)
         if collar and order.sign * (event.price - last) > last * (collar / 10_000 + ROUNDING):
@@ -72,7 +74,9 @@ def faults(event: Event, checker: Checker) -> Iterator[str]:
 
 
 def _of_approval(entry: TradeApproved, checker: Checker) -> Iterator[str]:
-    accounts, risk, side = checker.accounts, checker.book.risk, 1 if entry.side == "buy" else -1
+    accounts = checker.accounts
+    risk = checker.book.risk
+    side = 1 if entry.side == "buy" else -1
     working = [order for order in checker.orders.values() if order.left and order.request.role == "entry"]
     if risk.max_open_orders and len(working) >= risk.max_open_orders:
         yield "too many open orders"

@@ -61,7 +61,8 @@ class Position:
 
     def __init__(self, book: Book, instrument: Instrument, orders: Sequence[Order]) -> None:
         self.held = ZERO
-        self._instrument, self._is_open = instrument, partial(is_open, book)
+        self._instrument = instrument
+        self._is_open = partial(is_open, book)
         self._latency_ns = book.venue.latency_ms * NS_PER_MS
         self._part = None if book.venue.max_volume_pct is None else Decimal(repr(book.venue.max_volume_pct)) / 100
         self._always_has_stop = book.sets_stop
@@ -92,8 +93,11 @@ class Position:
             if fill.seq > seq:
                 self._left[order.request.id] += fill.quantity
             elif order.request.role == "entry":
-                self._entry, self._opened_at, self._known_at = order, fill.occurred_at, fill.observed_at
-        self._fills, self.held = [each for each in self._fills if each[1] > seq], held
+                self._entry = order
+                self._opened_at = fill.occurred_at
+                self._known_at = fill.observed_at
+        self._fills = [each for each in self._fills if each[1] > seq]
+        self.held = held
         traded = {name: order.request.quantity - self._left[name] for name, order in self._by_id.items()}
         entries = [each for each in self._by_id.values() if each.request.role == "entry" and each.fills]
         for entry in sorted(entries, key=lambda each: -each.fills[0].seq):
@@ -138,12 +142,14 @@ class Position:
         rest = fill.quantity
         for name in (order.request.protects, *self._lots) if before * order.sign < 0 else ():
             taken = min(rest, self._lots.get(name, ZERO))
-            rest, self._lots[name] = rest - taken, self._lots.get(name, ZERO) - taken
+            rest = rest - taken
+            self._lots[name] = self._lots.get(name, ZERO) - taken
         self._lots[order.request.id] = self._lots.get(order.request.id, ZERO) + rest
         self._lots = {name: lot for name, lot in self._lots.items() if lot}
         if self.held * order.sign > 0:
             if before * order.sign <= 0:
-                self._entry, self._opened_at = order, fill.occurred_at
+                self._entry = order
+                self._opened_at = fill.occurred_at
                 self._reported.clear()
             self._known_at = fill.observed_at
         else:
@@ -155,7 +161,8 @@ class Position:
             return
         starts_at, low, high, offered = _shown(row, sells=self.held > 0)
         for order in closing if self._is_open(starts_at) else ():
-            ident, level = order.request.id, self._level(order)
+            ident = order.request.id
+            level = self._level(order)
             reported = (
                 order.end is not None and order.end.observed_at <= row.observed_at
             )  # the end was reported before this late event
@@ -213,11 +220,14 @@ class Position:
 def _shown(row: Event, *, sells: bool) -> tuple[int, Decimal, Decimal, Decimal]:
     """Return the start of a market event, its lowest and highest price for an order, and the size on offer."""
     if isinstance(row, BarClosed):
-        low, high, size = row.low, row.high, row.volume
+        low = row.low
+        high = row.high
+        size = row.volume
         return row.occurred_at - row.interval_ns, Decimal(repr(low)), Decimal(repr(high)), Decimal(repr(size))
     if isinstance(row, QuoteTicked):
         price, size = (row.bid, row.bid_size) if sells else (row.ask, row.ask_size)
     else:
         assert isinstance(row, TradeTicked)
-        price, size = row.price, row.size
+        price = row.price
+        size = row.size
     return row.occurred_at, Decimal(repr(price)), Decimal(repr(price)), Decimal(repr(size))

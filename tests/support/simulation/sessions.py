@@ -26,7 +26,8 @@ HOURS = TradingHours(sessions=tuple(f"{hour:02}:00-{hour:02}:{OPEN_MIN}" for hou
 
 def with_calendar(scenario: Scenario) -> Scenario:
     """Close a market of minute bars for the last third of every hour. Half of them have prices even then."""
-    book, frame = scenario.book, scenario.frame
+    book = scenario.book
+    frame = scenario.frame
     if book.features.bar_s != 60:
         return scenario
     listed = tuple(replace(each, calendar="hourly") for each in book.instruments)
@@ -49,7 +50,8 @@ def trading_time(book: Book, since: int, now: int) -> int:
 
 def faults(event: Event, checker: Checker) -> Iterator[str]:
     """Yield what an order or a fill does while the market is closed."""
-    book, now = checker.book, event.observed_at
+    book = checker.book
+    now = event.observed_at
     if isinstance(event, OrderFilled) and event.order in checker.orders:
         is_at_open = is_open(book, event.occurred_at) and event.occurred_at < now  # the bar before may be a closed one
         if not (is_at_open or is_open(book, checker.traded_at(event))):

@@ -19,8 +19,11 @@ class LiveBook:
     """Both restart from their snapshots before each input. Methods return the desk's events."""
 
     def __init__(self, book: Book, now: int) -> None:
-        self.book, self.now, self.seq = book, now, 0
-        self.running, self.follower = RunningBook(book.name), StrategyFollower(book.name, load=load_file)
+        self.book = book
+        self.now = now
+        self.seq = 0
+        self.running = RunningBook(book.name)
+        self.follower = StrategyFollower(book.name, load=load_file)
         self.emitted: list[Event] = []
         self.command(BookChangeRequested, settings=settings_of(book))
         self.answer()

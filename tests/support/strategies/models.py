@@ -12,7 +12,8 @@ from quorum.market.frame import Frame
 from quorum.schemas.book.book import Book
 from tests.support.cli.commands import EXAMPLES
 
-BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
+BTC = "BTC/USD@synthetic"
+ETH = "ETH/USD@synthetic"
 SOURCE = """\
 import numpy as np
 from quorum import columns

@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 PRICE_TOLERANCE = 1e-7
-HOUR, DAY = 3_600, 86_400
+HOUR = 3_600
+DAY = 86_400
 STOCK = {"calendar": "XNYS", "lot_size": 1}
 COIN = {"calendar": "24/7"}
 ETH_BESIDE_BTC = [
@@ -79,7 +80,8 @@ def merged(fills: Iterable[Fill]) -> list[Fill]:
 
 def differences(ours: list[Fill], theirs: list[Fill]) -> list[tuple[Fill, str]]:
     """Return the fills that only one side has, in the order of time, each with `ours` or `theirs`."""
-    left, only = list(theirs), []
+    left = list(theirs)
+    only = []
     for fill in ours:
         twin = next((x for x in left if x[:3] == fill[:3] and abs(x.price - fill.price) <= PRICE_TOLERANCE), None)
         if twin:

@@ -23,7 +23,8 @@ class LiveBook(BookHost):
     def __init__(self, book: Book, later_code: Sequence[Code] = (), minute: int = 0) -> None:
         super().__init__(book.name)
         self.journal: list[Event] = []
-        self._entries, self._load = JournalNumbering(), live((*book.code, *later_code))
+        self._entries = JournalNumbering()
+        self._load = live((*book.code, *later_code))
         self.restart_strategy()
         begin = make_input(BookChangeRequested, minute, book.name, operator="ann", settings=settings_of(book))
         self.send(replace(begin, id="begin"))

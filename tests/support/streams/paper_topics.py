@@ -17,7 +17,8 @@ class Topics:
     """The three topics as Kafka might hold them, and a loop that reads them like the executor."""
 
     def __init__(self, history: History, rng: Random) -> None:
-        self.history, self.rng = history, rng
+        self.history = history
+        self.rng = rng
         self.journal = _framed(history.journal, rng)
         self.orders = _repeated(history.orders, rng)
         self.progress = _repeated(_some(history.progress, rng), rng)
@@ -44,14 +45,16 @@ class Topics:
         if due != NEVER and self.rng.random() < 0.7:
             self.fills += self.book.release(due + self.rng.randrange(10**9))
         if self.book.needs_reread:
-            self.read["journal"], self.book.reread_from = self.book.reread_from or 0, None
+            self.read["journal"] = self.book.reread_from or 0
+            self.book.reread_from = None
         if faults and self.rng.random() < 0.1 and self.book.seq:
             self.states.append(self.book.saved(Offsets(**self.read, fills=len(self.fills))))
         if faults and self.rng.random() < 0.08:
             self.start()
 
     def _process(self, topic: str) -> None:
-        offset, records = self.read[topic], getattr(self, topic)
+        offset = self.read[topic]
+        records = getattr(self, topic)
         if offset == len(records):
             return
         self.read[topic] += 1

@@ -80,10 +80,13 @@ class RecordingExchange(SimulatedExchange):
 
 def replayed(seed: int, minutes: int = 400, *, engine: type[Engine] = LiveOrder, name: str = "test") -> History:
     """Trade a synthetic market in a local replay and return its history."""
-    book, market, log = msgspec.structs.replace(book_of(), name=name), Market(seed, minutes), MemoryLog()
+    book = msgspec.structs.replace(book_of(), name=name)
+    market = Market(seed, minutes)
+    log = MemoryLog()
     exchange = RecordingExchange(book)
     gateway = ReplayGateway(book, RecordedVerdicts(), offline_voters(book))
-    host = engine(desk := Desk(book), CodeHost(desk), exchange, gateway, log)
+    desk = Desk(book)
+    host = engine(desk, CodeHost(desk), exchange, gateway, log)
     for _ in host.run(market.frames(), market.inputs):
         pass
     others = {entry.seq: entry for entry in map(decode_own, log.lines[JOURNAL])}
@@ -106,7 +109,8 @@ def simulate(case: Case) -> History:
     commands: dict[int, list[Command]] = {max(after, 1): [] for after in case.commands}
     for after, each in case.commands.items():
         commands[max(after, 1)] += each
-    frame, name = frame_of(case.rows, IDS), case.book.name
+    frame = frame_of(case.rows, IDS)
+    name = case.book.name
     journal = [frame.event(row, name, row + 1) for row in range(len(frame))]
     orders: list[Order] = [
         msgspec.structs.replace(sent(command, journal[seq - 1].observed_at), book=name, seq=seq)

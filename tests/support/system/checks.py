@@ -139,7 +139,8 @@ class BookChecks:
     def __init__(self, book: Book, topics: Topics) -> None:
         self.book = book
         self._topics = topics
-        self._running, self._paper = RunningBook(book.name), PaperBook(book.name, is_live=True)
+        self._running = RunningBook(book.name)
+        self._paper = PaperBook(book.name, is_live=True)
         self._follower = StrategyFollower(book.name, load=live(book.code))
         self.entries: list[Event] = []
         self.log: list[Event] = []
@@ -150,7 +151,8 @@ class BookChecks:
 
     def journal(self) -> Missing:
         """Check that the journal has no gap, never goes back in time, and is being written and processed."""
-        name, records = self.book.name, self._topics.of(self.book, JOURNAL)
+        name = self.book.name
+        records = self._topics.of(self.book, JOURNAL)
         for failure in self._topics.events(self.book, "alerts"):
             if isinstance(failure, ProcessingFailed):
                 raise ViolationError("stopped", f"book {name} has stopped: {failure.error}")
@@ -192,7 +194,8 @@ class BookChecks:
 
     def inputs(self) -> Missing:
         """Check that the journal has each input once, unless a wrong clock has made it a dead letter."""
-        name, places = self.book.name, {identity(entry): entry.seq for entry in self.entries}
+        name = self.book.name
+        places = {identity(entry): entry.seq for entry in self.entries}
         if len(places) < len(self.entries):
             twice = next(entry for entry in self.entries if places[identity(entry)] != entry.seq)
             raise ViolationError("duplicated", f"the journal of {name} has {identity(twice)} twice")
@@ -264,7 +267,8 @@ class BookChecks:
 
     def venue(self, engine: MatchingEngine) -> Missing:
         """Check that book and venue agree, that a stop protects the position, and that the account's limit has held."""
-        orders, fills = self._topics.events(self.book, ORDERS), self._topics.events(self.book, FILLS)
+        orders = self._topics.events(self.book, ORDERS)
+        fills = self._topics.events(self.book, FILLS)
         reports: list[tuple[Message, ExecutorReported]] = self._topics.of(self.book, EXECUTORS)
         if not reports or self._topics.age(reports[-1][0]) > 2 * CURRENT_NS or reports[-1][1].problem:
             yield "stuck", f"no executor is ready at the venue. {reports[-1][1].problem if reports else ''}"
@@ -291,7 +295,8 @@ class BookChecks:
         for request in self._topics.events(self.book, REQUESTS):
             if request.id not in answered:
                 yield "lost", f"request {request.id} of {self.book.name} has no verdict"
-        spent, cap = len(provider.paid_at) * CALL_USD, self.book.budget.per_day_usd
+        spent = len(provider.paid_at) * CALL_USD
+        cap = self.book.budget.per_day_usd
         if cap is not None and spent > cap:
             raise ViolationError("limit", f"{self.book.name} has spent ${spent} on models, and its cap is ${cap}")
         logged = sum(isinstance(call, ModelCallStarted) for call in self._topics.events(self.book, CALLS))
@@ -306,7 +311,9 @@ class BookChecks:
 
     def _until_overtaken(self) -> list[Event]:
         """Return the log up to a fill that a split has overtaken. The book must halt there."""
-        split_at, end, is_halted = dict[str, int](), len(self.log), False
+        split_at = dict[str, int]()
+        end = len(self.log)
+        is_halted = False
         for n, event in enumerate(self.log):
             if n > end and event.seq > self.log[end].seq:
                 break

@@ -64,10 +64,13 @@ class Task:
     __slots__ = ("greenlet", "idle", "is_stirred", "joiners", "kernel", "name", "process", "ticket")
 
     def __init__(self, kernel: Kernel, process: Process, name: str, work: Callable[[], object]) -> None:
-        self.kernel, self.process, self.name = kernel, process, name
+        self.kernel = kernel
+        self.process = process
+        self.name = name
         self.ticket = 0
         """Number of times it has run. A timer with an older ticket is void."""
-        self.idle, self.is_stirred = 0, False
+        self.idle = 0
+        self.is_stirred = False
         self.joiners: list[Task] = []
         self.greenlet = greenlet(lambda: self._run(work), kernel.main)
         process.tasks[self] = None
@@ -93,13 +96,15 @@ class Task:
 
     def stir(self) -> None:
         """End the thread's doze: something that its loop looks at has changed."""
-        self.idle, self.is_stirred = 0, True
+        self.idle = 0
+        self.is_stirred = True
         self.wake()
 
     def resume(self, ticket: int) -> None:
         if ticket != self.ticket or self.greenlet.dead:
             return
-        kernel, process = self.kernel, self.process
+        kernel = self.kernel
+        process = self.process
         if process.paused_until > kernel.now and not process.is_dead:
             kernel.at(process.paused_until + int(kernel.random() * 50 * JITTER_NS), self.resume, ticket)
             return
@@ -115,7 +120,8 @@ class Kernel:
         """`doze_s` is the longest that an idle poll may take; see `poll`."""
         self.rng = Random(seed)
         self.random = self.rng.random
-        self.now, self.events = START, 0
+        self.now = START
+        self.events = 0
         self.main = greenlet.getcurrent()
         self.error: BaseException | None = None
         self.trace: list[tuple[int, str, str]] = []
@@ -130,7 +136,8 @@ class Kernel:
 
     def run(self, work: Callable[[], object]) -> None:
         """Run `work` in a process that no fault strikes, then end all processes. Raises what any thread raises."""
-        outside, heap = self.process("outside"), self._heap
+        outside = self.process("outside")
+        heap = self._heap
         main = Task(self, outside, "main", work).greenlet
         try:
             while not main.dead and self.error is None:

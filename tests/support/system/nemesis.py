@@ -52,7 +52,11 @@ class Nemesis:
         self, broker: Broker, plan: Plan, store: RemoteStore, start: Callable[[str, Sequence[str]], Machine]
     ) -> None:
         """Start the plan's workers with `start`."""
-        self._broker, self._kernel, self._plan, self._store, self._start = broker, broker.kernel, plan, store, start
+        self._broker = broker
+        self._kernel = broker.kernel
+        self._plan = plan
+        self._store = store
+        self._start = start
         self._machines: dict[str, Machine] = {}
         self._points: dict[str, None] = {}
         self._traps: dict[str, str] = {}
@@ -66,7 +70,8 @@ class Nemesis:
             self._add(roles)
 
     def run(self, until: int) -> None:
-        kernel, rng = self._kernel, self._kernel.rng
+        kernel = self._kernel
+        rng = self._kernel.rng
         faults = [fault for fault in self._plan.faults if fault in OF_PROCESSES + OF_SERVICES]
         if "takeover" in self._plan.faults:
             Task(kernel, kernel.task.process, "takeovers", lambda: self._take_over(until))
@@ -88,15 +93,18 @@ class Nemesis:
 
     def _take_over(self, until: int) -> None:
         """Again and again, give a worker's partitions to a spare while it works on unaware, and then end the spare."""
-        kernel, rng = self._kernel, self._kernel.rng
+        kernel = self._kernel
+        rng = self._kernel.rng
         owners = [each for each in self._machines.values() if "venue" not in each.roles]
         while kernel.after(pause_s := rng.uniform(5, 20)) < until:
             kernel.sleep(pause_s)
-            owner, unaware_s = rng.choice(owners), rng.uniform(0, SESSION_MS / 1e3)
+            owner = rng.choice(owners)
+            unaware_s = rng.uniform(0, SESSION_MS / 1e3)
             kernel.note("fault", f"takeover: {owner.name}, unaware for {unaware_s:.1f} s", "fault: takeover")
             owner.process.unaware_until = kernel.after(unaware_s)
             self._broker.evict(owner.process)
-            spare, seconds = self._add(owner.roles), unaware_s + rng.uniform(2, 10)
+            spare = self._add(owner.roles)
+            seconds = unaware_s + rng.uniform(2, 10)
             self._spares += 1
             self.healed_at = max(self.healed_at, kernel.after(seconds))
             kernel.sleep(seconds)
@@ -104,7 +112,8 @@ class Nemesis:
 
     def _cut_power(self, _: None) -> None:
         """Kill all workers at once. One partition of the prices comes back later than a sequencer waits for it."""
-        kernel, ticks = self._kernel, self._broker.topics["ticks"]
+        kernel = self._kernel
+        ticks = self._broker.topics["ticks"]
         late = kernel.rng.choice([each for each in ticks if each.messages] or ticks)
         seconds = IDLE_TIMEOUT_S + kernel.rng.uniform(10, 25)
         kernel.note("fault", f"power cut: ticks/{late.number} is offline for {seconds:.1f} s", "fault: power cut")
@@ -127,11 +136,13 @@ class Nemesis:
 
     def _slow_down(self, point: str) -> None:
         """Sometimes delay a thread's first request of a kind, as when it has to connect or find a coordinator."""
-        kernel, step = self._kernel, (self._kernel.task, point)
+        kernel = self._kernel
+        step = (self._kernel.task, point)
         if step not in self._passed:
             self._passed.add(step)
             if kernel.random() < SLOW_STEPS:
-                seconds, who = kernel.random() * SLOW_STEP_S, f"{kernel.task.name} of {kernel.task.process.name}"
+                seconds = kernel.random() * SLOW_STEP_S
+                who = f"{kernel.task.name} of {kernel.task.process.name}"
                 kernel.note("fault", f"slow start: {who} at `{point}`, for {seconds:.1f} s", "fault: slow start")
                 kernel.sleep(seconds)
 
@@ -144,7 +155,8 @@ class Nemesis:
         return kernel.after(seconds)
 
     def _strike(self, machine: Machine, fault: str, where: str) -> None:
-        kernel, process = self._kernel, machine.process
+        kernel = self._kernel
+        process = machine.process
         jump_s = kernel.rng.choice(JUMPS_S) * kernel.rng.choice([-1, 1])
         target = machine.name + f" by {jump_s:+} s" * (fault == "clock jump") + where
         until = self._begin(fault, target, lasts=fault not in ("kill", "restart"))
@@ -181,7 +193,8 @@ class Nemesis:
         machine.terminate()
 
     def _strike_service(self, fault: str) -> None:
-        broker, store = self._broker, self._store
+        broker = self._broker
+        store = self._store
         if fault == "broker outage":
             broker.down_until = max(broker.down_until, self._begin(fault, "kafka"))
         elif fault == "store outage":

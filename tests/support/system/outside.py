@@ -45,7 +45,8 @@ class Errors:
     """Decides which requests fail, until the faults end."""
 
     def __init__(self, kernel: Kernel, plan: Plan) -> None:
-        self._kernel, self._plan = kernel, plan
+        self._kernel = kernel
+        self._plan = plan
         self.until = kernel.after(plan.duration_s)
 
     def rate(self, kind: str) -> float:
@@ -65,7 +66,11 @@ class Senders:
     """Feeds and operators. They retry until Kafka has their record, so the simulation appends it directly."""
 
     def __init__(self, broker: Broker, plan: Plan, errors: Errors, engine: MatchingEngine) -> None:
-        self._broker, self._kernel, self._plan, self._errors, self._engine = broker, broker.kernel, plan, errors, engine
+        self._broker = broker
+        self._kernel = broker.kernel
+        self._plan = plan
+        self._errors = errors
+        self._engine = engine
         self._prices = {each.id: PAIRS.get(each.id, 5_000.0) for book in plan.books for each in book.instruments}
         self._sent = 0
         self._actions = ["split", "dividend"] if STOCK in self._prices else []
@@ -77,7 +82,8 @@ class Senders:
 
     def step(self) -> None:
         """Move every price. Now and then, publish news or send a command."""
-        rng, book = self._kernel.rng, self._kernel.rng.choice(self._plan.books)
+        rng = self._kernel.rng
+        book = self._kernel.rng.choice(self._plan.books)
         for key, price in self._prices.items():
             self._prices[key] = round(price * (1 + rng.gauss(0, 0.002)), 5 if key in PAIRS else 2)
             self._send(TradeTicked, key, price=self._prices[key], size=rng.choice([2.0, 50.0, 50.0]))
@@ -92,7 +98,8 @@ class Senders:
 
     def _act(self, action: str) -> None:
         """Split the stock or pay a dividend between two prices, whatever orders and fills are under way."""
-        price, value = self._prices[STOCK], self._kernel.rng.choice([2.0, 1.5, 0.25])
+        price = self._prices[STOCK]
+        value = self._kernel.rng.choice([2.0, 1.5, 0.25])
         self._prices[STOCK] = price / value if action == "split" else price - value
         self._kernel.sleep(0.1)
         self._send(CorporateActionTaken, STOCK, action=action, per_share=value)
@@ -123,7 +130,8 @@ class Senders:
             kernel.at(kernel.after(kernel.rng.uniform(0, 20)), self._append, (event, value))
 
     def _append(self, record: tuple[Event, bytes]) -> None:
-        (event, value), now = record, self._kernel.now
+        event, value = record
+        now = self._kernel.now
         partitions = self._broker.topics[TOPIC_OF[type(event)]]
         partition = partitions[crc32(key_of(event)) % len(partitions)]
         partition.append((key_of(event), value, list(headers_of(event)), now // NS_PER_MS), None, now)
@@ -135,7 +143,9 @@ class RemoteVenue(DirectVenue):
     def __init__(self, kernel: Kernel, errors: Errors, faults: Faults, clock: Callable[[], int]) -> None:
         """`clock` is the executor's. Like every adapter, this one compares `send_by` with it."""
         super().__init__(faults.engine, faults)
-        self._kernel, self._errors, self._clock = kernel, errors, clock
+        self._kernel = kernel
+        self._errors = errors
+        self._clock = clock
 
     def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
         def place() -> list[OrderReport] | Refusal:
@@ -163,11 +173,13 @@ class Provider:
     name = "openai"
 
     def __init__(self, kernel: Kernel, errors: Errors) -> None:
-        self._kernel, self._errors = kernel, errors
+        self._kernel = kernel
+        self._errors = errors
         self.paid_at: list[int] = []
 
     def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
-        kernel, rng = self._kernel, self._kernel.rng
+        kernel = self._kernel
+        rng = self._kernel.rng
         symptom = self._errors.draw("model errors", "model hangs", "model throttles", "model talks nonsense")
         if symptom == "model throttles":
             raise CallError("throttled", "slow down", FREE, may_retry=True)
@@ -184,7 +196,8 @@ class RemoteStore(MemoryStore):
 
     def __init__(self, kernel: Kernel, errors: Errors) -> None:
         super().__init__({})
-        self._kernel, self._errors = kernel, errors
+        self._kernel = kernel
+        self._errors = errors
         self.down_until = 0
 
     def put(self, key: str, data: bytes) -> None:

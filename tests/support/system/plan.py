@@ -25,7 +25,8 @@ from tests.support.simulation.accounts import PAIRS
 from tests.support.simulation.ladders import with_rule
 from tests.support.strategies.portfolios import portfolio_file
 
-BTC, ETH = "BTC/USDT@test", "ETH/USDT@test"
+BTC = "BTC/USDT@test"
+ETH = "ETH/USDT@test"
 MARKET = Market(
     instrument=BTC,
     kind="spot",

@@ -76,7 +76,8 @@ def _check_accounts(book: Book, topics: Topics) -> None:
     """Check that each saved paper account catches up with the journal of its time, and repeats no answer."""
     journal, orders, decisions, fills = (topics.of(book, each) for each in (JOURNAL, ORDERS, BOOKS, PAPER_FILLS))
     for message, saved in () if book.accounts else topics.of(book, ACCOUNTS):
-        paper, what = PaperBook(book.name, is_live=True), f"the account of {book.name} saved at entry {saved.seq}"
+        paper = PaperBook(book.name, is_live=True)
+        what = f"the account of {book.name} saved at entry {saved.seq}"
         if not paper.restore(saved):
             raise ViolationError("unsafe", f"{what} cannot be restored")
         seq = bisect_right(journal, topics.written_at(message), key=lambda each: topics.written_at(each[0]))

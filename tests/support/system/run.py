@@ -63,7 +63,8 @@ class Outcome:
 class Simulation:
     def __init__(self, seed: int, plan: Plan | None = None) -> None:
         """Prepare a run of the seed's own plan, or of another."""
-        self.seed, self.plan = seed, plan or plan_of(seed)
+        self.seed = seed
+        self.plan = plan or plan_of(seed)
         self.kernel = kernel = Kernel(seed, self.plan.doze_s)
         self.broker = Broker(kernel, self.plan.latency_s)
         self._errors = errors = Errors(kernel, self.plan)
@@ -102,7 +103,8 @@ class Simulation:
         return Outcome(self.seed, failure, self._digest(), seconds, self._settled_s, self._counts())
 
     def _main(self) -> None:
-        kernel, plan = self.kernel, self.plan
+        kernel = self.kernel
+        plan = self.plan
         senders = Senders(self.broker, plan, self._errors, self._venue.engine)
         for book in plan.books:
             senders.start(book)
@@ -119,7 +121,8 @@ class Simulation:
 
     def _trade(self, senders: Senders) -> None:
         """Run the market from when every book has a clock: a book gets no prices from before its start."""
-        kernel, topics = self.kernel, self._topics
+        kernel = self.kernel
+        topics = self._topics
         while len({each.book for _, each in topics.records[JOURNAL] if type(each) is ClockTicked}) < len(self._books):
             kernel.sleep(1)
             topics.refresh()
@@ -129,7 +132,9 @@ class Simulation:
 
     def _settle(self) -> None:
         """Wait until nothing is missing, then make the remaining checks."""
-        kernel, lake, pause_s = self.kernel, MemoryStore(self._store.objects), 2.0
+        kernel = self.kernel
+        lake = MemoryStore(self._store.objects)
+        pause_s = 2.0
         archived = [each for each in self.broker if each.topic in self.plan.archived]
         ends = {
             (each.topic, each.number): cast("int", records[-1].offset()) + 1
@@ -193,7 +198,8 @@ class Simulation:
         for partition in self.broker:
             for message in partition.read(0, len(partition.messages)) if partition.topic in topics else ():
                 offset = cast("int", message.offset())
-                at, place = partition.written_at[offset], f"{partition.topic}/{partition.number}/{offset}"
+                at = partition.written_at[offset]
+                place = f"{partition.topic}/{partition.number}/{offset}"
                 lines += [(at, place, line) for line in (message.value() or b"").decode(errors="replace").splitlines()]
         for at, who, text in sorted(lines, key=lambda line: line[0]):
             yield f"{(at - START) / NS_PER_S:9.3f}  {who:<12} {text}"
@@ -218,12 +224,14 @@ class _Tracer(logging.Handler):
 def _logged(kernel: Kernel) -> Iterator[None]:
     log = logging.getLogger("quorum")
     before = log.handlers, log.level, log.propagate
-    log.handlers, log.propagate = [_Tracer(kernel)], False
+    log.handlers = [_Tracer(kernel)]
+    log.propagate = False
     log.setLevel(logging.INFO)
     try:
         yield
     finally:
-        log.handlers, log.propagate = before[0], before[2]
+        log.handlers = before[0]
+        log.propagate = before[2]
         log.setLevel(before[1])
 
 

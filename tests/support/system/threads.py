@@ -20,7 +20,8 @@ class Time:
     """The module `time` of the running thread's machine."""
 
     def __init__(self, kernel: Kernel) -> None:
-        self._kernel, self.sleep = kernel, kernel.sleep
+        self._kernel = kernel
+        self.sleep = kernel.sleep
 
     def time_ns(self) -> int:
         return self._kernel.now + self._kernel.task.process.skew
@@ -39,7 +40,9 @@ class Thread:
     def __init__(
         self, kernel: Kernel, *, target: Callable[..., object], args: tuple[Any, ...] = (), name: str = "", **_: bool
     ) -> None:
-        self._kernel, self._name, self._work = kernel, name or target.__name__, lambda: target(*args)
+        self._kernel = kernel
+        self._name = name or target.__name__
+        self._work = lambda: target(*args)
 
     def start(self) -> None:
         self._task = Task(self._kernel, self._kernel.alive(), self._name, self._work)
@@ -160,7 +163,9 @@ class Pool:
     """A `ThreadPoolExecutor`. As with the real one, jobs that have begun outlive `shutdown`."""
 
     def __init__(self, kernel: Kernel, size: int, thread_name_prefix: str = "pool") -> None:
-        self._kernel, self._free, self._name = kernel, size, thread_name_prefix
+        self._kernel = kernel
+        self._free = size
+        self._name = thread_name_prefix
         self._jobs: deque[tuple[Future, Callable[..., object], tuple[object, ...]]] = deque()
 
     def __enter__(self) -> Pool:  # noqa: PYI034

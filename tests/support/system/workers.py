@@ -38,7 +38,8 @@ from tests.support.system.threads import Event, Time
 
 A = TypeVar("A", DeskAgent, StrategyAgent)
 KAFKA = Kafka(bootstrap="simulated")
-COMMIT_EVERY_S, MAX_RECORDS = 1.0, 50
+COMMIT_EVERY_S = 1.0
+MAX_RECORDS = 50
 """As in `streams.transports.kafka.faust.application`."""
 MAX_SKEW_AT_START_NS = 30 * NS_PER_S
 """A worker cannot know that it has started with a wrong clock, and may need twice the error to recover."""
@@ -56,8 +57,12 @@ class Machine:
         connect: Callable[[SteadyClock], Venue],
         store: Store,
     ) -> None:
-        self.name, self.roles = name, roles
-        self._kernel, self._plan, self._connect, self._store = kernel, plan, connect, store
+        self.name = name
+        self.roles = roles
+        self._kernel = kernel
+        self._plan = plan
+        self._connect = connect
+        self._store = store
         self.is_retired = False
         self.process = Process(name)
         self._start(None)
@@ -68,8 +73,10 @@ class Machine:
         self._kernel.at(self._kernel.after(END_S), self._kernel.kill, self.process)
 
     def _start(self, _: None) -> None:
-        before, self.process = self.process, self._kernel.process(self.name)
-        self.process.cut_until, self.process.on_exit = before.cut_until, self._on_exit
+        before = self.process
+        self.process = self._kernel.process(self.name)
+        self.process.cut_until = before.cut_until
+        self.process.on_exit = self._on_exit
         self.process.skew = before.skew if abs(before.skew) <= MAX_SKEW_AT_START_NS else 0
         self.process.skewed_until = before.skewed_until
         if self.process.skew:
@@ -85,9 +92,12 @@ class Machine:
             kernel.at(kernel.after(kernel.rng.choice([0.5, 2, 15]) * kernel.random()), self._start)
 
     def _main(self) -> None:
-        kernel, plan, stopping = self._kernel, self._plan, cast("threading.Event", self._stopping)
+        kernel = self._kernel
+        plan = self._plan
+        stopping = cast("threading.Event", self._stopping)
         kernel.note(self.name, "starts")
-        health, name = Health(self.name, Time(kernel).monotonic), self.name if plan.has_names else ""
+        health = Health(self.name, Time(kernel).monotonic)
+        name = self.name if plan.has_names else ""
 
         def archiver() -> Archiver:
             return Archiver(
@@ -100,7 +110,8 @@ class Machine:
                 clock = SteadyClock()
                 VenueExecutor(KAFKA, book, VENUE, self._connect(clock), health, clock, "secret").run(stopping)
             else:
-                roles, extra = [role for role in ROLES if role in self.roles], {"archiver": archiver}
+                roles = [role for role in ROLES if role in self.roles]
+                extra = {"archiver": archiver}
                 extra_roles = extra if "archiver" in self.roles else {}
                 Worker(KAFKA, Registry(KafkaLog(KAFKA)), roles, health, name=name, extra_roles=extra_roles).run(
                     stopping
@@ -141,7 +152,8 @@ class FaustLoop(Generic[A]):
                 self._process([] if first is None else [first, *consumer.consume(MAX_RECORDS - 1, 0)])
                 if self._processed and self._kernel.now >= commit_at:
                     consumer.commit(offsets=[TopicPartition(JOURNAL, *each) for each in self._processed.items()])
-                    self._processed, commit_at = {}, self._kernel.after(COMMIT_EVERY_S)
+                    commit_at = self._kernel.after(COMMIT_EVERY_S)
+                    self._processed = {}
         finally:
             consumer.close()
         self._agent.save()
@@ -151,7 +163,8 @@ class FaustLoop(Generic[A]):
         for message in messages:
             if (error := message.error()) is not None:
                 raise KafkaException(error)
-            partition, offset = cast("int", message.partition()), cast("int", message.offset())
+            partition = cast("int", message.partition())
+            offset = cast("int", message.offset())
             self._kernel.counts["journal record redelivered"] += offset <= self._newest.get(partition, -1)
             self._newest[partition] = max(offset, self._newest.get(partition, -1))
             fetched.setdefault(partition, []).append(JournalRecord.of(message))
@@ -168,7 +181,8 @@ class FaustLoop(Generic[A]):
         self._rewind([n for n in self._assigned if n not in {place.partition for place in places}])
 
     def _rewind(self, assigned: list[int]) -> None:
-        self._assigned, self._processed = assigned, {}
+        self._assigned = assigned
+        self._processed = {}
         self._consumer.assign([TopicPartition(JOURNAL, n) for n in assigned])
 
 
@@ -205,7 +219,9 @@ class StrategyProcess(StrategyFollower):
 
     def __init__(self, kernel: Kernel, errors: Errors, name: str, _banned: Mapping[str, str]) -> None:
         super().__init__(name)
-        self._kernel, self._errors, self._is_killed = kernel, errors, False
+        self._kernel = kernel
+        self._errors = errors
+        self._is_killed = False
 
     def answers(self, now: int) -> list[base.Event]:
         self._kernel.point("strategy call")

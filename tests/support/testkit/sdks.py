@@ -17,7 +17,8 @@ def bybit(url: str, key: str, secret: str) -> Session:
     from pybit.unified_trading import HTTP
 
     client = HTTP(api_key=key, api_secret=secret, recv_window=600_000, timeout=600)
-    client.endpoint, market = url, {"category": "linear", "symbol": "BTCUSDT"}
+    client.endpoint = url
+    market = {"category": "linear", "symbol": "BTCUSDT"}
     client.set_leverage(**market, buyLeverage="3", sellLeverage="3")
     limit = client.place_order(**market, side="Buy", orderType="Limit", qty="2", price="400")
     client.cancel_order(**market, orderId=limit["result"]["orderId"])
@@ -35,7 +36,9 @@ def okx(url: str, key: str, secret: str) -> Session:
     from okx.Trade import TradeAPI
 
     account, trade = (api(key, secret, "passphrase", domain=url) for api in (AccountAPI, TradeAPI))
-    name, account.timeout, trade.timeout = "BTC-USDT-SWAP", None, None
+    name = "BTC-USDT-SWAP"
+    account.timeout = None
+    trade.timeout = None
     answer = account.set_leverage("3", "isolated", name)
     assert answer["code"] == "0", answer
     trade.cancel_order(name, trade.place_order(name, "isolated", "buy", "limit", "2", px="400")["data"][0]["ordId"])
@@ -67,7 +70,8 @@ def hyperliquid(url: str, key: str, secret: str) -> Session:
 def alpaca(url: str, key: str, secret: str) -> Session:
     from alpaca.trading import LimitOrderRequest, MarketOrderRequest, StopOrderRequest, TradingClient
 
-    client, terms = TradingClient(key, secret, url_override=url), {"symbol": "SPY", "qty": 2, "time_in_force": "gtc"}
+    client = TradingClient(key, secret, url_override=url)
+    terms = {"symbol": "SPY", "qty": 2, "time_in_force": "gtc"}
     assert client.get_account().cash == "10000"
     client.cancel_order_by_id(client.submit_order(LimitOrderRequest(**terms, side="buy", limit_price=400)).id)
     bought = client.submit_order(MarketOrderRequest(**terms, side="buy"))

@@ -59,7 +59,8 @@ def steps_of(page: str) -> Iterator[Step]:
     assert not re.search(r"\n\n {4}\S", BLOCK.sub("", page)), "an indented example would not be run; fence it"
     blocks = list(BLOCK.finditer(page))
     while blocks:
-        block, shown = blocks.pop(0), None
+        block = blocks.pop(0)
+        shown = None
         if block[2] != "text" and blocks and blocks[0][2] == "text" and not blocks[0][3].startswith(CTRL_C):
             shown = blocks.pop(0)[3]
         pictures = PICTURE.findall(page, block.end(), blocks[0].start() if blocks else len(page))
@@ -127,7 +128,8 @@ class Reader:
         return text
 
     def _save(self, step: Step) -> None:
-        path, text = self.folder / step.file, self._adapted(step.code)
+        path = self.folder / step.file
+        text = self._adapted(step.code)
         if step.language == "diff":
             old, new = ("".join(x[1:] for x in text.splitlines(keepends=True) if x[0] != sign) for sign in "+-")
             assert old in path.read_text("utf-8")

@@ -16,12 +16,15 @@ from tests.support.patience import PATIENCE_S
 
 COLUMNS = 100
 _TOKEN = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\x1b\].*?\x1b\\|[\r\n]|[^\x1b\r\n]+")
-UP, ERASE_LINE = "\x1b[1A", "\x1b[2K"
+UP = "\x1b[1A"
+ERASE_LINE = "\x1b[2K"
 
 
 def screen_of(written: str) -> str:
     """Return the text that is left after progress bars and panels have redrawn themselves."""
-    lines, row, column = [""], 0, 0
+    lines = [""]
+    row = 0
+    column = 0
     for token in _TOKEN.findall(written):
         if token == "\n":
             row += 1
@@ -44,7 +47,8 @@ class Terminal:
     def __init__(self, start: Callable[[int], Popen[bytes]]) -> None:
         self._ours, theirs = pty.openpty()
         termios.tcsetwinsize(theirs, (50, COLUMNS))
-        self.process, self._written = start(theirs), bytearray()
+        self.process = start(theirs)
+        self._written = bytearray()
         self._answered = 0
         """Length of the output when a question was last answered."""
         os.close(theirs)

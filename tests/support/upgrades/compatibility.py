@@ -72,7 +72,8 @@ def _desk(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
     journal = [entry for entry in _of(book, events[JOURNAL], Event) if entry.seq <= last.seq]
     rebuilt = BookHost(book)
     for saved in _of(book, events[SNAPSHOTS], StateSaved):
-        host, where = BookHost(book), f"{book}: the desk's snapshot at entry {saved.seq}"
+        host = BookHost(book)
+        where = f"{book}: the desk's snapshot at entry {saved.seq}"
         if not host.restore(saved):
             yield f"{where} cannot be read"
             continue
@@ -88,7 +89,8 @@ def _strategy(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
     """Continue from every state: the strategy must arrive at the targets that the journal has."""
     journal = _of(book, events[JOURNAL], Event)
     for saved in _of(book, events[STRATEGY_STATES], StateSaved):
-        follower, where = StrategyFollower(book), f"{book}: the strategy's state at entry {saved.seq}"
+        follower = StrategyFollower(book)
+        where = f"{book}: the strategy's state at entry {saved.seq}"
         if not HostedBook(book, follower).restore(saved):
             yield f"{where} cannot be read"
             continue
@@ -99,7 +101,8 @@ def _strategy(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
 
 def _paper_account(book: str, snapshots: Sequence[StateSaved]) -> Iterator[str]:
     for saved in snapshots:
-        account, where = PaperBook(book, is_live=True), f"{book}: the paper account at entry {saved.seq}"
+        account = PaperBook(book, is_live=True)
+        where = f"{book}: the paper account at entry {saved.seq}"
         if not account.restore(saved):
             yield f"{where} cannot be read"
             continue
@@ -116,7 +119,8 @@ def _plain(saved: StateSaved) -> object:
 def _lost(before: object, after: object, path: str) -> Iterator[str]:
     """Yield the path of each value in `before` that `after` lacks. `after` may have more."""
     if isinstance(before, list) and isinstance(after, list):
-        before, after = dict(enumerate(before)), dict(enumerate(after))
+        before = dict(enumerate(before))
+        after = dict(enumerate(after))
     if isinstance(before, dict) and isinstance(after, dict):
         for key, value in before.items():
             yield from _lost(value, after[key], f"{path}.{key}") if key in after else [f"{path}.{key}"]

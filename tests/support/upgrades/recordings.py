@@ -48,7 +48,8 @@ class Recording:
 
     def __init__(self, version: str, folder: Path) -> None:
         shutil.unpack_archive(RECORDINGS / f"{version}.zip", folder)
-        self.version, self.folder = version, folder
+        self.version = version
+        self.folder = folder
         self.store = open_store(str(folder / "lake"))
         self.outside = msgspec.json.decode((folder / "outside.json").read_bytes(), type=Outside)
         self.runs = sorted((folder / "runs").iterdir())

@@ -121,7 +121,8 @@ class Upgrade(VenueSession):
     def start_all(self, *options: str) -> list[subprocess.Popen[bytes]]:
         """Start `quorum live` and the real account's executor, and wait until the books run."""
         self.books = sorted(self.state.glob("*.yaml"))
-        self.path, self.running = self.state / "real.yaml", [load_book(path) for path in self.books]
+        self.path = self.state / "real.yaml"
+        self.running = [load_book(path) for path in self.books]
         workers = [self.start("live", "--worker", "a", "--executor", "paper", *options), self.executor(self._prelude)]
         self.wait_for_clocks(*self.running)
         return workers
@@ -232,8 +233,11 @@ def open_positions(session: Upgrade) -> None:
 
 def take_over(session: Upgrade) -> list[str]:
     """Continue where `open_positions` stopped, assert that nothing is lost or repeated, and return the audits."""
-    engine, ordered, fills = session.engine, session.events(OrderRequested), session.events(OrderFilled)
-    stops, (question,) = set(engine.resting), session.open_questions()
+    engine = session.engine
+    ordered = session.events(OrderRequested)
+    fills = session.events(OrderFilled)
+    stops = set(engine.resting)
+    (question,) = session.open_questions()
     assert (session.sides(), len(stops)) == (OPEN, 1)
     segments = sum(len(chain.links) for chain in verify(open_store(session.lake)).chains)
 

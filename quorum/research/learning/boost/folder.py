@@ -22,7 +22,8 @@ from quorum.storage.atomic_folder import NewFolder, other_files
 from quorum.storage.label import LABEL
 from quorum.storage.rundir import BOOK, RUN_FILES
 
-RULE, MODELS = "boost.py", "boost.json"
+RULE = "boost.py"
+MODELS = "boost.json"
 
 
 def untrained_rule(out: Path) -> Code:

@@ -76,12 +76,14 @@ def examples_of(features: FeatureRows, archive: Archive, horizon_bars: int) -> E
     """Return each bar's features with the return of its instrument over the next bars."""
     rows = features.table(archive)
     instruments = rows[:, Bar._fields.index("instrument")]
-    later, prices = np.full(len(rows), -1), {}
+    later = np.full(len(rows), -1)
+    prices = {}
     for instrument in np.unique(instruments):
         own = np.flatnonzero(instruments == instrument)
         later[own[:-horizon_bars]] = own[horizon_bars:]
         prices[int(instrument)] = float(rows[own[0], b.CLOSE])
-    now, then = rows[later >= 0], rows[later[later >= 0]]
+    now = rows[later >= 0]
+    then = rows[later[later >= 0]]
     return_bps = 1e4 * (then[:, b.CLOSE] / now[:, b.CLOSE] - 1.0)
     return Examples(features.names, now[:, FEATURES], now[:, b.TIME], then[:, b.TIME], return_bps, horizon_bars, prices)
 
@@ -101,7 +103,8 @@ def walk_forward(examples: Examples, folds: int, seed: int) -> Iterator[WalkForw
     firsts = np.linspace(count // 2, count, folds, endpoint=False, dtype=int)
     starts = [*examples.at[firsts], examples.known_at.max() + 1]
     for since, until in zip(starts, [*starts[1:], np.inf], strict=True):
-        known, rows = examples.known_at < since, slice(*examples.at.searchsorted([since, until]))
+        known = examples.known_at < since
+        rows = slice(*examples.at.searchsorted([since, until]))
         model = _fit(examples, known, seed)
         predicted = np.asarray(model.predict(examples.features[rows])) if rows.stop > rows.start else np.empty(0)
         yield WalkForwardPeriod(float(since), model.model_to_string(), int(known.sum()), rows, predicted)

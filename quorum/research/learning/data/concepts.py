@@ -48,7 +48,8 @@ def concept_examples(frames: Iterable[Frame], bar_s: int, source: str) -> Iterat
         is_bar = (frame.kind == BAR) & (frame.values[:, 5] == bar_s * NS_PER_S)
         for index in np.unique(frame.instrument[is_bar]).tolist():
             rows = np.flatnonzero(is_bar & (frame.instrument == index))
-            bars, opened_s = frame.values[rows], frame.number[rows] // NS_PER_S
+            bars = frame.values[rows]
+            opened_s = frame.number[rows] // NS_PER_S
             if index not in columns:
                 columns[index] = IndicatorColumns(bar_s, SERIES)
             table = columns[index](np.column_stack([bars[:, :5], opened_s]))
@@ -63,14 +64,16 @@ def _examples(last: Row, now: Row, source: str, event: str, at: int) -> Iterator
     bar = f"Bar: high {now['high']:.8g}, low {now['low']:.8g}, close {now['close']:.8g}."
     for concept in CONCEPTS:
         if lesson := concept(last, now):
-            prompt, answer = f"{bar} {lesson[0]}\nAnswer:", f" {lesson[1]}"
+            prompt = f"{bar} {lesson[0]}\nAnswer:"
+            answer = f" {lesson[1]}"
             yield TrainingExample(
                 kind="concept", prompt=prompt, answer=answer, source=source, events=(event,), at=at, until=at
             )
 
 
 def _gap(_: Row, now: Row) -> Lesson:
-    above, below = (now["low"], now["high_2"]), (now["low_2"], now["high"])
+    above = (now["low"], now["high_2"])
+    below = (now["low_2"], now["high"])
     top, bottom = max(above, below, key=lambda zone: zone[0] - zone[1])
     if top <= bottom:
         return None
@@ -84,7 +87,8 @@ def _gap(_: Row, now: Row) -> Lesson:
 
 
 def _structure(last: Row, now: Row) -> Lesson:
-    broken, swept = now["bos"] + now["choch"], now["sweep"]
+    broken = now["bos"] + now["choch"]
+    swept = now["sweep"]
     if bool(broken) == bool(swept):
         return None
     name, beyond = ("high", "above") if (broken or -swept) > 0 else ("low", "below")
@@ -96,7 +100,9 @@ def _structure(last: Row, now: Row) -> Lesson:
 
 
 def _block(last: Row, now: Row) -> Lesson:
-    side, top, bottom = last["block_side"], last["block_top"], last["block_bottom"]
+    side = last["block_side"]
+    top = last["block_top"]
+    bottom = last["block_bottom"]
     if not side or now["bos"] or now["choch"]:  # a break replaces the block
         return None
     asked = f"A {_SIDES[side]} order block spans {bottom:.8g} to {top:.8g}. What becomes of it?"

@@ -81,7 +81,8 @@ def write_examples(
     out: Path, splits: Mapping[Split, Sequence[TrainingExample]], manifest: ExamplesManifest
 ) -> ExamplesManifest:
     """Write a folder of examples, and return the manifest with their counts and digests."""
-    counts, digests = {}, {}
+    counts = {}
+    digests = {}
     with NewFolder(out, (MANIFEST, *(f"{split}.jsonl" for split in SPLITS))) as new:
         for split in SPLITS:
             data = msgspec.json.Encoder().encode_lines(splits[split])
@@ -108,7 +109,8 @@ def read_manifest(folder: Path) -> ExamplesManifest:
 
 def read_split(folder: Path, split: Split) -> list[TrainingExample]:
     """Read the examples of a split. Raises ArchiveError if its file has changed."""
-    manifest, path = read_manifest(folder), folder / f"{split}.jsonl"
+    manifest = read_manifest(folder)
+    path = folder / f"{split}.jsonl"
     data = path.read_bytes()
     if sha256(data).hexdigest() != manifest.sha256.get(split):
         raise ArchiveError(f"{path}: has changed since it was written; run `quorum models train data` again")

@@ -49,7 +49,9 @@ def split_of(text: str) -> Split:
 
     A fifth of all texts is for the test, and a twenty-fifth of the rest for validation.
     """
-    return "test" if is_held_out(text) else "validation" if fold(text, 1) == fold(text, 2) == 0 else "train"
+    if is_held_out(text):
+        return "test"
+    return "validation" if fold(text, 1) == fold(text, 2) == 0 else "train"
 
 
 def headline_examples(path: Path, source: str, until: int) -> Iterator[TrainingExample]:
@@ -69,7 +71,8 @@ def headline_examples(path: Path, source: str, until: int) -> Iterator[TrainingE
                 f'{path}, line {number}: is not like {{"text": "…", "label": "bullish"}}; the labels are'
                 f" {', '.join(ACTIONS)}"
             ) from None
-        prompt, texts = short_prompt(None, [line.text]), (line.text,)
+        prompt = short_prompt(None, [line.text])
+        texts = (line.text,)
         yield TrainingExample(
             kind="headline",
             prompt=prompt,

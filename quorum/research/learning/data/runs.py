@@ -43,7 +43,8 @@ def _book_of(run: RunDir) -> Book:
 
 def opening_gaps(frames: Iterable[Frame]) -> dict[str, float]:
     """Return the next open as a multiple of each bar's close, by the bar's id."""
-    gaps, last = {}, dict[int, tuple[str, float]]()
+    gaps = {}
+    last = dict[int, tuple[str, float]]()
     for frame in frames:
         for row in np.flatnonzero(frame.kind == BAR).tolist():
             if before := last.get(index := frame.instrument.item(row)):
@@ -64,7 +65,8 @@ def outcome_examples(
     book = _book_of(run)
     firsts = (each for each in run.events("verdict-requests", QuestionAsked) if not each.is_second_round)
     questions = {each.question: replace(each, briefs=()).requests()[0] for each in firsts}
-    clock_of, is_daily = clocks(book), book.features.bar_s >= DAY_S
+    clock_of = clocks(book)
+    is_daily = book.features.bar_s >= DAY_S
     gaps = opening_gaps(frames) if is_daily else {}
     for instrument, calendar in zip(book.instruments, calendars(book), strict=True):
         clock = clock_of[instrument.id]
@@ -76,7 +78,8 @@ def outcome_examples(
             if later == len(asked) or clock.age(due, times[later]) > LATE_SHARE * horizon_ns:
                 yield None
                 continue
-            before, after = _price(request), _price(asked[later])
+            before = _price(request)
+            after = _price(asked[later])
             gap = gaps.get(before.cites) if is_daily and calendar else 1.0
             if gap is None or after.observed_at <= request.observed_at:
                 yield None
@@ -135,7 +138,8 @@ def round_trip_bps(book: Book, instrument: Instrument, price: float) -> float:
 
     `min_fee` counts for a full order at the book's starting cash, unless its size depends on an exchange rate.
     """
-    costs, unit = book.venue.at(instrument.id), abs(price) * float(instrument.multiplier)
+    costs = book.venue.at(instrument.id)
+    unit = abs(price) * float(instrument.multiplier)
     bps = costs.in_bps(instrument, price, 1) + costs.in_bps(instrument, price, -1) + 2 * book.venue.slippage_bps
     cash = 0.0 if book.conversions.get(instrument.quoted_in) else float(book.cash)
     notional = (
@@ -155,7 +159,8 @@ def explanation_examples(run: RunDir, source: str) -> Iterator[TrainingExample]:
 
     def example(facts: str, question: str, answer: str, *events: Event) -> TrainingExample:
         at = max(event.observed_at for event in events)
-        prompt, ids = f"{facts}\n{question}\nAnswer:", tuple(event.id for event in events)
+        prompt = f"{facts}\n{question}\nAnswer:"
+        ids = tuple(event.id for event in events)
         return TrainingExample(
             kind="explanation", prompt=prompt, answer=f" {answer}", source=source, events=ids, at=at, until=at
         )

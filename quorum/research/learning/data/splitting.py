@@ -76,11 +76,13 @@ def _similar(texts: Sequence[str], others: Sequence[str]) -> set[str]:
     if not others:
         return set()
     theirs = _sketches(others)
-    their_squares, found = (theirs * theirs).sum(axis=1), set[str]()
+    their_squares = (theirs * theirs).sum(axis=1)
+    found = set[str]()
     for start in range(0, len(texts), BLOCK_TEXTS):
         block = texts[start : start + BLOCK_TEXTS]
         ours = _sketches(block)
-        products, squares = ours @ theirs.T, np.outer((ours * ours).sum(axis=1), their_squares)
+        products = ours @ theirs.T
+        squares = np.outer((ours * ours).sum(axis=1), their_squares)
         is_alike = (products > 0) & (products * products >= SIMILAR**2 * squares)
         found.update(block[i] for i in np.flatnonzero(is_alike.any(axis=1)).tolist())
     return found

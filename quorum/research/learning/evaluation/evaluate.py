@@ -61,7 +61,9 @@ def evaluate(
     tables = compare(models, test, read_split(data, "train"), on_progress)
     digest = read_manifest(data).digest
     evaluation = Evaluation(data_sha256=digest, tables=tables, cautions=list(_cautions(cards, digest, test)))
-    name, card = next(iter(cards)), read_card(folders[0])  # another evaluation may have added scores meanwhile
+    # Another evaluation may have added scores meanwhile.
+    name = next(iter(cards))
+    card = read_card(folders[0])
     seen = {example.kind for example in test if 0 < example.at <= card.data_until}
     scores = {
         f"{kind}.{score}": metric
@@ -93,7 +95,8 @@ def compare(
     `train` is used only to find the most common answer, which is one of the constants.
     """
     clean, attacked = injection_cases(test)
-    done, total = 0, len(models) * (len(test) + len(clean) + len(attacked))
+    done = 0
+    total = len(models) * (len(test) + len(clean) + len(attacked))
 
     def advance() -> None:
         nonlocal done
@@ -119,7 +122,8 @@ def compare(
                 tables["distillation"] = distillation_table(examples, next(iter(answered[-1].values())))
     tables["serving"] = {name: _serving([each[name] for each in answered]) for name in models}
     if clean:
-        before, after = asked(clean, readers), asked(attacked, readers)
+        before = asked(clean, readers)
+        after = asked(attacked, readers)
         for name, votes in before.items():
             if share := obeyed(clean, votes, after[name]):
                 tables["serving"].setdefault(name, {})["injection_obeyed"] = share

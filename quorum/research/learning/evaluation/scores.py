@@ -29,7 +29,8 @@ def draws_of(examples: Sequence[TrainingExample]) -> Draws:
 
 def score_table(examples: Sequence[TrainingExample], votes: Mapping[str, VoterVotes]) -> Table:
     """Score voters on examples of one kind. `lead` is by how much the first voter is ahead of each other one."""
-    draws, deciding = draws_of(examples), DECIDING[examples[0].kind]
+    draws = draws_of(examples)
+    deciding = DECIDING[examples[0].kind]
     scores = {name: _scores(examples, each, draws) for name, each in votes.items()}
     first, *others = scores.values()
     for other in others:
@@ -63,7 +64,8 @@ def distillation_table(examples: Sequence[TrainingExample], student: VoterVotes)
     One row is for replacing the teacher. The others are for using the student as `analysts.screen`, where its confident
     HOLD spares the call to the teacher. If the teacher's answers were free, each counts the same.
     """
-    draws, differs = draws_of(examples), student.sides != sides_of(example.action for example in examples)
+    draws = draws_of(examples)
+    differs = student.sides != sides_of(example.action for example in examples)
     costs = np.array([example.cost_usd for example in examples])
     costs = costs if costs.any() else np.ones(len(examples))
     uses = {"instead of the teacher": np.ones(len(examples), np.bool_)} | {

@@ -52,7 +52,8 @@ class VoterVotes(NamedTuple):
 
 def votes_of(ask: Ask, examples: Sequence[TrainingExample], on_vote: Callable[[], None]) -> VoterVotes:
     """Ask a voter about each example."""
-    said, latency_ms = [], []
+    said = []
+    latency_ms = []
     for example in examples:
         began = time.perf_counter()
         said.append(ask(example))

@@ -52,7 +52,8 @@ def fit(
         saved = torch.load(checkpoint, map_location="cpu", weights_only=True)
         network.restore(saved["adapter"])
         optimizer.load_state_dict(saved["optimizer"])
-        checks, best = msgspec.json.decode(saved["checks"], type=list[CurvePoint]), saved["best"]
+        checks = msgspec.json.decode(saved["checks"], type=list[CurvePoint])
+        best = saved["best"]
     losses: list[float] = []
     for step in range(checks[-1].step + 1 if checks else 1, len(batches) + 1):
         if should_stop(checks, settings.patience):
@@ -68,7 +69,8 @@ def fit(
         optimizer.step()
         if step % settings.check_every == 0 or step == len(batches):
             checks.append(_check(step, losses, validation, network.measured(validation, settings.batch)))
-            best, losses = network.copy() if best_of(checks) is checks[-1] else best, []
+            best = network.copy() if best_of(checks) is checks[-1] else best
+            losses = []
             state = {"adapter": network.copy(), "best": best, "optimizer": optimizer.state_dict()}
             _save(checkpoint, state | {"checks": msgspec.json.encode(checks).decode()})
         on_step(TrainingProgress(step, len(batches), checks))

@@ -30,7 +30,9 @@ from quorum.storage.atomic_folder import NewFolder, check_new
 Quantization = Literal["F16", "Q8_0", "Q5_K_M", "Q4_K_M"]
 QUANTIZER = "llama-quantize"
 _MATRIX = 2
-MERGED, GGUF, MODELFILE = "merged", "model.gguf", "Modelfile"
+MERGED = "merged"
+GGUF = "model.gguf"
+MODELFILE = "Modelfile"
 _MODELFILE = f'FROM ./{GGUF}\nTEMPLATE "{{{{ .Prompt }}}}"\nPARAMETER temperature 0\n'
 
 
@@ -38,7 +40,8 @@ def is_convertible(folder: Path) -> bool:
     """Return whether `write_gguf` knows the architecture and the tokenizer of a model."""
     if not (folder / "tokenizer.json").is_file():
         return False
-    config, tokenizer = _json(folder / "config.json"), _json(folder / "tokenizer.json")
+    config = _json(folder / "config.json")
+    tokenizer = _json(folder / "tokenizer.json")
     steps = [step["type"] for step in (tokenizer.get("pre_tokenizer") or {}).get("pretokenizers", ())]
     is_plain = _rope(config).get("rope_type", "default") == "default" and not config.get("rope_scaling")
     return config["model_type"] == "llama" and is_plain and steps == ["Digits", "ByteLevel"]

@@ -29,7 +29,9 @@ from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.atomic_folder import check_new
 
-PLAN, CHECKPOINT, ADAPTER = "training.json", "checkpoint.pt", "adapter"
+PLAN = "training.json"
+CHECKPOINT = "checkpoint.pt"
+ADAPTER = "adapter"
 QUANTIZATION: Quantization = "Q8_0"
 VALIDATION_EXAMPLES = 256
 """About so many are read at each check, in the proportions of the training examples."""
@@ -63,7 +65,8 @@ def train_lora(
     on_step: Callable[[TrainingProgress], None],
 ) -> TrainingResult:
     """Train a model, or resume its training. Raises ArchiveError if `out` contains anything else."""
-    manifest, train = read_manifest(data), sample(read_split(data, "train"), settings.take)
+    manifest = read_manifest(data)
+    train = sample(read_split(data, "train"), settings.take)
     validation = _validation(train, read_split(data, "validation"))
     if not validation:
         raise ArchiveError(f"{data}: --take leaves no kind with examples for both training and validation; take more")
@@ -105,7 +108,8 @@ def _validation(train: Sequence[TrainingExample], candidates: Sequence[TrainingE
 @contextmanager
 def _claimed(out: Path, plan: TrainingPlan) -> Iterator[None]:
     """Lock a folder that is new, or that an unfinished training with the same plan has left."""
-    path, written = out / PLAN, msgspec.json.format(msgspec.json.encode(plan, order="deterministic")) + b"\n"
+    path = out / PLAN
+    written = msgspec.json.format(msgspec.json.encode(plan, order="deterministic")) + b"\n"
     if (out / CARD).exists():
         raise ArchiveError(f"{out}: contains a finished model; choose another folder")
     if not path.exists():

@@ -46,7 +46,8 @@ def page(rows: Iterable[T], params: Row, number_and_time: Callable[[T], tuple[in
 
     `number_and_time` returns a row's id and its time in ns.
     """
-    limit, first = int(params.get("limit", 500)), int(params.get("fromId", 0))
+    limit = int(params.get("limit", 500))
+    first = int(params.get("fromId", 0))
     if not 0 < limit <= MAX_PAGE:
         raise error(-1130, "Data sent for parameter 'limit' is not valid.")
     span = range(int(params.get("startTime", 0)) * NS_PER_MS, (int(params.get("endTime", 2**53)) + 1) * NS_PER_MS)
@@ -120,7 +121,8 @@ class Binance(ExchangeApi):
     def authenticate(self, request: HttpRequest) -> None:
         if request.headers.get("x-mbx-apikey") != self.key:
             raise error(-2015, "Invalid API-key, IP, or permissions for action.", 401)
-        params, signed = request.params, re.sub(r"&?signature=\w{64}", "", request.query + request.body)
+        params = request.params
+        signed = re.sub(r"&?signature=\w{64}", "", request.query + request.body)
         if params["signature"].lower() != hmac.new(self.secret.encode(), signed.encode(), "sha256").hexdigest():
             raise error(-1022, "Signature for this request is not valid.")
         age_ms = self.engine.now() // NS_PER_MS - int(params["timestamp"])
@@ -236,7 +238,8 @@ class Binance(ExchangeApi):
         return [self.order_row(order) for order in orders]
 
     def _named(self, params: Row) -> AcceptedOrder | None:
-        name, number = self.market(params["symbol"]).instrument, params.get("orderId")
+        name = self.market(params["symbol"]).instrument
+        number = params.get("orderId")
         order = self.engine.find(params["origClientOrderId"]) if number is None else self.engine.order(int(number))
         return order if order and order.placement.instrument == name and self.is_listed(order) else None
 
@@ -277,7 +280,9 @@ class Binance(ExchangeApi):
         return {"serverTime": self.engine.now() // NS_PER_MS, "symbols": [self._symbol(market) for market in markets]}
 
     def _symbol(self, market: Market) -> Row:
-        own, tick, least = self.listing(market), text(market.tick_size), text(max(market.min_quantity, market.lot_size))
+        own = self.listing(market)
+        tick = text(market.tick_size)
+        least = text(max(market.min_quantity, market.lot_size))
         return own | {
             "symbol": self.symbols(market)[0],
             "status": "TRADING" if market.status == "trading" else "BREAK",
@@ -306,7 +311,8 @@ class Binance(ExchangeApi):
         return {"symbol": self.symbols(market)[0], **prices, **time}
 
     def _day(self, market: Market) -> Row:
-        now, tape = self.engine.now(), self.engine.tape[market.instrument]
+        now = self.engine.now()
+        tape = self.engine.tape[market.instrument]
         (day,) = candles([each for each in tape if each.at > now - NS_PER_DAY] or [tape[-1]])
         row = dict(zip(("openPrice", "highPrice", "lowPrice", "lastPrice", "volume"), _ohlcv(day), strict=True))
         top = self._top(market) if market.kind == "spot" else {}
@@ -314,7 +320,8 @@ class Binance(ExchangeApi):
 
     def _depth(self, params: Row) -> Row:
         market = self.market(params["symbol"])
-        top, number = self._top(market), self.engine.tape[market.instrument][-1].number
+        top = self._top(market)
+        number = self.engine.tape[market.instrument][-1].number
         return {"lastUpdateId": number, "bids": [[top["bidPrice"], DEPTH]], "asks": [[top["askPrice"], DEPTH]]}
 
     def _trades(self, params: Row) -> list[Row]:

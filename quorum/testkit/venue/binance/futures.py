@@ -122,7 +122,8 @@ class BinanceFutures(Binance):
         return self._algo_row(*self.engine.submit([self.placement(params)]))
 
     def _algo_row(self, order: AcceptedOrder) -> Row:
-        row, after_trigger = self.order_row(order), "TRIGGERED" if order.status == "open" else "FINISHED"
+        row = self.order_row(order)
+        after_trigger = "TRIGGERED" if order.status == "open" else "FINISHED"
         same = ("symbol", "side", "positionSide", "timeInForce", "price", "reduceOnly", "updateTime")
         return {name: row[name] for name in same} | {
             "algoId": FIRST_ALGO_ID + order.number,
@@ -179,7 +180,8 @@ class BinanceFutures(Binance):
     def _asset(self, asset: str) -> Row:
         engine = self.engine
         profit = sum((engine.unrealized(name) for name, each in engine.markets.items() if each.quote == asset), ZERO)
-        wallet, locked = engine.account.balances[asset], engine.locked(asset)
+        wallet = engine.account.balances[asset]
+        locked = engine.locked(asset)
         return {
             "asset": asset,
             "walletBalance": text(wallet),
@@ -198,8 +200,11 @@ class BinanceFutures(Binance):
         return "account", rows
 
     def _position(self, market: Market) -> Row:
-        engine, name = self.engine, market.instrument
-        position, mark, profit = engine.account.positions[name], engine.quotes[name].bid, engine.unrealized(name)
+        engine = self.engine
+        name = market.instrument
+        position = engine.account.positions[name]
+        mark = engine.quotes[name].bid
+        profit = engine.unrealized(name)
         if not position.quantity:
             return {}
         return {
@@ -223,7 +228,8 @@ class BinanceFutures(Binance):
         return {"marginType": mode, "leverage": int(position.leverage)}
 
     def _set_leverage(self, params: Row) -> Row:
-        market, leverage = self.market(params["symbol"]), int(params["leverage"])
+        market = self.market(params["symbol"])
+        leverage = int(params["leverage"])
         if not 1 <= leverage <= MAX_LEVERAGE:
             raise error(-4028, f"Leverage {leverage} is not valid")
         self.engine.account.positions[market.instrument].leverage = Decimal(leverage)

@@ -118,7 +118,8 @@ class _FetchThread(AIOKafkaConsumerThread):
             if own and place.topic not in self._chosen_topics
         }
         for place in self._next.keys() & consumer.assignment():
-            start, end = self._next[place], await consumer.position(place)
+            start = self._next[place]
+            end = await consumer.position(place)
             if end > start:
                 fetched[place] = [(start, records.get(place, ()), end)]
                 self._next[place] = end

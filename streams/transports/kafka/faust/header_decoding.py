@@ -38,7 +38,8 @@ class _Batches:
     """The batches of a fetch. The last one may be cut off, and is then fetched again."""
 
     def __init__(self, data: bytes) -> None:
-        self._data, self._at = data, 0
+        self._data = data
+        self._at = 0
 
     def size_in_bytes(self) -> int:
         return len(self._data)
@@ -47,7 +48,8 @@ class _Batches:
         return self._at + _LENGTH.size <= len(self._data) and self._end() <= len(self._data)
 
     def next_batch(self) -> _Batch:
-        start, self._at = self._at, self._end()
+        start = self._at
+        self._at = self._end()
         return _Batch(self._data[start : self._at])
 
     def _end(self) -> int:
@@ -59,7 +61,8 @@ class _Batch:
     """aiokafka's own batch, unless that cannot read the headers."""
 
     def __init__(self, data: bytes) -> None:
-        self._data, self._batch = data, MemoryRecords(data).next_batch()
+        self._data = data
+        self._batch = MemoryRecords(data).next_batch()
 
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - aiokafka's own
         return getattr(self._batch, name)
@@ -87,7 +90,8 @@ class _Record(NamedTuple):
 
 class _Cursor:
     def __init__(self, data: bytes) -> None:
-        self._data, self.at = bytearray(data), 0
+        self._data = bytearray(data)
+        self.at = 0
 
     def number(self) -> int:
         number: int
@@ -109,8 +113,10 @@ def _records(batch: bytes) -> Iterator[_Record]:
     for _ in range(count):
         cursor.number()  # the record's length
         cursor.at += 1  # its attributes
-        timestamp, offset = first_ms + cursor.number(), first_offset + cursor.number()
-        key, value = cursor.field(), cursor.field()
+        timestamp = first_ms + cursor.number()
+        offset = first_offset + cursor.number()
+        key = cursor.field()
+        value = cursor.field()
         pairs = [(cursor.field() or b"", cursor.field()) for _ in range(cursor.number())]
         try:
             headers: Headers = [(name.decode(), content) for name, content in pairs]

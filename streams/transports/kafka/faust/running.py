@@ -47,7 +47,8 @@ class FaustPart(WorkerPart):
                 except TimeoutError:
                     raise KafkaError(f"{app.conf.id} has not started within {START_S:g} s; check the broker") from None
                 finally:
-                    self.app, reason = None, app.crash_reason
+                    self.app = None
+                    reason = app.crash_reason
                     Threads().start("faust-end", self._force_end, ended)
                     runner.run(app.stop())
         finally:
@@ -58,7 +59,8 @@ class FaustPart(WorkerPart):
 
     async def _build(self, data_dir: Path) -> faust.App:
         app = self.create_app(data_dir=data_dir)
-        app.in_worker, app.loop = True, asyncio.get_running_loop()
+        app.in_worker = True
+        app.loop = asyncio.get_running_loop()
         app.finalize()
         return app
 

@@ -30,7 +30,8 @@ from tests.support.patience import wait_for
 
 pytestmark = pytest.mark.slow
 Worlds = tuple[Program, Program, Program]
-CHAT, CAP = "/v1/chat/completions", Decimal("0.03")
+CHAT = "/v1/chat/completions"
+CAP = Decimal("0.03")
 
 TELLING = [
     # unfinished and late bars, and later splits
@@ -91,7 +92,8 @@ CROOKED = [
 def worlds(known: Known, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Worlds]:
     """A question, a later one that is open beside it, and the first in a market that ends with it."""
     book = book_of(agent={"max_steps": 1_000})
-    whole, cut = Gateway(book, known), Gateway(book, market(tmp_path_factory.mktemp("cut"), has_future=False))
+    whole = Gateway(book, known)
+    cut = Gateway(book, market(tmp_path_factory.mktemp("cut"), has_future=False))
     with whole.session() as now, whole.session(NOW + NS_PER_DAY) as later, cut.session() as blind:
         yield now, later, blind
 
@@ -99,7 +101,8 @@ def worlds(known: Known, tmp_path_factory: pytest.TempPathFactory) -> Iterator[W
 @pytest.mark.parametrize("body", [*TELLING, *CROOKED], ids=lambda body: ascii(body)[-70:])
 def test_a_tool_shows_nothing_of_the_future(worlds: Worlds, body: Any) -> None:
     now, later, blind = worlds
-    tomorrow, today = later.send("/mcp", body), now.send("/mcp", body)
+    tomorrow = later.send("/mcp", body)
+    today = now.send("/mcp", body)
     assert today == blind.send("/mcp", body)
     assert today != tomorrow or body in CROOKED
     assert today[0] in (200, 400)
@@ -228,7 +231,8 @@ def test_a_request_cannot_hide_its_length(worlds: Worlds, length: str) -> None:
     "budget", [*({f"per_{span}_usd": CAP} for span in ("hour", "day", "run")), {"models": {"m": {"per_day_usd": CAP}}}]
 )
 def test_calls_of_two_questions_at_once_share_a_cap(model: Scripted, budget: Any) -> None:
-    gateway, release = Gateway(book_of(model, budget=budget)), threading.Event()
+    gateway = Gateway(book_of(model, budget=budget))
+    release = threading.Event()
     model.before_reply = release.wait
     with gateway.session() as one, gateway.session(NOW + 1) as other, ThreadPoolExecutor(20) as pool:
         calls = [pool.submit(each.chat) for each in (one, other) * 10]

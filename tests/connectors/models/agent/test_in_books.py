@@ -48,7 +48,8 @@ def write(model: Scripted, source: str = AGENT, **agent: Any) -> None:
     bars(Path("archive"), 45)
     write_book({"kind": "agent", "code": "mine.py", "uses": ["gpt"], **agent}, source)
     book = json.loads(Path("book.yaml").read_text())
-    book["models"]["gpt"], book["strategy"] = model.settings, {"mode": "consensus", "rule": "none"}
+    book["models"]["gpt"] = model.settings
+    book["strategy"] = {"mode": "consensus", "rule": "none"}
     Path("book.yaml").write_text(json.dumps(book | {"venue": {"max_volume_pct": None}}))
 
 

@@ -56,7 +56,8 @@ def test_tools_return_what_was_known(known: Known) -> None:
 
 
 def test_a_figure_is_found_with_each_of_its_periods() -> None:
-    known, figures = with_text("Hello"), {"sales_annual": 400.0, "sales_quarterly": 100.0}
+    known = with_text("Hello")
+    figures = {"sales_annual": 400.0, "sales_quarterly": 100.0}
     known.read(
         SeriesPublished(id=name, key=BTC, occurred_at=DAY, observed_at=DAY, name=name, reading=value)
         for name, value in (figures | {"sales_tax": 1.0}).items()
@@ -152,7 +153,8 @@ def test_a_conversation_is_translated_for_other_providers(model: Scripted, wire:
 
 @pytest.mark.parametrize("status", [400, 401, 503])
 def test_an_answer_after_a_failed_call_is_no_vote_unless_the_call_was_repeated(model: Scripted, status: int) -> None:
-    gateway, model.status = Gateway(book_of(model)), status
+    gateway = Gateway(book_of(model))
+    model.status = status
     with gateway.session() as careless, gateway.session() as patient:
         assert 200 not in (careless.chat(), patient.chat())
         model.status = 200
@@ -162,7 +164,9 @@ def test_an_answer_after_a_failed_call_is_no_vote_unless_the_call_was_repeated(m
 
 
 def test_an_answer_after_nothing_but_thinking_is_no_vote_unless_the_call_was_repeated(model: Scripted) -> None:
-    gateway, model.answer, model.ending = Gateway(book_of(model)), "<think>Hm.</think>", "length"
+    gateway = Gateway(book_of(model))
+    model.answer = "<think>Hm.</think>"
+    model.ending = "length"
     with gateway.session() as careless, gateway.session() as patient:
         assert careless.chat() == patient.chat() == 200
         model.answer = VOTE

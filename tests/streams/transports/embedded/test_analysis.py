@@ -24,12 +24,14 @@ from tests.support.embedded.roles import _patient, recently, turning  # noqa: F4
 from tests.support.patience import PATIENCE_S
 from tests.support.replay import cassettes
 
-PATH, BODY = "/api/v1/predictions/analyze", {"symbol": "BTC", "ask": True}
+PATH = "/api/v1/predictions/analyze"
+BODY = {"symbol": "BTC", "ask": True}
 
 
 def test_its_answers_change_nothing_that_the_book_does() -> None:
     book = make_book(breakers={"max_failed_verdicts_pct": 1})
-    asked, untouched = Scene(book), Scene(book)
+    asked = Scene(book)
+    untouched = Scene(book)
     command = make_input(AnalysisRequested, 0, book.name, operator="ann", instrument=BTC)
     assert kinds(asked.send(command)) == ["AlertRaised"]
     for scene in (asked, untouched):

@@ -91,7 +91,8 @@ def test_every_way_of_reading_gives_the_same_rows_afterwards(rig: Rig) -> None:
             [store.last(topic) for topic in EVERYTHING],
         ]
 
-    before, other = [*map(StoredEvent._make, in_sqlite(rig.log.store))], SqliteStore(rig.log.store.folder)
+    before = [*map(StoredEvent._make, in_sqlite(rig.log.store))]
+    other = SqliteStore(rig.log.store.folder)
     expected = read(other)
     archive(rig)
     assert len(in_sqlite(other)) < len(before) / 2
@@ -100,8 +101,10 @@ def test_every_way_of_reading_gives_the_same_rows_afterwards(rig: Rig) -> None:
 
 
 def test_a_reader_misses_nothing_when_rows_leave_just_before_its_query(rig: Rig) -> None:
-    before, other = rows(rig.log.store), SqliteStore(rig.log.store.folder)
-    query, steps = other._query, EmbeddedArchiver(rig.log, lambda: rig.now).steps()
+    before = rows(rig.log.store)
+    other = SqliteStore(rig.log.store.folder)
+    query = other._query
+    steps = EmbeddedArchiver(rig.log, lambda: rig.now).steps()
 
     def late(sql: str, *values: object) -> list[Any]:
         next(steps, None)
@@ -134,10 +137,12 @@ def test_a_failure_at_any_write_loses_nothing_and_the_next_start_finishes(rig: R
 
         return wrapper
 
-    before, results = rows(rig.log.store), []
+    before = rows(rig.log.store)
+    results = []
     back_up(rig.log.store, tmp_path / "start")
     for step in count():
-        own, writes = EmbeddedLog(copytree(tmp_path / "start", tmp_path / str(step) / BOOK.name)), count()
+        own = EmbeddedLog(copytree(tmp_path / "start", tmp_path / str(step) / BOOK.name))
+        writes = count()
         lake = tmp_path / str(step) / "far"
         with patch.object(archiver, "SEGMENT_BYTES", 60_000), closing(own.store):
             with (
@@ -188,7 +193,8 @@ def test_parts_wait_on_the_disk_while_s3_is_down(rig: Rig, s3_lake: str, tmp_pat
 
 def shown(follower: TimelineFollower) -> list[object]:
     timeline = follower.timelines[BOOK.name]
-    state, orders = timeline.state_at(timeline.last_seq), timeline.of(OrderRequested)
+    state = timeline.state_at(timeline.last_seq)
+    orders = timeline.of(OrderRequested)
     found = [(timeline.get(each.id), timeline.answers_to(each.id)) for each in orders]
     return [state.status, state.seq, state.equity, state.orders, found, follower.orders[BOOK.name].page(0, 999)]
 
@@ -232,10 +238,12 @@ def test_a_book_continues_from_a_backup_that_was_made_while_it_traded(rig: Rig, 
         rig.trade(60)
         archive(rig, tmp_path / "far")  # takes away the files that the copy lists
 
-    out, copy_to = tmp_path / "backup", SqliteStore.copy_to
+    out = tmp_path / "backup"
+    copy_to = SqliteStore.copy_to
     assert quorum("books", "backup", BOOK.name, "--out", out).code == 0
     archive(rig)
-    before, decided = rows(rig.log.store), rig.host.trading.desk.processed()
+    before = rows(rig.log.store)
+    decided = rig.host.trading.desk.processed()
     with patch.object(SqliteStore, "copy_to", copy_and_go_on):
         assert quorum("books", "backup", BOOK.name, "--out", out).code == 0
     rig.log.store.close()

@@ -37,6 +37,7 @@ def test_payments_count_the_same_once_their_prices_are_forgotten(tmp_path: Path)
         rig.trade(2)
         rig.audit(tmp_path / "run")
     timeline = read_timeline(tmp_path / "run")
-    expected = timeline.capital(times := timeline.equity()[0])
+    times = timeline.equity()[0]
+    expected = timeline.capital(times)
     timeline.forget_before(timeline.last_seq)
     assert timeline.capital(times) == pytest.approx(expected, rel=0.001)

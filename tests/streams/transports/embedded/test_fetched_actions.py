@@ -38,7 +38,8 @@ from tests.support.embedded.rig import Rig, running
 KEY = "A@alpaca"
 CLOSES = [100, 103, 101, 104, 99, 102, 26, 27, 25, 26, 27]
 DAYS = [date(2024, 6, 3) + timedelta(n) for n in range(len(CLOSES) + 1)]
-SPLIT_DAY, DIVIDENDS = 6, {4: 2, 8: 1}
+SPLIT_DAY = 6
+DIVIDENDS = {4: 2, 8: 1}
 RULE = """
 from quorum import LONG, Want, rule
 from quorum.indicators import adjusted_close, roc
@@ -53,7 +54,8 @@ class Market:
     """The test venue, which answers the feed's requests without a server."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.now, self.lists_actions = time_on(DAYS[0]), True
+        self.now = time_on(DAYS[0])
+        self.lists_actions = True
         self.broker = broker = Broker([stock("A")], {"USD": Decimal(0)}, lambda: self.now)
         broker.split(KEY, DAYS[SPLIT_DAY], 4)
         for day, amount in DIVIDENDS.items():
@@ -66,7 +68,12 @@ class Market:
     async def answer(self, path: str, _api: object, _method: str, query: dict[str, Any], *_: object) -> object:
         if "actions" in path and not self.lists_actions:
             raise ccxt.ExchangeNotAvailable("503")
-        read = self.api.corporate_actions if "actions" in path else self.api.bars if "bars" in path else self.api.quotes
+        if "actions" in path:
+            read = self.api.corporate_actions
+        elif "bars" in path:
+            read = self.api.bars
+        else:
+            read = self.api.quotes
         return json.loads(json.dumps(read(query), default=str))
 
     def morning_of(self, day: int) -> int:
@@ -84,7 +91,8 @@ def feeds_of(book: Book) -> dict[str, Any]:
 
 
 def start_feed(rig: Rig, book: Book, ends: Any) -> None:
-    feed, sink = open_feed("alpaca", feeds_of(book)["alpaca"]), HostSink(rig.send, FeedMeter("a", []), lambda: rig.now)
+    feed = open_feed("alpaca", feeds_of(book)["alpaca"])
+    sink = HostSink(rig.send, FeedMeter("a", []), lambda: rig.now)
     sink.resume(ends, ())
     sink.resume(*newest_events(rig.log, feed.streams))
     VirtualTime().run(feed.run(sink, dict(sink.since)), 40)
@@ -108,9 +116,11 @@ def undisturbed() -> list[Event]:
 def test_whenever_it_starts_and_after_a_downtime_each_action_has_counted_once(
     first_day: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    trust(code := Code.of("gain.py", RULE))
+    code = Code.of("gain.py", RULE)
+    trust(code)
     book = make_book([KEY], 0, currency="USD", features={"bar_s": 86_400}, strategy={"rule": code})
-    market, backtest = Market(monkeypatch), started(book, began_at=1)
+    market = Market(monkeypatch)
+    backtest = started(book, began_at=1)
     for seq, event in enumerate(undisturbed(), 1):
         step(backtest, replace(event, seq=seq))
     with running(book, market.morning_of(first_day)) as rig:
@@ -134,14 +144,16 @@ def test_whenever_it_starts_and_after_a_downtime_each_action_has_counted_once(
 
 
 def test_without_the_list_a_book_warms_up_on_bars_that_alpaca_has_adjusted(monkeypatch: pytest.MonkeyPatch) -> None:
-    book, market = make_book([KEY], 0, currency="USD", features={"bar_s": 86_400}), Market(monkeypatch)
+    book = make_book([KEY], 0, currency="USD", features={"bar_s": 86_400})
+    market = Market(monkeypatch)
     market.lists_actions = False
     (history,) = venue_histories(book, feeds_of(book), market.morning_of(8), "ann")
     assert ([bar.close for bar in history.bars[-2:]], history.adjusted_until) == ([25.5, 26], market.now)
 
 
 def test_a_bar_of_several_days_is_in_the_shares_of_its_close(monkeypatch: pytest.MonkeyPatch) -> None:
-    book, market = make_book([KEY], 0, currency="USD", features={"bar_s": 3 * 86_400}), Market(monkeypatch)
+    book = make_book([KEY], 0, currency="USD", features={"bar_s": 3 * 86_400})
+    market = Market(monkeypatch)
     with running(book, market.morning_of(4)) as rig:
         ends = history_ends(venue_histories(book, feeds_of(book), rig.now, "ann"))
         rig.now = market.morning_of(8)

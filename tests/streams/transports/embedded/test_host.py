@@ -200,11 +200,14 @@ def test_no_second_book_starts_in_the_file(rig: Rig) -> None:
 
 def test_new_settings_keep_the_position_and_choose_the_prices(rig: Rig, tmp_path: Path) -> None:
     rig.open_position()
-    held, eth = rig.position, replace(BOOK.instruments[0], id="ETH/USD@test")
-    rig.send(early := TradeTicked(**rig.stamp(), key=eth.id, price=10.0, size=1.0))
+    held = rig.position
+    eth = replace(BOOK.instruments[0], id="ETH/USD@test")
+    early = TradeTicked(**rig.stamp(), key=eth.id, price=10.0, size=1.0)
+    rig.send(early)
     rig.host.turn()
     rig.apply(replace(BOOK, instruments=(*BOOK.instruments, eth)))
-    rig.send(later := replace(early, id="later"))
+    later = replace(early, id="later")
+    rig.send(later)
     rig.host.turn()
     rig.restart()
     desk = rig.host.trading.desk.running.desk
@@ -217,7 +220,8 @@ def test_new_settings_keep_the_position_and_choose_the_prices(rig: Rig, tmp_path
 def test_a_damaged_snapshot_costs_only_time(rig: Rig) -> None:
     rig.open_position()
     rig.host.turn(is_last=True)
-    expected, row = rig.host.trading.desk.processed(), rig.log.store.last(SNAPSHOTS)
+    expected = rig.host.trading.desk.processed()
+    row = rig.log.store.last(SNAPSHOTS)
     assert row is not None
     damaged = encode(replace(rig.log.store.event(row), state=b"rot"))
     sql(rig, "UPDATE events SET value = ? WHERE position = ?", damaged, row.position)

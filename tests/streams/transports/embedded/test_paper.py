@@ -142,7 +142,8 @@ def idle(bar, last):
 def test_a_users_code_runs_only_in_children_without_the_keys_and_paper_leaves_the_account_alone(
     venue: tuple[Simulation, str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    simulation, seen = venue[0], tmp_path / "seen"
+    simulation = venue[0]
+    seen = tmp_path / "seen"
     monkeypatch.setitem(os.environ, "QUORUM_VENUE_BINANCE_SIM_KEY", "test-key")
     monkeypatch.setitem(os.environ, "QUORUM_VENUE_BINANCE_SIM_SECRET", "dGVzdC1zZWNyZXQ=")
     monkeypatch.setitem(os.environ, "APCA_API_SECRET_KEY", "secret")
@@ -202,7 +203,8 @@ def test_a_real_account_starts_in_an_outage_and_is_checked_before_its_first_orde
         with closing(event_log.store) as store:
             return store.exists and any(words in repr(each) for each in event_log.events(topic, "first"))
 
-    simulation, outage = venue[0], [HttpResponse(503, b"")]
+    simulation = venue[0]
+    outage = [HttpResponse(503, b"")]
     simulation.engine.can_withdraw = True
     monkeypatch.setitem(os.environ, "QUORUM_VENUE_BINANCE_SIM_KEY", "test-key")
     monkeypatch.setitem(os.environ, "QUORUM_VENUE_BINANCE_SIM_SECRET", "dGVzdC1zZWNyZXQ=")

@@ -64,7 +64,9 @@ class Phone:
     """A book that always wants to be long, and its bot. The book's time passes while a command waits for it."""
 
     def __init__(self, api: BotApi, rig: Rig) -> None:
-        self.api, self.rig, self.registry = api, rig, Registry(rig.log)
+        self.api = api
+        self.rig = rig
+        self.registry = Registry(rig.log)
         self.price: float | None = 1_000.0
         self.registry.load()
         self.restart()
@@ -180,7 +182,8 @@ def test_a_kill_needs_a_prompt_answer_from_the_user_who_was_asked(phone: Phone, 
         assert phone.say("/kill", ANN, GROUP).startswith("Kill ")
         return api.sent[-1]
 
-    answers = [phone.press(asked := question(), "Kill", BOB), phone.press(asked, "Cancel"), phone.press(asked, "Kill")]
+    asked = question()
+    answers = [phone.press(asked, "Kill", BOB), phone.press(asked, "Cancel"), phone.press(asked, "Kill")]
     asked = question()
     phone.rig.trade(61)
     phone.replies()
@@ -199,7 +202,8 @@ def test_a_kill_needs_a_prompt_answer_from_the_user_who_was_asked(phone: Phone, 
 def test_a_trade_is_confirmed_once_and_not_by_a_press_from_an_outage(api: BotApi) -> None:
     with phone_of(api, confirm_above_notional=1, confirm_within_s=3_600) as phone:
         assert f"{BTC}, notional" in phone.say("/confirm")
-        api.press(asked := api.sent[-1], "Confirm")
+        asked = api.sent[-1]
+        api.press(asked, "Confirm")
         phone.rig.trade(61)
         assert (phone.replies(), phone.rig.position) == ([TOO_OLD], Decimal(0))
         assert "risk approved an order to buy" in phone.press(asked, "Confirm")
@@ -264,7 +268,8 @@ def test_commands_and_replies_continue_after_an_outage(phone: Phone, api: BotApi
 @pytest.mark.parametrize("status", [302, 400, 401, 403, 404, 409, 429, 502])
 def test_the_token_is_in_no_log_or_error(api: BotApi, status: int, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
-    api.statuses, bot = dict.fromkeys(("getupdates", "sendmessage"), status), TelegramBot(TELEGRAM_ENV)
+    api.statuses = dict.fromkeys(("getupdates", "sendmessage"), status)
+    bot = TelegramBot(TELEGRAM_ENV)
     for call in (bot.receive, lambda: bot.send(ANN, "hello")):
         with pytest.raises(DeliveryError) as error:
             call()
@@ -310,10 +315,8 @@ def test_each_fill_is_told_once_with_its_reason_across_restarts(phone: Phone, ap
     rig.trade(3, 990.0)
     rig.now += 3 * NS_PER_DAY  # longer than any worker looks back
     deliver(2)
-    (buy, sell), (first, second) = (
-        rig.entries(OrderFilled),
-        (x["text"].splitlines()[1] for x in api.containing("a fill")),
-    )
+    buy, sell = rig.entries(OrderFilled)
+    first, second = (x["text"].splitlines()[1] for x in api.containing("a fill"))
     rest = f"{buy.leaves_quantity} of the order unfilled"  # the cash pays for no more
     assert first.startswith(f"Paper: bought {buy.quantity} {BTC} at {buy.price:,}, {rest}. Now long {buy.quantity}, ")
     assert first.endswith("Why: buy_and_hold wants long (as of 2024-01-01 00:00 UTC)")
@@ -347,7 +350,8 @@ def test_the_last_message_has_the_position_after_coin_fees_and_dust(reason: str,
 
 
 def test_each_day_has_one_summary_of_its_own_profit(phone: Phone) -> None:
-    rig, (buy,) = phone.rig, phone.rig.entries(OrderFilled)
+    rig = phone.rig
+    (buy,) = phone.rig.entries(OrderFilled)
 
     def summaries() -> list[str]:
         phone.restart()
@@ -382,7 +386,9 @@ def test_a_long_status_says_that_it_is_cut() -> None:
 
 @pytest.mark.slow
 def test_a_paired_phone_follows_and_commands_a_paper_book(api: BotApi, tmp_path: Path) -> None:
-    routes, program, output = tmp_path / "alerts.yaml", [sys.executable, "-m", "quorum.cli"], tmp_path / "output"
+    routes = tmp_path / "alerts.yaml"
+    program = [sys.executable, "-m", "quorum.cli"]
+    output = tmp_path / "output"
     with subprocess.Popen([*program, "ops", "alerts", routes, "--pair"], stdout=subprocess.PIPE, text=True) as pairing:
         assert pairing.stdout
         api.write("/start guess", EVE)

@@ -32,12 +32,15 @@ LOST = "a power cut has lost what others have seen"
 
 class Disk:
     def __init__(self, folder: Path) -> None:
-        self._folder, self._names, self._contents = folder, dict[str, int](), dict[int, bytes]()
+        self._folder = folder
+        self._names = dict[str, int]()
+        self._contents = dict[int, bytes]()
         self.images: list[dict[str, bytes]] = []
         """What a power cut would leave in the folder, after each sync."""
 
     def sync(self, file: int) -> None:
-        path, status = Path(f"/proc/self/fd/{file}").readlink(), os.fstat(file)
+        path = Path(f"/proc/self/fd/{file}").readlink()
+        status = os.fstat(file)
         if path == self._folder:
             self._names = {each.name: each.stat().st_ino for each in path.iterdir()}
             self._contents = {inode: data for inode, data in self._contents.items() if inode in self._names.values()}
@@ -60,14 +63,16 @@ def after_power_cut(image: dict[str, bytes], folder: Path, now: int) -> list[Sto
         (folder / name).write_bytes(data)
     log = EmbeddedLog(folder)
     with closing(log.store), log.store.owned():
-        rows, rig = rows_of(log), Rig(log, now)
+        rows = rows_of(log)
+        rig = Rig(log, now)
         rig.settle()
         assert not rig.host.trading.desk.failure
     return rows
 
 
 def trade_through_power_cuts(scratch: Path, pragma: str) -> None:
-    disk, folder = Disk(EmbeddedLog.of(BOOK.name).store.folder), scratch / BOOK.name
+    disk = Disk(EmbeddedLog.of(BOOK.name).store.folder)
+    folder = scratch / BOOK.name
     callback = ctypes.CFUNCTYPE(None, ctypes.c_int)(disk.sync)
     hook = ctypes.c_void_p.in_dll(ctypes.CDLL(None), "on_sync")
     hook.value = ctypes.cast(callback, ctypes.c_void_p).value
@@ -79,10 +84,12 @@ def trade_through_power_cuts(scratch: Path, pragma: str) -> None:
             for turn in (rig.host.turn, rig.strategy.turn, rig.host.turn, rig.host.turn):
                 turn()
                 rig.now += NS_PER_S // 100
-                left, seen = [after_power_cut(each, folder, rig.now) for each in disk.images], rows_of(rig.log)
+                left = [after_power_cut(each, folder, rig.now) for each in disk.images]
+                seen = rows_of(rig.log)
                 assert left[-1] == seen, LOST
                 assert all(each in (*before, seen) for each in left), "half of a turn is left"
-                before, disk.images = [seen], disk.images[-1:]
+                before = [seen]
+                disk.images = disk.images[-1:]
     hook.value = None
 
 

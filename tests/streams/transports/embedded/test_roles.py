@@ -194,7 +194,8 @@ def test_the_api_says_whether_it_knows_the_positions(is_lost: bool, monkeypatch:
         rig.trade(3)
         rig.settle()
         follower.catch_up()
-        sources, name = ServedBooks(event_log=rig.log), f"live:{book.name}"
+        sources = ServedBooks(event_log=rig.log)
+        name = f"live:{book.name}"
         sources.follower = follower
         account = json.loads(bytes(asyncio.run(get_account(name, sources, follower.timelines[book.name])).body))
         (listed,) = json.loads(bytes(asyncio.run(list_books(sources)).body))["live"]
@@ -295,7 +296,8 @@ def test_commands_find_the_book_without_kafka(monkeypatch: pytest.MonkeyPatch) -
     ("change", "verb"), [({"shortable": False}, "keeps"), ({"closing": True}, "closes"), ({"traded": False}, "closes")]
 )
 def test_the_preview_of_a_change_says_whether_a_position_stays(change: dict[str, bool], verb: str) -> None:
-    trust(code := rule_file("return 1.0"))
+    code = rule_file("return 1.0")
+    trust(code)
     book = rule_book(code, features={"bar_s": 1}, venue={"latency_ms": 5})
     changed = replace(book, instruments=(replace(book.instruments[0], **change), *book.instruments[1:]))
     with running(book) as rig:
@@ -321,7 +323,8 @@ def test_fills_before_the_first_look_and_stops_are_shown(capsys: pytest.CaptureF
         follower.catch_up()
         sources = ServedBooks(event_log=rig.log)
         sources.follower = follower
-        (fill,), (stop,) = rig.entries(OrderFilled), rig.host.trading.account.exchange._state.held[0].orders.values()
+        (fill,) = rig.entries(OrderFilled)
+        (stop,) = rig.host.trading.account.exchange._state.held[0].orders.values()
         for started_after in (fill.seq - 1, fill.seq):
             Terminal(started_after).show(sources)
             out = capsys.readouterr().out
@@ -351,7 +354,8 @@ def price(name: str, **changes: Any) -> TradeTicked:
 
 def test_prices_are_in_the_journal_when_the_answer_comes_and_a_repeat_counts_once() -> None:
     with served() as (rig, server), turning(rig):
-        client, sent = server.client("publish"), body(price("a"), price("b"))
+        client = server.client("publish")
+        sent = body(price("a"), price("b"))
         for _ in range(2):
             assert client.post("/api/v1/events", content=sent).json() == {"count": 2}
             assert [each.id for each in rig.entries(TradeTicked)] == ["a", "b"]
@@ -414,7 +418,8 @@ def test_a_program_gets_every_order_once_by_its_offset(monkeypatch: pytest.Monke
 
         first = pool.submit(fetch, 0)
         rig.trade(30)
-        page, expected = first.result(), [json.loads(encode(each)) for each in rig.events(Event, ORDERS)]
+        page = first.result()
+        expected = [json.loads(encode(each)) for each in rig.events(Event, ORDERS)]
         received = page["events"]
         while len(received) < len(expected):
             received += (page := fetch(page["next_offset"]))["events"]

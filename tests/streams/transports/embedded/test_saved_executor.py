@@ -43,7 +43,8 @@ def test_every_restart_of_a_troubled_session(seed: int, tmp_path: Path, monkeypa
         assert read.call_count == len(new[0]) + len(new[1])
         stored[:] = len(world.orders), len(world.fills)
 
-    restart, stored = World.restart, [0, 0]
+    restart = World.restart
+    stored = [0, 0]
     monkeypatch.setattr(World, "restart", compared)
     monkeypatch.setattr(executor, "SAVE_EVERY_EVENTS", 1)
     with closing(SqliteStore(tmp_path)) as store, store.owned():

@@ -95,8 +95,10 @@ def test_equity_follows_a_quote_between_marks() -> None:
         rig.trade(3)
         rig.send(QuoteTicked(**rig.stamp(), key=BTC, bid=1_004.0, ask=1_006.0, bid_size=1.0, ask_size=1.0))
         rig.turn()
-        found, (fill,) = status(rig, rig.now + 7 * NS_PER_S), rig.entries(OrderFilled)
-    gain, (held,) = fill.quantity * (1_005 - fill.price), found.holdings
+        found = status(rig, rig.now + 7 * NS_PER_S)
+        (fill,) = rig.entries(OrderFilled)
+    gain = fill.quantity * (1_005 - fill.price)
+    (held,) = found.holdings
     assert (found.state, found.money, found.price_age_s) == ("running", "paper", 7)
     assert (found.equity, found.pnl_today) == (BOOK.cash + gain - fill.fee, gain - fill.fee)
     assert (held.price, held.unrealised_pnl, held.stop_kept) == (1_005, round(gain, 10), "simulated")

@@ -127,7 +127,8 @@ def test_an_iam_token_is_a_request_signed_with_withheld_keys(monkeypatch: pytest
 
     url = urlsplit(urlsafe_b64decode(token + "==").decode())
     query = dict(parse_qsl(url.query))
-    signature, _ = query.pop("X-Amz-Signature"), query.pop("User-Agent")
+    signature = query.pop("X-Amz-Signature")
+    _ = query.pop("User-Agent")
     scope = f"{query['X-Amz-Date'][:8]}/eu-west-1/kafka-cluster/aws4_request"
     assert (query["Action"], query["X-Amz-Credential"]) == ("kafka-cluster:Connect", f"AKIDEXAMPLE/{scope}")
     ordered = urlencode(sorted(query.items()), quote_via=quote)

@@ -18,7 +18,8 @@ from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.cli.commands import quorum, refusal
 
 MANUAL = (Path(__file__).parents[4] / "docs" / "reference/kafka.md").read_text("utf-8")
-LIVE, REHEARSAL = Kafka(), Kafka(namespace="rehearsal.")
+LIVE = Kafka()
+REHEARSAL = Kafka(namespace="rehearsal.")
 ALL = AclOperation.ALL
 
 
@@ -64,10 +65,8 @@ def rules_in(command: str) -> list[AclBinding]:
     options_given = dict(options)
     kinds = {"topic": TOPIC, "group": GROUP, "transactional-id": TRANSACTION}
     pattern = ResourcePatternType[options_given.get("resource-pattern-type", "literal").upper()]
-    user, may = (
-        options_given["allow-principal"],
-        AclOperation[options_given["operation"].replace("Configs", "_Configs").upper()],
-    )
+    user = options_given["allow-principal"]
+    may = AclOperation[options_given["operation"].replace("Configs", "_Configs").upper()]
     return [
         AclBinding(kinds[kind], name, pattern, user, "*", may, AclPermissionType.ALLOW)
         for kind, name in options

@@ -67,7 +67,8 @@ class World:
 
     def __init__(self, book: Book = BOOK, **route: Any) -> None:
         self.routes = msgspec.convert({"channels": {"a": HOOK}, "routes": [{"to": ["a"], **route}]}, Routes)
-        self.book, self.now = book, T0
+        self.book = book
+        self.now = T0
         self.topic: list[Change] = []
         self.received: list[AlertMessage] = []
         self.writes_left = 1_000_000
@@ -111,7 +112,8 @@ class World:
 
     def run(self, seconds: int, *, sequencer: bool = True, desk: bool = True, prices: bool = True) -> list[str]:
         """Let time pass with these parts alive, and return the titles of the messages."""
-        titles, name = [], self.book.name
+        titles = []
+        name = self.book.name
         for _ in range(seconds // 5):
             self.now += 5 * NS_PER_S
             now: dict[str, Any] = {"book": name, "occurred_at": self.now, "observed_at": self.now, "seq": self.now}
@@ -142,7 +144,8 @@ def alert(text: str, severity: Any = "warning") -> Event:
 
 @pytest.mark.parametrize("writes", range(6))
 def test_a_crash_at_any_write_loses_nothing_and_repeats_only_what_was_in_flight(writes: int) -> None:
-    world, events = World(), [alert("one"), alert("two")]
+    world = World()
+    events = [alert("one"), alert("two")]
     world.writes_left = writes
     with suppress(KafkaError):
         world.deliver(*events)
@@ -236,10 +239,12 @@ def test_open_incidents_and_undelivered_alerts_are_kept_however_old() -> None:
 
 
 def test_a_breaker_is_reported_once_although_it_is_extended_and_sent_again() -> None:
-    world, same = World(), {"book": BOOK.name, "key": BOOK.name, "rule": "drawdown"}
+    world = World()
+    same = {"book": BOOK.name, "key": BOOK.name, "rule": "drawdown"}
     tripped, extended, again = (replace(sparse(BreakerTripped), id=f"t{n}", seq=n, **same) for n in (1, 2, 4))
     reset = replace(sparse(BreakerReset), id="r", seq=3, **same)
-    began, ended = "[critical] a loss limit is reached", "[resolved] a loss limit is reached"
+    began = "[critical] a loss limit is reached"
+    ended = "[resolved] a loss limit is reached"
     assert world.deliver(tripped, extended, reset) == [began, ended]
     world.restart()
     assert world.deliver(tripped, extended, reset, again, reset) == [began]
@@ -297,13 +302,15 @@ def test_what_the_breakers_emit_is_one_alert_of_the_right_kind_whatever_it_quote
 
 
 def test_a_silent_strategy_is_one_incident_that_its_answer_resolves() -> None:
-    world, desk = World(), Desk(BOOK)
+    world = World()
+    desk = Desk(BOOK)
     begin(desk, CAUSE)
     strategy.give_up_waiting(desk)
     [title] = world.deliver(*desk.events)
     assert title.startswith("[critical]")
     assert "has not answered" in world.texts[0]
-    desk.events, desk.seq = [], 2
+    desk.events = []
+    desk.seq = 2
     strategy.note_answer(desk)
     assert world.deliver(*desk.events) == [title.replace("critical", "resolved")]
 
@@ -376,7 +383,8 @@ def test_prices_are_not_missed_while_the_market_is_closed() -> None:
 
 
 def test_a_stopped_book_is_not_also_a_missing_desk_and_resolves_when_it_runs() -> None:
-    world, failed = World(), replace(full(ProcessingFailed), book=BOOK.name)
+    world = World()
+    failed = replace(full(ProcessingFailed), book=BOOK.name)
     assert world.deliver(failed) == ["[critical] the book has stopped"]
     world.restart()
     assert world.deliver(failed) + world.run(100, desk=False) == []

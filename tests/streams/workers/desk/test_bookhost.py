@@ -50,11 +50,13 @@ def test_the_sample_history_contains_orders() -> None:
 @settings(max_examples=15, deadline=None)
 @given(cuts, st.booleans())
 def test_batching_and_restarts_do_not_change_the_output(places: list[int], restart: bool) -> None:
-    host, lines = BookHost(HISTORY.book.name, HISTORY.book), []
+    host = BookHost(HISTORY.book.name, HISTORY.book)
+    lines = []
     for lo, hi in pairwise(places):
         lines += emitted(host, JOURNAL[lo:hi])
         if restart and host.seq:
-            saved, host = host.saved(), BookHost(HISTORY.book.name, HISTORY.book)
+            saved = host.saved()
+            host = BookHost(HISTORY.book.name, HISTORY.book)
             assert host.restore(decode_own(encode(saved)))  # type: ignore[arg-type]
     assert lines == ALL
     assert host.processed() == WHOLE.processed()
@@ -62,7 +64,8 @@ def test_batching_and_restarts_do_not_change_the_output(places: list[int], resta
 
 
 def test_progress_has_the_published_positions_and_their_checksum() -> None:
-    host, held = BookHost(HISTORY.book.name, HISTORY.book), dict[str, Decimal]()
+    host = BookHost(HISTORY.book.name, HISTORY.book)
+    held = dict[str, Decimal]()
     for entry in JOURNAL:
         held |= {e.instrument: e.quantity for e in host.feed([entry]) if isinstance(e, PositionChanged)}
         assert host.processed().gross_quantity == sum(map(abs, held.values()))
@@ -72,7 +75,9 @@ def test_progress_has_the_published_positions_and_their_checksum() -> None:
 
 
 def test_progress_counts_the_working_orders() -> None:
-    host, projection, counts = BookHost(HISTORY.book.name, HISTORY.book), Projection(), set[int]()
+    host = BookHost(HISTORY.book.name, HISTORY.book)
+    projection = Projection()
+    counts = set[int]()
     for entry in JOURNAL:
         for event in (entry, *host.feed([entry])):
             projection.apply(event)
@@ -113,7 +118,8 @@ def emitted_after(entries: int) -> list[bytes]:
 
 
 def test_rejects_a_damaged_or_foreign_snapshot() -> None:
-    saved, fresh = after(60).saved(), BookHost(HISTORY.book.name, HISTORY.book)
+    saved = after(60).saved()
+    fresh = BookHost(HISTORY.book.name, HISTORY.book)
     assert not fresh.restore(msgspec.structs.replace(saved, state=saved.state[:-1] + b"?"))
     assert not fresh.restore(msgspec.structs.replace(saved, book="other"))
     assert fresh.seq == 0

@@ -36,7 +36,8 @@ ORDER = event(OrderRequested, 5, role="entry", approval=APPROVAL.id, protects=""
 def log_with(monkeypatch: pytest.MonkeyPatch, problem: str, answer: type[OrderAnswer] = OrderAccepted) -> MagicMock:
     """Return a log with one order, whose answer comes while it is followed."""
     monkeypatch.setattr(commands, "time", Mock(time_ns=lambda: at(5), monotonic=lambda: 0))
-    overview, event_log = Overview(), MagicMock()
+    overview = Overview()
+    event_log = MagicMock()
     settings = event(BookChanged, 1, settings='{"accounts": {"x": {}}}')
     report = event(ExecutorReported, 5, venue="x", problem=problem, counted_at=full(KillSwitchPulled).occurred_at)
     for each in (settings, processed(5), ORDER, report):
@@ -66,7 +67,8 @@ def test_a_kill_names_what_holds_it_up(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_kill_is_done_only_if_desk_and_executor_know_of_nothing(
     working: int, problem: str, status: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    kill, event_log = replace(full(KillSwitchPulled), key="b"), log_with(monkeypatch, problem)
+    kill = replace(full(KillSwitchPulled), key="b")
+    event_log = log_with(monkeypatch, problem)
     overview = event_log.watcher().__enter__().overview
     overview.books["b"].projection.orders.clear()
     overview.apply(replace(processed(5), working_orders=working))
@@ -76,7 +78,8 @@ def test_a_kill_is_done_only_if_desk_and_executor_know_of_nothing(
 
 @pytest.mark.parametrize(("now", "status"), [(5, "done"), (500, "closing")])
 def test_a_ban_on_entries_holds_up_no_kill(now: int, status: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    kill, event_log = replace(full(KillSwitchPulled), key="b"), log_with(monkeypatch, "the files differ")
+    kill = replace(full(KillSwitchPulled), key="b")
+    event_log = log_with(monkeypatch, "the files differ")
     monkeypatch.setattr(commands, "time", Mock(time_ns=lambda: at(now), monotonic=lambda: 0))
     view = event_log.watcher().__enter__().overview.books["b"]
     view.projection.orders.clear()
@@ -91,7 +94,8 @@ def test_a_ban_on_entries_holds_up_no_kill(now: int, status: str, monkeypatch: p
 def test_a_kill_names_what_the_venue_has_shown_since(
     left: str, others: str, age_ns: int, status: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    kill, event_log = replace(full(KillSwitchPulled), key="b"), log_with(monkeypatch, "")
+    kill = replace(full(KillSwitchPulled), key="b")
+    event_log = log_with(monkeypatch, "")
     view = event_log.watcher().__enter__().overview.books["b"]
     view.projection.orders.clear()
     view.executors["x"] = replace(view.executors["x"], left=left, others=others, counted_at=kill.occurred_at - age_ns)
@@ -115,7 +119,8 @@ def test_a_worker_fails_if_its_executor_leaves_an_entry_behind(monkeypatch: pyte
     monkeypatch.setattr(live_executor, "WIND_DOWN_NS", 0)
     monkeypatch.setattr(live_executor, "Registry", MagicMock())
     monkeypatch.setattr(live_executor, "disagreement", lambda *_: "")
-    case, stopping = Case(), threading.Event()
+    case = Case()
+    stopping = threading.Event()
 
     def without_log() -> Iterator[float]:
         while True:

@@ -47,7 +47,8 @@ class Memory:
     """In-memory store of spending that counts its writes."""
 
     def __init__(self, spending: DailySpending = DailySpending()) -> None:  # noqa: B008 - it is frozen
-        self.stored, self.written = spending, 0
+        self.stored = spending
+        self.written = 0
 
     def read(self) -> DailySpending:
         return self.stored
@@ -67,7 +68,9 @@ class Worker:
         spending: Memory | None = None,
         published: Sequence[Event] = (),
     ) -> None:
-        self.service, self.spending, self.now = service, spending or Memory(), AT
+        self.service = service
+        self.spending = spending or Memory()
+        self.now = AT
         self.asked: list[int] = []
         self.recorded = {event.id: event for event in published if isinstance(event, SentimentMeasured)}
         self.reader = Measurer(service, Decimal(cap), self.spending, self.recall, clock=lambda: self.now)
@@ -143,7 +146,8 @@ def test_does_not_send_blank_texts() -> None:
 
 
 def test_skips_an_hour_that_would_exceed_the_cap() -> None:
-    worker, before = Worker(Scores(), str(60 * TEXT_USD)), count("over_budget")
+    worker = Worker(Scores(), str(60 * TEXT_USD))
+    before = count("over_budget")
     events = worker.measures(
         *(tweet(n) for n in range(40)), *(tweet(n, hour=1) for n in range(21)), *(tweet(n, hour=2) for n in range(20))
     )

@@ -270,6 +270,7 @@ def test_only_a_lasting_failure_is_an_alert(
     name: str, outage_s: float, severities: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(f"{FeedHost.__module__}.OUTAGE_S", outage_s)
-    feed, alerts = Script(fail("503"), fail("503"), lambda sink: sink.put(trade(1))), list[FeedAlert]()
+    feed = Script(fail("503"), fail("503"), lambda sink: sink.put(trade(1)))
+    alerts = list[FeedAlert]()
     run(feed, name, lambda host: bool(sent(host)), on_alert=alerts.append)
     assert [each.severity for each in alerts] == severities

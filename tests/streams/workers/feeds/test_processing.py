@@ -48,7 +48,8 @@ def process(processor: Processor, *fetches: Fetched) -> list[Event]:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_bars_do_not_depend_on_partitions_the_order_of_fetches_or_restarts(seed: int) -> None:
-    random, unsent = Random(seed), EVENTS[::-1]
+    random = Random(seed)
+    unsent = EVENTS[::-1]
     topic: dict[Place, list[SimpleNamespace]] = {("ticks", n): [] for n in range(3)}
     ends = dict.fromkeys(topic, 0)
 
@@ -56,9 +57,11 @@ def test_bars_do_not_depend_on_partitions_the_order_of_fetches_or_restarts(seed:
         states = {place: PartitionState(offsets.get(place, -1), mark, 0, end) for place, end in ends.items()}
         return Processor("bars", bar_windows(), states, "latest", clock=lambda: AT + 10**16)
 
-    processor, bars = resume({}, Watermark()), list[Event]()
+    processor = resume({}, Watermark())
+    bars = list[Event]()
     while unsent or processor.next_offsets != ends:
-        place, draw = random.choice([*topic]), random.random()
+        place = random.choice([*topic])
+        draw = random.random()
         if unsent and draw < 0.5:
             topic[place].append(SimpleNamespace(offset=ends[place], value=encode(unsent.pop())))
             ends = ends | {place: ends[place] + 1}

@@ -48,7 +48,8 @@ class Venue:
     """The test venue with a past, on a clock that the test moves."""
 
     def __init__(self, exchange: str, stack: ExitStack) -> None:
-        self.clock, self.paths = Clock(), list[str]()
+        self.clock = Clock()
+        self.paths = list[str]()
         self.clock.now += 30 * NS_PER_S
         settings: dict[str, Any] = {"fee_bps": Decimal(0), "fee_in": "quote", "volatility_pct": 3, "seed": 1}
         self.simulation = Simulation(exchange, {}, {}, {}, clock=self.clock, **settings)
@@ -147,10 +148,8 @@ def test_history_and_feed_give_the_book_each_bar_of_the_venue_once(
     assert [type(event) for event in live] == [BarClosed] * 3 + [QuoteTicked]
     assert only(QuoteTicked, live).ask_size > 0
 
-    host, reference = (
-        LiveBook(book, minute=int(minutes_of(venue.clock())) - 1),
-        LiveBook(book, minute=int(minutes_of(venue.clock())) - 1),
-    )
+    host = LiveBook(book, minute=int(minutes_of(venue.clock())) - 1)
+    reference = LiveBook(book, minute=int(minutes_of(venue.clock())) - 1)
     host.send(*given, *live)
     count = 4 * book.features.ema_slow + 3
     closed = list(candles(venue.simulation.engine.tape[venue.key], bar_s))
@@ -166,7 +165,8 @@ def test_history_and_feed_give_the_book_each_bar_of_the_venue_once(
 def test_a_rule_decides_on_the_newest_closed_bar_at_once(start: Callable[[str], Venue]) -> None:
     venue = start("binance")
     book = book_with("sma(30)", instruments=[venue.key])
-    feeds, host = implied_feeds(book, {}, venue.url), LiveBook(book, minute=int(minutes_of(venue.clock())) - 1)
+    feeds = implied_feeds(book, {}, venue.url)
+    host = LiveBook(book, minute=int(minutes_of(venue.clock())) - 1)
     with pytest.raises(UntrustedError):
         venue_histories(book_with("1 / 0", instruments=[venue.key]), feeds, venue.clock(), "ann")
     trust(*book.code)
@@ -183,7 +183,8 @@ def test_missed_bars_fill_the_indicators_but_open_no_position(
     book = book_with(
         "sma(3)", instruments=[venue.key], features={"bar_s": bar_s}, risk={"max_price_age_s": max(300, 2 * bar_s)}
     )
-    feeds, host = implied_feeds(book, {}, venue.url), LiveBook(book, minute=int(minutes_of(venue.clock())) - 1)
+    feeds = implied_feeds(book, {}, venue.url)
+    host = LiveBook(book, minute=int(minutes_of(venue.clock())) - 1)
     trust(*book.code)
     given = venue_histories(book, feeds, venue.clock(), "ann")
     host.send(*given)
@@ -238,7 +239,8 @@ def test_mistakes_are_found_before_the_start(start: Callable[[str], Venue], capl
 
 
 def test_sampled_quotes_are_few_and_end_with_the_newest() -> None:
-    listener, clock = Listener(open_feed("b", ExchangeFeed(exchange="kraken", symbols=("A/B",)))), Clock()
+    listener = Listener(open_feed("b", ExchangeFeed(exchange="kraken", symbols=("A/B",))))
+    clock = Clock()
     listener.sink._now = clock
     quotes = Quotes(
         {"A/B": "A/B@x"}, listener.sink, {"A/B@x": InstrumentWatch(listener.sink, "A/B@x", 60)}, Traits(), every_s=0.01

@@ -34,7 +34,8 @@ def feed(windows: Windows, events: list[Event], first: int = 0) -> list[Event]:
 
 
 def stream(drawn: list[tuple[str, int, int, float]]) -> list[Trade]:
-    at, trades = 0, []
+    at = 0
+    trades = []
     for number, (key, after_s, delay_s, price) in enumerate(drawn):
         at += after_s * NS_PER_S
         trades.append(trade(key, number, at - delay_s * NS_PER_S, delay=delay_s * NS_PER_S, price=price))
@@ -65,10 +66,8 @@ def test_a_successor_publishes_exactly_the_remaining_bars(
     cut = data.draw(st.integers(0, len(events)))
     first = bar_windows()
     emitted = feed(first, events[:cut])
-    position, mark = (
-        first.first_needed(PLACE, cut),
-        msgspec.json.decode(msgspec.json.encode(first.mark), type=Watermark),
-    )
+    position = first.first_needed(PLACE, cut)
+    mark = msgspec.json.decode(msgspec.json.encode(first.mark), type=Watermark)
     crashed = data.draw(st.integers(cut, len(events)))
     again = feed(first, events[cut:crashed], cut)  # published after the saved position, so repeated
     successor = bar_windows()

@@ -156,7 +156,8 @@ def test_evicts_the_least_recently_used_answer() -> None:
 
 
 def test_a_repeated_answer_is_free_and_names_its_source() -> None:
-    first, second = request(0, "a"), request(0, "a", id="second", question="another")
+    first = request(0, "a")
+    second = request(0, "a", id="second", question="another")
     recorded = msgspec.structs.replace(verdict(first), cost_usd=COST, prompt_tokens=9, model_version="v7")
     answer = repeated(recorded, second, 3)
     assert isinstance(answer, VerdictGiven)

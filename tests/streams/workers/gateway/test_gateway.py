@@ -266,7 +266,8 @@ def test_an_open_circuit_rejects_requests_until_one_trial_succeeds() -> None:
             raise OSError
         return HOLD
 
-    words, circuit = Fake(flaky), Circuit("openai/models.test")
+    words = Fake(flaky)
+    circuit = Circuit("openai/models.test")
     scene = Scene(words, circuit=circuit)
     for number in range(FAILURES_IN_A_ROW):
         scene.asking.ask(request(0, id=f"r{number}"))
@@ -411,7 +412,8 @@ def test_calls_that_a_trial_has_left_too_little_time_do_not_reopen_the_circuit()
         free.wait(0 if question.id == "r0" else PATIENCE_S)
         return HOLD
 
-    circuit, free = Circuit("openai"), threading.Event()
+    circuit = Circuit("openai")
+    free = threading.Event()
     scene = Scene(Fake(slow), circuit=circuit)
     for _ in range(FAILURES_IN_A_ROW):
         circuit.ended("", worked=False, now=scene.now - OPEN_NS)
@@ -426,7 +428,8 @@ def test_calls_that_a_trial_has_left_too_little_time_do_not_reopen_the_circuit()
 
 @pytest.mark.parametrize(("detail", "why"), [("HTTP 504", "HTTP 504"), ("", "timeout")])
 def test_the_alert_of_a_circuit_says_why_its_calls_failed(detail: str, why: str) -> None:
-    asked, events = request(), list[Event]()
+    asked = request()
+    events = list[Event]()
     hosted = msgspec.structs.replace(book(), models={asked.model: ModelSettings(kind="openai", model_id="m")})
     voter = Mock(answer=lambda *_: Answer(said=Failure(reason="timeout", detail=detail)))
     gateway = Answering([hosted], events.extend, lambda: asked.observed_at, outside=lambda *_: {asked.model: voter})
@@ -444,7 +447,8 @@ def test_the_alert_of_a_circuit_says_why_its_calls_failed(detail: str, why: str)
 
 
 def test_a_new_model_behind_one_name_raises_one_alert() -> None:
-    asked, events = request(), list[Event]()
+    asked = request()
+    events = list[Event]()
     gateway = Answering([book()], events.extend, lambda: asked.observed_at)
     said = Opinion(action="BUY", confidence=0.7, reasoning="Up.")
     earlier, *later = (

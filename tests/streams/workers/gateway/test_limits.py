@@ -24,7 +24,9 @@ T0 = 1_700_000_000 * NS_PER_S
 
 @given(st.integers(1, 5), st.lists(st.integers(0, 40), max_size=40))
 def test_never_exceeds_the_rate_in_any_minute(calls_per_min: int, pauses_s: list[int]) -> None:
-    rate, now, made = CallRate(calls_per_min), T0, []
+    rate = CallRate(calls_per_min)
+    now = T0
+    made = []
     for pause_s in pauses_s:
         now += pause_s * NS_PER_S
         if rate.free_at() <= now:
@@ -87,7 +89,8 @@ def test_one_successful_trial_closes_a_half_open_circuit() -> None:
 
 
 def test_a_failed_trial_reopens_the_circuit_and_an_unmade_one_does_not() -> None:
-    circuit, now = opened(), T0 + OPEN_NS
+    circuit = opened()
+    now = T0 + OPEN_NS
     circuit.began("unpaid", now)
     circuit.ended("unpaid", None, now)
     assert circuit.admits(now)

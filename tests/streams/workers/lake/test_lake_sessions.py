@@ -68,7 +68,9 @@ def up_to(entry: Event) -> str:
 
 @pytest.mark.parametrize("version", RECORDED)
 def test_the_lake_of_a_release_has_what_that_release_exported_from_kafka(version: str, tmp_path: Path) -> None:
-    recording, lake, out = Recording(version, tmp_path), tmp_path / "lake", tmp_path / "out"
+    recording = Recording(version, tmp_path)
+    lake = tmp_path / "lake"
+    out = tmp_path / "out"
     assert refusal("audit", lake).endswith("has several books; --book takes managed, paused, real, voting")
     assert "has no book 'rael'" in refusal("audit", lake, "--book", "rael")
     for run in recording.runs:
@@ -110,7 +112,8 @@ def test_a_topic_that_ends_early_limits_the_audit_to_the_entry_before(rig: Rig, 
     for topic in ("journal", "orders", "portfolio", "signals"):
         events = topics[topic]
         for kept in (len(events) - 1, len(events) // 2, *([0] if topic in DERIVED_TOPICS else [])):
-            lake, first = cluster_lake(tmp_path / f"{topic}{kept}", topics | {topic: events[:kept]}), events[kept].seq
+            lake = cluster_lake(tmp_path / f"{topic}{kept}", topics | {topic: events[:kept]})
+            first = events[kept].seq
             audited = succeed("audit", lake)
             assert f"entries, {up_to(topics['journal'][first - 2])}" in audited
             assert (
@@ -123,7 +126,8 @@ def archiver_steps(folder: Path, topics: Topics) -> dict[str, list[Callable[[], 
     """Return, for each topic, the single writes with which an archiver stores it in two segments."""
     steps: dict[str, list[Callable[[], object]]] = {}
     for topic, events in topics.items():
-        recorder, store = Mock(wraps=FolderStore(folder.with_name("scratch"))), FolderStore(folder)
+        recorder = Mock(wraps=FolderStore(folder.with_name("scratch")))
+        store = FolderStore(folder)
         cuts = pairwise(sorted({0, len(events) // 2, len(events)}))
         segments = [(lo, hi, [record(topic, n, events[n]) for n in range(lo, hi)]) for lo, hi in cuts]
         fill(recorder, topic, partition_for(topic), segments)
@@ -141,7 +145,8 @@ def run_all(steps: Iterable[Callable[[], object]]) -> None:
 def test_a_new_lake_is_too_early_to_audit_until_its_first_entry_is_complete(
     rig: Rig, topic: str, tmp_path: Path
 ) -> None:
-    steps = archiver_steps(lake := tmp_path / "lake", topics_of(rig))
+    lake = tmp_path / "lake"
+    steps = archiver_steps(lake, topics_of(rig))
     plan, *late = steps.pop(topic)
     run_all([plan, *chain.from_iterable(steps.values())])
     codes = []
@@ -154,7 +159,9 @@ def test_a_new_lake_is_too_early_to_audit_until_its_first_entry_is_complete(
 
 @pytest.mark.parametrize("seed", range(sized(2, nightly=20)))
 def test_an_archiver_at_work_never_makes_a_lake_look_damaged(rig: Rig, seed: int, tmp_path: Path) -> None:
-    steps, rng = archiver_steps(lake := tmp_path / "lake", topics_of(rig)), Random(seed)
+    lake = tmp_path / "lake"
+    steps = archiver_steps(lake, topics_of(rig))
+    rng = Random(seed)
     turns = [topic for topic, own in steps.items() for _ in own]
     rng.shuffle(turns)
     for done, topic in enumerate(turns, 1):
@@ -198,7 +205,9 @@ def test_a_topic_that_ends_long_before_the_others_fails(rig: Rig, topic: str, tm
 
 def test_a_lake_with_sound_manifests_and_forged_events_fails(rig: Rig, tmp_path: Path) -> None:
     topics = topics_of(rig)
-    journal, (first, *orders), fill = topics["journal"], topics["orders"], rig.entries(OrderFilled)[0]
+    journal = topics["journal"]
+    (first, *orders) = topics["orders"]
+    fill = rig.entries(OrderFilled)[0]
     forgeries: dict[str, Topics] = {
         f"orders.jsonl differs at journal record {first.seq}": {
             "orders": [replace(first, quantity=first.quantity * 2), *orders]
@@ -229,7 +238,8 @@ def test_a_fill_that_differs_from_its_original_fails(rig: Rig, tmp_path: Path) -
 
 def test_orders_are_not_proven_by_blaming_them_on_another_release(rig: Rig, tmp_path: Path) -> None:
     topics = topics_of(rig)
-    (began, *_), (first, *orders) = topics["books"], topics["orders"]
+    (began, *_) = topics["books"]
+    (first, *orders) = topics["orders"]
     claim = replace(began, id="claim", seq=5, version="0.2.9", code_sha256="1" * 64)
     forged = {"books": [*topics["books"], claim], "orders": [replace(first, quantity=first.quantity * 100), *orders]}
     result = quorum("audit", cluster_lake(tmp_path / "lake", topics | forged))
@@ -324,7 +334,8 @@ def test_a_session_goes_on_through_an_upgrade(tmp_path: Path, monkeypatch: pytes
 
 
 def test_every_reader_of_runs_takes_a_lake(rig: Rig, tmp_path: Path) -> None:
-    lake, fills = cluster_lake(tmp_path / "lake", topics_of(rig)), rig.entries(OrderFilled)
+    lake = cluster_lake(tmp_path / "lake", topics_of(rig))
+    fills = rig.entries(OrderFilled)
     run = Run(lake, book=NAME)
     assert [x["price"] for x in run.fills.to_pylist()] == [float(fill.price) for fill in fills]
     folder = run.folder

@@ -12,7 +12,9 @@ from tests.support.replay.venue import Row, bar, book_of, frame_of, order, quote
 
 
 def fill_prices(before: list[Row], request: OrderRequested, after: list[Row]) -> list[float]:
-    book, rows, at = PaperBook("scene", book_of()), frame_of([*before, *after]), before[-1].observed_at
+    book = PaperBook("scene", book_of())
+    rows = frame_of([*before, *after])
+    at = before[-1].observed_at
     for row in range(len(rows)):
         book.add_entry(row, rows.event(row, "scene", row + 1))
     book.add_order(0, replace(sent(request, at), book="scene", seq=len(before)), at)

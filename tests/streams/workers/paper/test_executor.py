@@ -114,7 +114,8 @@ def _id(event: Event) -> str:
 
 
 def test_a_journal_entry_waits_for_the_desk_and_all_earlier_orders(history: History) -> None:
-    book, first = PaperBook(history.book.name, history.book), history.orders[0]
+    book = PaperBook(history.book.name, history.book)
+    first = history.orders[0]
     for offset, entry in enumerate(history.journal[: first.seq + 2]):
         book.add_entry(offset, entry)
     book.advance()
@@ -169,7 +170,8 @@ def test_a_gap_in_the_journal_stops_the_book(history: History) -> None:
 
 
 def test_more_orders_than_the_desk_reported_stop_the_book(history: History) -> None:
-    book, first = PaperBook(history.book.name, history.book), history.orders[0]
+    book = PaperBook(history.book.name, history.book)
+    first = history.orders[0]
     stranger: Order = msgspec.structs.replace(first, id="stranger")
     orders = [stranger, *(order for order in history.orders if order.seq == first.seq)]
     for order in orders:

@@ -19,7 +19,8 @@ class Machine:
     """A machine with an adjustable wall clock, and its steady clock, read every 100 ms."""
 
     def __init__(self) -> None:
-        self.wall, self.passed = START, 7 * HOUR
+        self.wall = START
+        self.passed = 7 * HOUR
         self.clock = SteadyClock(lambda: self.wall, lambda: self.passed)
         self.seen = [self.clock()]
 
@@ -108,7 +109,8 @@ def test_a_journal_ahead_of_the_clock_advances_slowly_until_caught_up(caplog: py
 
 
 def test_a_caller_neither_waits_for_another_nor_gets_a_time_that_is_taken_back() -> None:
-    uptime, meanwhile = [0], list[int]()
+    uptime = [0]
+    meanwhile = list[int]()
 
     def wall() -> int:
         if uptime[0]:  # another caller arrives while the clock is being read

@@ -32,7 +32,9 @@ class Stage:
     """A broker, and the readers of one worker."""
 
     def __init__(self, seed: int) -> None:
-        self.kernel, self.random, self.readers = Kernel(seed), Random(seed), Readers()
+        self.kernel = Kernel(seed)
+        self.random = Random(seed)
+        self.readers = Readers()
         self.broker = Broker(self.kernel)
         del self.broker.topics[TICKS.name][TICKS.partitions :]
         self.keys: list[list[str]] = [[] for _ in range(TICKS.partitions)]
@@ -66,12 +68,14 @@ class Follower:
     """Reads like a sequencer, and checks that its offsets always follow the last of its records."""
 
     def __init__(self, stage: Stage, key: str, first: int = 0) -> None:
-        self._stage, self._key = stage, key
+        self._stage = stage
+        self._key = key
         self.offsets = {TICKS.name: dict.fromkeys(map(str, range(TICKS.partitions)), first)}
         self.times: list[int] = []
 
     def begin(self) -> None:
-        readers, kernel = self._stage.readers, self._stage.kernel
+        readers = self._stage.readers
+        kernel = self._stage.kernel
         self.inputs = Subscription(Kafka(), readers, TOPICS_READ, self.offsets, lambda *_: True, lambda: kernel.now, {})
         self.inputs.begin("earliest")
 
@@ -80,7 +84,8 @@ class Follower:
         records = self.inputs.poll(wait_s, 0.0, {self._key})
         self.times += [head_of(record.value).observed_at for record in records]
         for n, keys in enumerate(self._stage.keys):
-            start, end = before.get(str(n), 0), self.offsets[TICKS.name].get(str(n), 0)
+            start = before.get(str(n), 0)
+            end = self.offsets[TICKS.name].get(str(n), 0)
             assert start <= end
             expected = [offset for offset in range(start, end) if keys[offset] in (self._key, "")]
             assert [record.offset for record in records if record.partition == n] == expected
@@ -139,9 +144,13 @@ def test_records_that_piled_up_during_an_outage_come_in_order(seed: int, monkeyp
 @pytest.mark.parametrize("seed", range(20))
 def test_sequencers_find_one_reader_again_after_pauses_and_failures(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sharing, "MAX_KEPT_BYTES", 40_000)
-    stage, counts = Stage(seed), Counter[str]()
-    kernel, random, poll = stage.kernel, stage.random, inputs.InputPartitions.poll
-    calm_at, end_at = START + 20 * NS_PER_S, START + 30 * NS_PER_S
+    stage = Stage(seed)
+    counts = Counter[str]()
+    kernel = stage.kernel
+    random = stage.random
+    poll = inputs.InputPartitions.poll
+    calm_at = START + 20 * NS_PER_S
+    end_at = START + 30 * NS_PER_S
 
     def unreliable(self: inputs.InputPartitions, wait_s: float) -> object:
         records = poll(self, wait_s)
@@ -176,7 +185,8 @@ def test_sequencers_find_one_reader_again_after_pauses_and_failures(seed: int, m
 
 @pytest.mark.parametrize("seed", range(5))
 def test_sequencers_read_added_partitions_from_their_first_record_and_share_a_reader_again(seed: int) -> None:
-    stage, readers = Stage(seed), list[int]()
+    stage = Stage(seed)
+    readers = list[int]()
     partitions = stage.broker.topics[TICKS.name]
 
     def produce() -> None:
@@ -208,7 +218,8 @@ def test_a_sequencer_is_behind_while_another_is_stuck_in_their_reader(monkeypatc
         return []
 
     def watch() -> None:
-        stuck, other = Follower(stage, "A"), Follower(stage, "B")
+        stuck = Follower(stage, "A")
+        other = Follower(stage, "B")
         for follower in (stuck, other):
             follower.begin()
         for follower in (stuck, other, stuck, other):
@@ -249,7 +260,8 @@ def test_a_failed_read_ends_every_sequencer_that_shares_it() -> None:
     stage = Stage(1)
 
     def follow() -> None:
-        first, other = Follower(stage, "A"), Follower(stage, "B")
+        first = Follower(stage, "A")
+        other = Follower(stage, "B")
         for follower in (first, other):
             follower.begin()
             follower.turn()

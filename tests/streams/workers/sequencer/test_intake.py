@@ -36,7 +36,8 @@ def book(name: str, instrument: str, keys: tuple[str, ...] = ("BTC",)) -> Book:
     )
 
 
-ALPHA, BETA = book("alpha", "BTC/USD@x"), book("beta", "ETH/USD@x", ())
+ALPHA = book("alpha", "BTC/USD@x")
+BETA = book("beta", "ETH/USD@x", ())
 
 WITHOUT_LIMITS = msgspec.json.encode(REAL_BOOK | {"risk": {}, "strategy": {"mode": "advisory"}}).decode()
 PAID = settings_of(msgspec.structs.replace(ALPHA, venue=VenueSettings(taker_bps=-1e9)))
@@ -194,7 +195,8 @@ def test_only_a_paper_book_takes_paper_fills(kind: type[Event]) -> None:
     taken = []
     for topic, name in product(("paper-fills", "fills"), ("alpha", "beta", "own", "new")):
         event = msgspec.structs.replace(sparse(kind), id=topic, book=name)
-        if isinstance(found := accept(intake, record(event, topic)), str):
+        found = accept(intake, record(event, topic))
+        if isinstance(found, str):
             assert reason_class(found) == "wrong_topic"
         else:
             taken.append((topic, *found))
@@ -208,7 +210,8 @@ def test_only_a_paper_book_takes_paper_fills(kind: type[Event]) -> None:
 
 
 def test_a_paper_fill_cannot_claim_the_id_of_a_real_one() -> None:
-    intake, real = Intake([ALPHA, with_account(BETA)]), msgspec.structs.replace(fill(), book="beta")
+    intake = Intake([ALPHA, with_account(BETA)])
+    real = msgspec.structs.replace(fill(), book="beta")
     intake.remember([identity_of("fills", "alpha", real.id)])  # as from the journal, after a restart
     assert reason_class(str(accept(intake, record(fill(), "paper-fills")))) == "duplicate"
     assert reason_class(str(accept(intake, record(real, "paper-fills")))) == "wrong_topic"
@@ -244,8 +247,11 @@ def test_accepts_the_corrected_version_of_a_rejected_event() -> None:
 
 
 def test_sequencers_that_share_a_record_decode_it_once_but_judge_it_each_by_itself() -> None:
-    shared, first, second = record(trade()), Intake([ALPHA]), Intake([ALPHA])
-    one, other = first.accept(shared, NOW), second.accept(shared, NOW)
+    shared = record(trade())
+    first = Intake([ALPHA])
+    second = Intake([ALPHA])
+    one = first.accept(shared, NOW)
+    other = second.accept(shared, NOW)
     assert not isinstance(one, RecordRefused)
     assert not isinstance(other, RecordRefused)
     assert one[0] is other[0]
@@ -283,7 +289,8 @@ def test_a_sender_whose_clock_is_fast_can_still_halt_a_book(kind: type[Command])
 
 
 def test_a_slow_clock_dates_no_event_before_one_that_preceded_it() -> None:
-    intake, times = Intake([ALPHA]), []
+    intake = Intake([ALPHA])
+    times = []
     for tenths in range(20):
         tick = trade(tenths, at=NOW + tenths * NS_PER_S // 10)
         accepted = intake.accept(record(tick), NOW, latest=tick.observed_at)
@@ -293,7 +300,8 @@ def test_a_slow_clock_dates_no_event_before_one_that_preceded_it() -> None:
 
 
 def test_refuses_a_second_book_in_an_account_however_it_is_dated() -> None:
-    first, intake = with_account(book("first", "BTC/USD@x"), "first"), Intake([])
+    first = with_account(book("first", "BTC/USD@x"), "first")
+    intake = Intake([])
     intake.running = [first]
     assert "first already trades" in accept(intake, change("twin", settings_of(with_account(first, "twin"))))
     assert accept(intake, change("first", settings_of(first), 1)) == ["first"]
@@ -305,7 +313,8 @@ def test_refuses_settings_that_trade_at_a_close_that_has_passed() -> None:
 
 
 def test_a_signed_command_that_came_too_early_cannot_be_sent_again_later() -> None:
-    intake, later = Intake([book("a", "BTC/USD@x")]), NOW + 60 * NS_PER_S
+    intake = Intake([book("a", "BTC/USD@x")])
+    later = NOW + 60 * NS_PER_S
     early = replace(
         sparse(BookResumed), key="a", book="", occurred_at=later, observed_at=later, signature="A" * 86 + "=="
     )
@@ -328,7 +337,8 @@ def test_only_a_future_on_paper_is_priced_or_filled_below_zero() -> None:
 
 
 def test_a_tick_that_a_much_newer_one_has_overtaken_is_refused() -> None:
-    live, rehearsal = Intake([ALPHA, BETA]), Intake([ALPHA], is_live=False)
+    live = Intake([ALPHA, BETA])
+    rehearsal = Intake([ALPHA], is_live=False)
     new, late, old = (record(trade(age, at=NOW - age * NS_PER_S)) for age in (0, 60, 61))
     assert [accept(rehearsal, each) for each in (new, late, old)] == [["alpha"]] * 3
     assert [accept(live, each) for each in (new, late)] == [["alpha"]] * 2
@@ -337,7 +347,8 @@ def test_a_tick_that_a_much_newer_one_has_overtaken_is_refused() -> None:
 
 
 def test_a_clock_that_is_set_back_holds_up_no_ticks() -> None:
-    intake, ahead = Intake([ALPHA]), NOW + 3_600 * NS_PER_S
+    intake = Intake([ALPHA])
+    ahead = NOW + 3_600 * NS_PER_S
     assert not isinstance(intake.accept(record(trade(1, at=ahead), written=ahead), ahead), RecordRefused)
     assert accept(intake, record(trade(2))) == ["alpha"]
     behind = NOW - 3_600 * NS_PER_S

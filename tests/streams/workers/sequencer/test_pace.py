@@ -9,7 +9,8 @@ from quorum.streams.workers.sequencer.sequencer import BOOK_S, GATHER_S, MAX_WAI
 
 def periods_s(sequencers: int, books: int, took_s: float = 0.001) -> list[float]:
     """Return the time between the last two transactions of each sequencer, if all of them always have inputs."""
-    pace, turns = Pace(), [[0.0] for _ in range(sequencers)]
+    pace = Pace()
+    turns = [[0.0] for _ in range(sequencers)]
     for _ in range(10 * sequencers):
         due = min(turns, key=lambda each: each[-1])
         due.append(pace.reserve(due[-1], took_s, books))

@@ -68,14 +68,17 @@ class Inputs:
 
     def __init__(self, world: World, until: int) -> None:
         self.stopping = threading.Event()
-        self._world, self._until, self._next = world, until, world.now + 5 * NS_PER_S
+        self._world = world
+        self._until = until
+        self._next = world.now + 5 * NS_PER_S
 
     def poll(self, wait_s: float, gather_s: float, instruments: object) -> list[RawRecord]:
         self._world.now += max(round(wait_s * NS_PER_S), 10 * NS_PER_MS)
         if self._world.now >= self._until:
             self.stopping.set()
         if self._world.late and self._world.now > self._until - 5 * NS_PER_S:
-            late, self._world.late = self._world.late, []
+            late = self._world.late
+            self._world.late = []
             return late
         if self._world.now < self._next:
             return []
@@ -105,7 +108,8 @@ class Written(Journal):
         pass
 
     def open(self) -> list[str]:
-        self.seqs, self.last = self._world.seqs, self._world.last
+        self.seqs = self._world.seqs
+        self.last = self._world.last
         return []
 
     def write(self, entries: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
@@ -117,7 +121,8 @@ class World:
     """True time, a machine whose wall clock is `off_s` ahead of it, and the output of its sequencer."""
 
     def __init__(self, patch: pytest.MonkeyPatch, off_s: float = 0.0) -> None:
-        self.now, self.off_s = START, off_s
+        self.now = START
+        self.off_s = off_s
         self.entries: list[tuple[int, Event]] = []
         """Entries, each with the true time at which it was written."""
         self.refused: list[str] = []
@@ -140,18 +145,22 @@ class World:
     def run(self, seconds: float, off_s: float | None = None) -> Span:
         """Run the sequencer for this many seconds, optionally with another clock error."""
         self.off_s = self.off_s if off_s is None else off_s
-        inputs, before = Inputs(self, self.now + round(seconds * NS_PER_S)), len(self.entries)
+        inputs = Inputs(self, self.now + round(seconds * NS_PER_S))
+        before = len(self.entries)
         self._patch.setattr(module, "Subscription", lambda *_: inputs)
         self._patch.setattr(module, "Journal", lambda kafka, partition: Written(self, kafka, partition))
         self._patch.setattr(module, "newest_progress", lambda *_: {})
         self._patch.setattr(module, "deployment", lambda _: "")
-        kafka, partition, clock = Kafka(), partition_of(BOOK.name), self.clock
+        kafka = Kafka()
+        partition = partition_of(BOOK.name)
+        clock = self.clock
         registry = Registry(KafkaLog(kafka), self.books)
         Sequencer(kafka, partition, registry, start="earliest", clock=clock, latest=clock.latest).run(inputs.stopping)
         return Span(self.entries[before:])
 
     def price(self, age_s: int) -> RawRecord:
-        number, at = next(self._numbers), self.now - age_s * NS_PER_S
+        number = next(self._numbers)
+        at = self.now - age_s * NS_PER_S
         tick = TradeTicked(
             id=market_id(BTC, "trade", number),
             key=BTC,

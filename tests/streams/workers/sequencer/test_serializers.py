@@ -37,7 +37,8 @@ from tests.support.serializers import by_faust, faust_record, framed
 
 Serializer = Callable[[Event], bytes]
 TRADE, NEWS = (replace(full(kind), book="", seq=0, cause="") for kind in (TradeTicked, NewsPublished))
-FILL, TARGETS = full(OrderFilled), full(TargetsStated)
+FILL = full(OrderFilled)
+TARGETS = full(TargetsStated)
 serializers = pytest.mark.parametrize("serialize", [by_faust, framed])
 events = pytest.mark.parametrize("event", [TRADE, NEWS, FILL, TARGETS], ids=lambda each: type(each).__name__)
 
@@ -58,7 +59,8 @@ def test_readers_of_kafka_see_the_same_event(serialize: Serializer, event: Event
 @serializers
 @events
 def test_the_lake_keeps_the_bytes_and_shows_the_event(serialize: Serializer, event: Event, tmp_path: Path) -> None:
-    store, record = FolderStore(tmp_path), KafkaRecord(0, WRITTEN_MS, 0, framed(event.key), b"", serialize(event))
+    store = FolderStore(tmp_path)
+    record = KafkaRecord(0, WRITTEN_MS, 0, framed(event.key), b"", serialize(event))
     topic = TOPIC_OF[type(event)]
     manifest = ManifestChain(store, topic, 0).commit(0, 1, [record])
     assert list(segments_of(store, [manifest], {})) == [[(manifest, [record])]]

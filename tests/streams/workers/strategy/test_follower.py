@@ -137,7 +137,8 @@ def refusal(intake: Intake, event: Event, topic: str = EXTERNAL_TARGETS) -> str:
 
 
 def test_another_program_cannot_speak_for_a_rule_or_a_risk_file() -> None:
-    intake, stated = Intake([target_book(), make_book(name="hosted")]), make_input(TargetsStated, 1, "book", targets=())
+    intake = Intake([target_book(), make_book(name="hosted")])
+    stated = make_input(TargetsStated, 1, "book", targets=())
     assert "rule: external" in refusal(intake, replace(stated, key="hosted", book="hosted", saw=1))
     assert "belongs on topic" in refusal(intake, make_input(EntryChecked, 1, "book", request="r"))
     assert "must not begin" in refusal(intake, replace(stated, id="host/halt"))
@@ -146,7 +147,8 @@ def test_another_program_cannot_speak_for_a_rule_or_a_risk_file() -> None:
 
 
 def test_a_flood_of_targets_affects_only_its_sender_and_its_book() -> None:
-    intake, stated = Intake([target_book(), target_book(name="calm")]), make_input(TargetsStated, 1, "book", targets=())
+    intake = Intake([target_book(), target_book(name="calm")])
+    stated = make_input(TargetsStated, 1, "book", targets=())
     assert [refusal(intake, replace(stated, id=str(n))) for n in range(1_100)].count("") == TARGETS_AT_ONCE
     assert not refusal(intake, replace(stated, key="calm", book="calm"))
     assert not refusal(intake, make_input(HaltRequested, 1, "book", reason="loss"), TARGETS)

@@ -51,7 +51,9 @@ def test_a_trusted_file_that_does_not_load_blocks_its_book(series: str, reason: 
 
 
 def test_no_untrusted_code_runs_from_a_journal_or_a_snapshot() -> None:
-    first, second, third = LiveBook(book_with()), StrategyFollower("book"), StrategyFollower("book")
+    first = LiveBook(book_with())
+    second = StrategyFollower("book")
+    third = StrategyFollower("book")
     second.feed(first.journal)
     assert third.restore(first.follower.snapshot()), "no older snapshot is tried"
     for follower in second, third:
@@ -65,7 +67,8 @@ def test_no_untrusted_code_runs_from_a_journal_or_a_snapshot() -> None:
 )
 def test_the_countdown_ends_on_the_bar_of_the_first_answer(series: str) -> None:
     host = LiveBook(book_with(series, instruments=(BTC, ETH)), minute=2)
-    needed, warm_at = host.bars_needed, host.processed().warm_at
+    needed = host.bars_needed
+    warm_at = host.processed().warm_at
     for n in range(needed):
         assert (host.bars_needed, host.processed().warm_at) == (needed - n, warm_at)
         wanted = all_of(PositionWanted, host.send(bar(3 + n, 100.0 + n), bar(3 + n, 50.0, key=ETH)))
@@ -86,7 +89,8 @@ def test_history_warms_a_rule_like_the_market_does_but_causes_no_trade(tmp_path:
     archives.archive(tmp_path, bars=[archives.bar(key, n, 100 + n % 17) for n in range(240) for key in keys])
     now = archives.DAY + 200 * NS_PER_MIN + 1
     given = [decode(encode(event)) for event in histories(tmp_path, book, now, "ann")]
-    host, watching = LiveBook(book), LiveBook(book)
+    host = LiveBook(book)
+    watching = LiveBook(book)
     assert not all_of(PositionWanted, host.send(*given))
     assert host.bars_needed == 0
     [frame] = open_archive(tmp_path, book).frames()
@@ -113,7 +117,8 @@ def test_history_warms_a_rule_like_the_market_does_but_causes_no_trade(tmp_path:
 def test_a_changed_file_does_what_was_announced(
     change: dict[str, str], announced: list[str], positions: list[float]
 ) -> None:
-    before, after = book_with(), book_with(answer="last", **change)
+    before = book_with()
+    after = book_with(answer="last", **change)
     trust(*before.code)
     assert list(differences(before, after)) == [("strategy.rule", *before.code, *after.code)]
     host = LiveBook(before, after.code)
@@ -125,7 +130,8 @@ def test_a_changed_file_does_what_was_announced(
 
 
 def test_a_book_whose_rule_failed_trades_again_once_it_is_corrected_and_resumed() -> None:
-    faulty, corrected = book_with(answer="1 / (bar.close - 100)"), book_with()
+    faulty = book_with(answer="1 / (bar.close - 100)")
+    corrected = book_with()
     host = LiveBook(faulty, corrected.code)
     assert only(BreakerTripped, host.send(*(bar(n, 100.0) for n in range(1, 6)))).rule == "rule"
     assert not all_of(TradeApproved, host.send(request(corrected), bar(6, 100.0)))

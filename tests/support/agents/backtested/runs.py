@@ -29,7 +29,8 @@ class Replayed:
     """A replay, and its log."""
 
     def __init__(self, book: Book, strategy: Definition, frame: Frame, exchange: SimulatedExchange) -> None:
-        self.book, self.frame = book, frame
+        self.book = book
+        self.frame = frame
         self.loop = Backtest(book, Data(()), None, exchange, self, host=lambda desk: CodeHost(desk, strategy=strategy))
         self.entries: list[Event] = []
         self.events: list[Event] = []
@@ -63,13 +64,15 @@ class Replayed:
 
     def audited(self, restart_every: int) -> list[Event]:
         """Return the log that the journal alone gives, on a desk that is restored from a snapshot now and then."""
-        desk, rows = Desk(self.book), self.frame.rows()
+        desk = Desk(self.book)
+        rows = self.frame.rows()
         events: list[Event] = []
         for n, entry in enumerate(self.entries):
             while desk.seq < entry.seq - 1:
                 on_market_data(desk, next(rows))
             if n % restart_every == 0:
-                saved, desk = desk.snapshot(), Desk(self.book)
+                saved = desk.snapshot()
+                desk = Desk(self.book)
                 desk.restore(saved)
             events += entry, *step(desk, entry)
         return events
@@ -156,7 +159,8 @@ def trades(done: Replayed) -> list[tuple[float, float]]:
     return [fill[2:] for fill in done.fills()]
 
 
-SECOND, MINUTE = 1 / 86_400, 1 / 1_440
+SECOND = 1 / 86_400
+MINUTE = 1 / 1_440
 BY = {"operator": "ann", "reason": "a test"}
 
 

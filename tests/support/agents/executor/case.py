@@ -119,7 +119,8 @@ NEW = Decimal(95)
 
 def move_stop(case: Case, *, is_refused: bool = False) -> list[object]:
     """Request a stop at 95 for the one at 90. Return what rested at the venue whenever it was placed."""
-    place, rested = case.venue.place, list[object]()
+    place = case.venue.place
+    rested = list[object]()
 
     def watched(placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
         if placements[0].trigger_price == NEW:

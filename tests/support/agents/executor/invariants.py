@@ -73,7 +73,8 @@ def is_intruded(world: World, key: str) -> bool:
 
 def is_protected(world: World, key: str, up_to: Decimal = PLENTY) -> bool:
     """Return whether stops cover a position up to a size, except what may be watched, or it is being closed."""
-    held, market = owned(world, key), world.markets[key]
+    held = owned(world, key)
+    market = world.markets[key]
     side = "sell" if held > 0 else "buy"
     closing = [o for o in world.engine.resting.values() if (o.placement.instrument, o.placement.side) == (key, side)]
     if any(order.placement.order_type == "market" or order.triggered for order in closing):
@@ -93,7 +94,8 @@ def is_protected(world: World, key: str, up_to: Decimal = PLENTY) -> bool:
 
 def _lots(world: World, key: str) -> int:
     """Return the number of entries that have filled since the position was last flat, at least 1."""
-    held, entries = ZERO, set()
+    held = ZERO
+    entries = set()
     opening = {order.id for order in world.orders if isinstance(order, OrderRequested) and not order.reduce_only}
     for event in world.fills:
         if event.key == key and isinstance(event, OrderFilled | PositionAdjusted):
@@ -107,7 +109,8 @@ def _lots(world: World, key: str) -> int:
 
 
 def _is_dust(world: World, key: str, quantity: Decimal) -> bool:
-    market, price = world.markets[key], world.engine.tape[key][-1].price
+    market = world.markets[key]
+    price = world.engine.tape[key][-1].price
     return (quantity - market.lot_size) * price < DRIFT * max(market.min_notional, market.min_quantity * price)
 
 
@@ -244,7 +247,8 @@ def check_placements(orders: Sequence[Event], fills: Sequence[Event], engine: Ma
 
 
 def _check_accounts(world: World) -> None:
-    engine, cash = world.engine, world.desk.accounts.cash
+    engine = world.engine
+    cash = world.desk.accounts.cash
     for index, key in enumerate(world.markets):
         assert world.booked(index) == owned(world, key), f"positions differ in {key}"
     write_offs = {command.instrument for command in world.commands if isinstance(command, WriteOffRequested)}

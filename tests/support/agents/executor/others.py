@@ -23,7 +23,10 @@ class Owner:
     """
 
     def __init__(self, world: World, random: Random, counts: Counter[str]) -> None:
-        self.world, self.engine, self.random, self.counts = world, world.engine, random, counts
+        self.world = world
+        self.engine = world.engine
+        self.random = random
+        self.counts = counts
         self.deposited = dict.fromkeys(world.markets, Decimal(0)) | world.account.other_holdings
 
     def holding(self, key: str) -> Decimal:
@@ -38,7 +41,8 @@ class Owner:
     def act(self) -> None:
         if not self.engine.markets:
             return
-        random, market = self.random, self.random.choice(list(self.engine.markets.values()))
+        random = self.random
+        market = self.random.choice(list(self.engine.markets.values()))
         amount = floor_to_step(Decimal(random.randint(100, 5000)) / 1000, market.lot_size)
         what = random.choice(("trades", "trades", "orders", "cash", "coins" if market.kind == "spot" else "trades"))
         self.counts[f"owner's {what}"] += 1
@@ -67,10 +71,12 @@ class Owner:
 
     def _trade(self, market: Market, amount: Decimal) -> None:
         key = market.instrument
-        held, books = self.holding(key), owned(self.world, key)
+        held = self.holding(key)
+        books = owned(self.world, key)
         side: Side = "sell" if market.kind != "spot" and (held or books) < 0 else "buy"
         if held and self.random.random() < 0.6:
-            side, amount = "sell" if held > 0 else "buy", self._part(market, amount)
+            side = "sell" if held > 0 else "buy"
+            amount = self._part(market, amount)
         elif market.kind != "spot" and self._may_enter(key):
             return
         if amount:

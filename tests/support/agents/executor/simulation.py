@@ -102,7 +102,7 @@ def _abilities(seed: int) -> dict[str, bool]:
 
 
 class Session:
-    def __init__(
+    def __init__(  # noqa: PLR0915 - the order of the random draws defines each seed
         self,
         seed: int,
         *,
@@ -118,7 +118,8 @@ class Session:
         that dies has only lost the log, and its standby works on beside its successors.
         """
         random = self.random = Random(seed)
-        kind, self.clock = list(KINDS)[seed % len(KINDS)], Clock()
+        kind = list(KINDS)[seed % len(KINDS)]
+        self.clock = Clock()
         markets = [market_of(kind, base, **_abilities(seed)) for base in ("BTC", "ETH")[: random.choice((1, 1, 2))]]
         savings = Decimal(random.choice((0, 50)) if markets[0].kind == "spot" else 0)
         balances = {"USDT": PLENTY / 100, "BNB": Decimal(100), "BTC": savings}
@@ -132,7 +133,8 @@ class Session:
         self.is_stormy = self.is_thin = self.has_tiny_fills = False
         self.wire = _Wire(self.engine, seed=seed)
         venue = _FreezingVenue(self.engine, self.wire)
-        self.wire.meanwhile, venue.may_freeze = self._meanwhile, self._may_freeze
+        self.wire.meanwhile = self._meanwhile
+        venue.may_freeze = self._may_freeze
         account = replace(ACCOUNT, other_holdings={markets[0].instrument: savings})
         strategy = {"stop_atr": random.choice((0.3, 1, 3)), "take_profit_atr": random.choice((0.5, 2))}
         style = random.choice(("market", "market", "market", "limit", "limit", "post_only", "post_only"))
@@ -145,7 +147,8 @@ class Session:
         if exits:
             book |= {"exits": json.decode(json.encode(random_exits(random))), "risk": {"order_quantity": "2"}}
             book |= {"strategy": strategy | {"rule": "external"}}
-        self.has_exits, self.trade_rate = exits, 0.002 if ladders else 0.1
+        self.has_exits = exits
+        self.trade_rate = 0.002 if ladders else 0.1
         if exits and random.random() < 0.25:  # positions last until their time is up
             book["strategy"] |= {"stop_atr": 3, "take_profit_atr": None}
             book["exits"] |= {"max_hold_min": 1, "trail_atr": 2, "trail_pct": None, "break_even_atr": None}
@@ -158,17 +161,20 @@ class Session:
         book["risk"] = book.get("risk", {}) | {"collar_last_bps": self.collar_bps}
         self.world = World(self.engine, venue, self.clock.advance, account, **book)
         self.world.dies_before = self.world.dies_after = lambda _: self._strikes("kills", 0.02)
-        self.has_outsiders, self.is_thin = random.random() < 0.1, random.random() < 0.6
+        self.has_outsiders = random.random() < 0.1
+        self.is_thin = random.random() < 0.6
         self.world.has_outsiders = self.has_outsiders = self.has_outsiders and not others
         self.has_tiny_fills = self.is_thin and random.random() < 0.4
         self.zombies: list[tuple[Driver, Callable[[], object]]] = []
-        self.owner, self.markets = Owner(self.world, random, self.counts), markets
+        self.owner = Owner(self.world, random, self.counts)
+        self.markets = markets
         self.owner_rate, self.change_rate = random.choice(OTHERS_RATES) if others else (0.0, 0.0)
         self.closed_at = dict.fromkeys(self.world.markets, 0)
         """When the venue last did not trade an instrument."""
         self.read_until = dict.fromkeys(self.world.markets, 0)
         """Up to when an executor had time to read an instrument's trades."""
-        self.has_partitions, self.standbys = partitions, list[Standby]()
+        self.has_partitions = partitions
+        self.standbys = list[Standby]()
         self.troubles = [0]  # times at which a call has failed or no executor ran
         self.bare: dict[str, list[tuple[int, Decimal]]] = {}
         """Times at which a position had a size that its stops have not covered since."""
@@ -180,7 +186,8 @@ class Session:
 
     def run(self) -> None:
         """Raise AssertionError if an invariant is broken."""
-        world, random = self.world, self.random
+        world = self.world
+        random = self.random
         world.run(4)
         for second in range(TRADING_S):
             if second % 30 == 0:
@@ -236,9 +243,11 @@ class Session:
         """Check that the kill switch has left only what the venue does not let anyone close, and write that off."""
         world = self.world
         for key in filter(world.has_changed, world.markets):
-            market, held = self.engine.markets.get(key), abs(owned(world, key))
+            market = self.engine.markets.get(key)
+            held = abs(owned(world, key))
             if market and market.status == "trading":
-                rules, bid = world.markets[key], self.engine.quotes[key].bid
+                rules = world.markets[key]
+                bid = self.engine.quotes[key].bid
                 least = max(rules.min_quantity, rules.min_notional / bid * Decimal("1.2") * (rules.kind == "spot"))
                 assert held < least + rules.lot_size, f"the kill switch left {held} {key}"
                 if not held:
@@ -253,7 +262,9 @@ class Session:
     def _forget_unlisted_trades(self, key: str) -> None:
         """Drop the trades of the last moments before a delisting from the venue's books: nobody can read them."""
         booked = {fill.id.rpartition("/")[2] for fill in self.world.written(OrderFilled)}
-        since, self.world.has_transfers = self.read_until[key], True  # nor its last funding
+        # Nor its last funding.
+        since = self.read_until[key]
+        self.world.has_transfers = True
         for trade in [each for each in self.engine.fills if each.instrument == key and each.at >= since]:
             if trade.id not in booked:
                 self.engine.fills.remove(trade)
@@ -286,7 +297,8 @@ class Session:
     def _set_weather(self, *, is_stormy: bool) -> None:
         outside: tuple[Fault, ...] = () if self.has_outsiders else ("liquidation", "manual_trade")
         rates = {fault: self.random.choice((0, 0.02, 0.1)) for fault in FAULTS if fault not in outside}
-        self.is_stormy, self.wire.rates = is_stormy, rates if is_stormy else {}
+        self.is_stormy = is_stormy
+        self.wire.rates = rates if is_stormy else {}
 
     def _strikes(self, what: str, rate: float) -> bool:
         strikes = self.is_stormy and self.random.random() < rate
@@ -294,7 +306,8 @@ class Session:
         return strikes
 
     def _trade(self) -> None:
-        random, key = self.random, self.random.choice(list(self.world.markets))
+        random = self.random
+        key = self.random.choice(list(self.world.markets))
         target = random.choice(("long", "long" if self.world.markets[key].kind == "spot" else "short", "flat"))
         if self.has_exits and target != "flat" and random.random() < 0.8:
             wanted = Target(instrument=key, legs=(Leg(size=1.0 if target == "long" else -1.0),))
@@ -327,7 +340,9 @@ class Session:
             raise KilledError
 
     def _pass_a_second(self) -> None:
-        world, random, struck = self.world, self.random, self.wire.struck.total()
+        world = self.world
+        random = self.random
+        struck = self.wire.struck.total()
         self._move()
         self._run_standbys()
         self.owner.heed_alerts()
@@ -358,7 +373,9 @@ class Session:
     def _run_standbys(self) -> None:
         if not self.has_partitions:
             return
-        living, self.world.driver = self.world.driver, None  # a standby does not freeze
+        # A standby does not freeze.
+        living = self.world.driver
+        self.world.driver = None
         if living and living.standby not in self.standbys:
             self.standbys = [*self.standbys[-2:], living.standby]
         before = len(self.engine.orders)
@@ -374,7 +391,8 @@ class Session:
                 world.tell(TradeTicked, key, price=float(quote.bid), size=1.0)
 
     def _wake_zombie(self) -> None:
-        (zombie, send), living = self.zombies.pop(0), self.world.driver
+        zombie, send = self.zombies.pop(0)
+        living = self.world.driver
         self.world.driver = None  # a zombie does not freeze again
         with suppress(VenueError):
             send()

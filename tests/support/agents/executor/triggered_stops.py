@@ -25,7 +25,8 @@ def fail(case: Case, how: str, order_type: str = "market") -> list[Placement]:
             raise VenueError("no answer")
         return Refusal(kind="busy" if how == "busy" else "invalid", reason="no")
 
-    place, tries = case.venue.place, list[Placement]()
+    place = case.venue.place
+    tries = list[Placement]()
     vars(case.venue)["place"] = failing
     return tries
 

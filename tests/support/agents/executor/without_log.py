@@ -17,7 +17,8 @@ def cut_off(case: Case) -> Standby:
     case.exit("stop", role="stop", order_type="stop", trigger_distance=D(9), protects="entry")
     case.order(limit_price=D(99))
     assert case.driver
-    standby, case.driver = case.driver.standby, None
+    standby = case.driver.standby
+    case.driver = None
     return standby
 
 

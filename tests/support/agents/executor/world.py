@@ -96,7 +96,10 @@ class World:
         account: AccountSettings = ACCOUNT,
         **book: Any,
     ) -> None:
-        self.engine, self.venue, self.advance, self.account = engine, venue, advance, account
+        self.engine = engine
+        self.venue = venue
+        self.advance = advance
+        self.account = account
         self.markets = {market.instrument: market for market in venue.markets()}
         """The strictest rules that each instrument has had."""
         self.key = next(iter(self.markets))
@@ -154,7 +157,8 @@ class World:
 
     def change(self, key: str = "", **rules: Any) -> None:
         """Have the venue change an instrument's rules, delist it, or list it again."""
-        key, engine = key or self.key, self.engine
+        key = key or self.key
+        engine = self.engine
         self._changed_at.setdefault(key, engine.clock())
         strictest = self.markets[key]
         if rules.get("status") == "delisted":

@@ -55,7 +55,8 @@ def _binance(market: Market, path: str, query: dict[str, str]) -> Any:
         if "fromId" in query:
             trades = trades[bisect_left(trades, (int(query["fromId"]),)) :]
         else:
-            lo, hi = int(query["startTime"]), int(query["endTime"])
+            lo = int(query["startTime"])
+            hi = int(query["endTime"])
             trades = [trade for trade in trades if lo <= trade[1] <= hi]
         return [
             {"a": i, "p": str(price), "q": str(size), "f": i, "l": i, "T": at, "m": seller, "M": True}
@@ -96,7 +97,8 @@ def _kraken(market: Market, path: str, query: dict[str, str]) -> Any:
         ]
         return {"error": [], "result": {"XXBTZUSD": rows, "last": 0}}
     if path == "/0/public/Trades":
-        count, since = int(query.get("count", 1_000)), int(query.get("since", 0))
+        count = int(query.get("count", 1_000))
+        since = int(query.get("since", 0))
         rest = [trade for trade in market.trades if trade[1] > since][: min(count, market.page)]
         last = str(rest[-1][1] if rest else since)
         rows = [

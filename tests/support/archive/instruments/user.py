@@ -39,7 +39,9 @@ class User:
     """One folder, with its archive and its book."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.archive, self.book = folder, folder / "archive", folder / "book.yaml"
+        self.folder = folder
+        self.archive = folder / "archive"
+        self.book = folder / "book.yaml"
 
     def write(self, name: str, text: str) -> Path:
         """Write a file into the folder."""
@@ -66,7 +68,8 @@ class User:
     def replay(self, *settings: str) -> dict[str, Any]:
         """Return the run's summary, with its `fills`. By default, a position is a fifth of equity."""
         by_name = {each.partition("=")[0]: each for each in ("risk.order_pct=20", "venue.max_volume_pct=10", *settings)}
-        run, settings = self.folder / "run", tuple(by_name.values())
+        run = self.folder / "run"
+        settings = tuple(by_name.values())
         _succeeding("replay", self.book, "--out", run, "--force", "--no-report", *(f"--set={x}" for x in settings))
         fills = list(csv.DictReader((run / "trades.csv").read_text().splitlines()))
         return dict(orjson.loads((run / "summary.json").read_bytes()), fills=fills)

@@ -96,7 +96,8 @@ class Dying(FolderStore):
 
     def __init__(self, root: Path, changes: int, *, after: bool) -> None:
         super().__init__(root)
-        self.left, self._after = changes, after
+        self.left = changes
+        self._after = after
 
     def put(self, key: str, data: bytes) -> None:
         self._step()

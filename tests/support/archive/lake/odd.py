@@ -44,7 +44,8 @@ def _either(draw: st.DrawFn, *choices: Any) -> Any:
 
 @st.composite
 def _envelope(draw: st.DrawFn, kind: str) -> dict[str, Any]:
-    key, at = draw(st.sampled_from(KEYS)), draw(_times)
+    key = draw(st.sampled_from(KEYS))
+    at = draw(_times)
     number = draw(st.integers(0, 2**63 - 1))
     return {
         "id": _either(draw, f"{key}/{kind}/{number}", _ids),
@@ -153,7 +154,8 @@ def _frame_records(draw: st.DrawFn) -> KafkaRecord:
 
 
 def _placed(found: Sequence[KafkaRecord], gaps: Sequence[int]) -> list[KafkaRecord]:
-    offset, placed = 100, []
+    offset = 100
+    placed = []
     for record, gap in zip(found, gaps, strict=False):
         offset += gap
         placed.append(replace(record, offset=offset))

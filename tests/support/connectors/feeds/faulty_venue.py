@@ -40,7 +40,8 @@ class VirtualTime:
 
         with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner, suppress(TimeoutError):
             loop: Any = runner.get_loop()
-            loop.time, loop._selector.select = lambda: self.at, skip
+            loop.time = lambda: self.at
+            loop._selector.select = skip
             runner.run(asyncio.wait_for(job, until - self.at))
 
 
@@ -95,8 +96,11 @@ class FaultyVenue:
     def __post_init__(self) -> None:
         self.has = dict.fromkeys(("watchOHLCV", "fetchOHLCV", "watchBidsAsks", "fetchBidsAsks", "fetchTime"), True)
         self.markets: dict[str, Any] = {"A": {}, "B": {}}
-        self.timeframes, self.parse_timeframe = {"1m": "", "1h": ""}, ccxt.Exchange.parse_timeframe
-        self.retry_at, self.apiKey, self.precisionMode = 0.0, "", None
+        self.timeframes = {"1m": "", "1h": ""}
+        self.parse_timeframe = ccxt.Exchange.parse_timeframe
+        self.retry_at = 0.0
+        self.apiKey = ""
+        self.precisionMode = None
         self.feature_value = lambda *_: 500
 
     def feed(self, publish: Any = ("bars", "quotes"), **settings: Any) -> CcxtFeed:
@@ -156,7 +160,8 @@ class FaultyVenue:
         return self.time.now() // 10**6
 
     async def fetch_ohlcv(self, symbol: str, timeframe: str, since: int, _limit: int) -> list[list[float]]:
-        at, step = self._reply_time("bars", symbol), self.parse_timeframe(timeframe)
+        at = self._reply_time("bars", symbol)
+        step = self.parse_timeframe(timeframe)
         opens = range(since // 1000 - START_S, at + 1, step)
         candles = (
             self._candle(each, step, at) for each in opens if symbol != "A" or not self.omits(each, self.time.at)
@@ -164,7 +169,8 @@ class FaultyVenue:
         return [each for each in candles if each[5] > 0]
 
     async def watch_ohlcv(self, symbol: str, timeframe: str) -> list[list[float]]:
-        at, step = await self._next_push("bars", symbol), self.parse_timeframe(timeframe)
+        at = await self._next_push("bars", symbol)
+        step = self.parse_timeframe(timeframe)
         return [self._candle(at // step * step, step, at)]
 
     async def fetch_bids_asks(self, symbols: list[str]) -> dict[str, Any]:

@@ -105,7 +105,8 @@ class Server:
 
     async def cut(self) -> None:
         self._subscribed.clear()
-        sockets, self._sockets = self._sockets, []
+        sockets = self._sockets
+        self._sockets = []
         for socket in sockets:
             with suppress(ConnectionError):
                 await socket.close()
@@ -134,7 +135,8 @@ class Server:
         if self._stalled:
             await asyncio.sleep(FOR_EVER_S)
         if self._refusal is not None:
-            (status, retry_after_s), self._refusal = self._refusal, None
+            status, retry_after_s = self._refusal
+            self._refusal = None
             return web.json_response(self.refusal, status=status, headers={"Retry-After": str(retry_after_s)})
         response: web.StreamResponse = await handler(request)
         return response
@@ -346,7 +348,8 @@ class Coinbase(Server):
         if path.endswith("/market/products"):
             return self.products
         if path.endswith("/ticker"):
-            start, limit = int(query.get("start", "0")), int(query.get("limit", "1000"))
+            start = int(query.get("start", "0"))
+            limit = int(query.get("limit", "1000"))
             end = int(query.get("end", "99999999999"))
             rows = [item for item in self.history if start <= datetime.fromisoformat(item["time"]).timestamp() <= end]
             return {"trades": rows[::-1][:limit], "best_bid": "0", "best_ask": "0"}

@@ -112,7 +112,8 @@ class XServer(Server):
             ids = asked["delete"]["ids"]
             self.rules = [rule for rule in self.rules if rule["id"] not in ids]
             return web.json_response({"meta": {"summary": {"deleted": len(ids), "not_deleted": 0}}})
-        errors, made = list(self.rule_errors), []
+        errors = list(self.rule_errors)
+        made = []
         for rule in asked["add"]:
             same = next((each for each in self.rules if each["value"] == rule["value"]), None)
             if same:
@@ -145,7 +146,8 @@ class XServer(Server):
             (item for item in set(self.published) if int(tweet_id(item)) > since), key=tweet_id, reverse=True
         )
         first = int(asked.get("next_token", "0"))
-        page, end = found[first : first + self.page_size], first + self.page_size
+        page = found[first : first + self.page_size]
+        end = first + self.page_size
         meta = {"result_count": len(page), **({"next_token": str(end)} if end < len(found) else {})}
         if not page:
             return web.json_response({"meta": meta})
@@ -218,7 +220,8 @@ class NewsServer(Server):
         self.asked.append(dict(request.query))
         if request.headers.get("X-Api-Key") != TOKEN:
             return newsapi_error(401, "apiKeyInvalid", "Your API key is invalid or incorrect.")
-        page, size = int(request.query["page"]), int(request.query["pageSize"])
+        page = int(request.query["page"])
+        size = int(request.query["pageSize"])
         if self.is_developer and page > 1:
             return newsapi_error(426, "maximumResultsReached", "You have requested too many results.")
         found = [article(item) for item in reversed(self.published)]
@@ -260,7 +263,8 @@ class RssServer(Server):
     async def _feed(self, request: web.Request) -> web.Response:
         self.headers.append(dict(request.headers))
         if self.document is not None:
-            document, self.document = self.document, None
+            document = self.document
+            self.document = None
             return web.Response(body=document, content_type="application/xml")
         body = (rss if request.path == "/rss" else atom)(self.published).encode()
         tag = f'W/"{sha256(body).hexdigest()[:16]}"'

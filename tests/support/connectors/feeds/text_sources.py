@@ -132,7 +132,8 @@ class FileSource:
     """A program that appends to a file. Instead of cutting a connection, it rotates the file."""
 
     def __init__(self, folder: Path, *, is_csv: bool) -> None:
-        self.folder, self._is_csv = folder, is_csv
+        self.folder = folder
+        self._is_csv = is_csv
         self.items = articles()
         self.expected: Sequence[str] = [address_id(item.url) for item in self.items]
         self.path = folder / f"news.{'csv' if is_csv else 'jsonl'}"

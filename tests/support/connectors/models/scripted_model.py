@@ -28,7 +28,10 @@ class Scripted(ThreadingHTTPServer):
         self.thinking_tokens = 0
         """Billed on top of a reply's limit."""
         self.before_reply: Callable[[], object] = lambda: None
-        self.answer, self.status, self.reports_usage, self.ending = VOTE, 200, True, "stop"
+        self.answer = VOTE
+        self.status = 200
+        self.reports_usage = True
+        self.ending = "stop"
         self.settings = {
             "kind": "openai",
             "model_id": "scripted",
@@ -49,8 +52,10 @@ class _Handler(BaseHTTPRequestHandler):
         pass
 
     def do_POST(self) -> None:
-        server, sent = self.server, self.rfile.read(int(self.headers["Content-Length"]))
-        server.requests.append(request := orjson.loads(sent))
+        server = self.server
+        sent = self.rfile.read(int(self.headers["Content-Length"]))
+        request = orjson.loads(sent)
+        server.requests.append(request)
         limit = max(request.get(name) or 0 for name in ("max_tokens", "max_completion_tokens")) or 1_000_000
         usage = {
             "prompt_tokens": len(sent) // 4,
@@ -58,7 +63,8 @@ class _Handler(BaseHTTPRequestHandler):
         }
         server.tokens.append(sum(usage.values()))
         server.before_reply()
-        last, message = request["messages"][-1], Json(role="assistant", content=server.answer)
+        last = request["messages"][-1]
+        message = Json(role="assistant", content=server.answer)
         if request.get("tools") and last["role"] != "tool" and "Result of" not in str(last["content"]):
             message = {"role": "assistant", "tool_calls": [_call(each["function"]) for each in request["tools"]]}
         reply = {

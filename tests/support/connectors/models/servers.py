@@ -81,7 +81,8 @@ class Server(socketserver.ThreadingTCPServer):
     def plays(self, script: Sequence[Response]) -> None:
         """Forget past requests and start a script."""
         with self.lock:
-            self.script, self.requests = script, []
+            self.script = script
+            self.requests = []
 
     def next(self, request: Request) -> Response:
         with self.lock:
@@ -180,8 +181,11 @@ class Wire(Protocol):
 class ChatWire:
     """OpenAI's chat completions."""
 
-    kind, path, model_version = "openai", "/v1/chat/completions", "gpt-test-2026-01-01"
-    filtered, cut_off = "content_filter", "length"
+    kind = "openai"
+    path = "/v1/chat/completions"
+    model_version = "gpt-test-2026-01-01"
+    filtered = "content_filter"
+    cut_off = "length"
 
     def endpoint(self, server: Server) -> str:
         return f"{server.url}/v1"
@@ -222,8 +226,11 @@ class ChatWire:
 class MessagesWire:
     """Anthropic's Messages API."""
 
-    kind, path, model_version = "anthropic", "/v1/messages", "claude-test-20260101"
-    filtered, cut_off = "refusal", "max_tokens"
+    kind = "anthropic"
+    path = "/v1/messages"
+    model_version = "claude-test-20260101"
+    filtered = "refusal"
+    cut_off = "max_tokens"
 
     def endpoint(self, server: Server) -> str:
         return server.url
@@ -262,8 +269,11 @@ class MessagesWire:
 class ConverseWire:
     """Bedrock's Converse API."""
 
-    kind, path, model_version = "bedrock", "/model/anthropic.claude-3-test/converse", ""
-    filtered, cut_off = "guardrail_intervened", "max_tokens"
+    kind = "bedrock"
+    path = "/model/anthropic.claude-3-test/converse"
+    model_version = ""
+    filtered = "guardrail_intervened"
+    cut_off = "max_tokens"
 
     def endpoint(self, server: Server) -> str:
         return server.url

@@ -15,8 +15,11 @@ Json = dict[str, Any]
 class GeminiWire:
     """Google's generateContent."""
 
-    kind, path, model_version = "gemini", "/v1beta/models/gemini-2.5-flash:generateContent", "gemini-test-001"
-    filtered, cut_off = "SAFETY", "MAX_TOKENS"
+    kind = "gemini"
+    path = "/v1beta/models/gemini-2.5-flash:generateContent"
+    model_version = "gemini-test-001"
+    filtered = "SAFETY"
+    cut_off = "MAX_TOKENS"
 
     def endpoint(self, server: Server) -> str:
         return server.url
@@ -37,7 +40,9 @@ class GeminiWire:
 class ResponsesWire(ChatWire):
     """OpenAI's Responses API."""
 
-    kind, path, cut_off = "openai-responses", "/v1/responses", "max_output_tokens"
+    kind = "openai-responses"
+    path = "/v1/responses"
+    cut_off = "max_output_tokens"
 
     def votes(self, *arguments: str, text: str = "", stop: str = "", tool: str = TOOL) -> Response:
         return self._response({"type": "output_text", "text": "".join(arguments) or text, "annotations": []}, stop)
@@ -53,7 +58,8 @@ class ResponsesWire(ChatWire):
         return made({**head, "status": "completed", "error": None, "output": [message], "usage": usage, **ending})
 
 
-GEMINI, RESPONSES = GeminiWire(), ResponsesWire()
+GEMINI = GeminiWire()
+RESPONSES = ResponsesWire()
 THROUGH_LIBRARY: tuple[Wire, ...] = (GEMINI, RESPONSES)
 STREAMING: tuple[Wire, ...] = (*THROUGH_LIBRARY, ChatWire(), MessagesWire())
 
@@ -63,14 +69,16 @@ def _halves(text: str) -> tuple[str, str]:
 
 
 def _gemini(body: Json) -> Iterator[Json]:
-    [candidate], so_far = body["candidates"], {"promptTokenCount": USED[0], "candidatesTokenCount": 1}
+    [candidate] = body["candidates"]
+    so_far = {"promptTokenCount": USED[0], "candidatesTokenCount": 1}
     for piece in _halves("".join(part["text"] for part in candidate["content"]["parts"])):
         yield body | {"candidates": [{"content": {"parts": [{"text": piece}]}}], "usageMetadata": so_far}
     yield body | {"candidates": [{"finishReason": candidate["finishReason"]}]}
 
 
 def _responses(body: Json) -> Iterator[Json]:
-    [part], place = body["output"][0]["content"], {"item_id": "msg_1", "output_index": 0, "content_index": 0}
+    [part] = body["output"][0]["content"]
+    place = {"item_id": "msg_1", "output_index": 0, "content_index": 0}
     empty: Json = {"status": "in_progress", "output": [], "usage": None, "incomplete_details": None}
     yield {"type": "response.created", "response": body | empty}
     for piece in _halves(part.get("refusal") or part["text"]):
@@ -122,8 +130,12 @@ class Streamed:
     """A wire whose answers are streams."""
 
     def __init__(self, wire: Wire) -> None:
-        self._wire, self.kind, self.path, self.model_version = wire, wire.kind, wire.path, wire.model_version
-        self.filtered, self.cut_off = wire.filtered, wire.cut_off
+        self._wire = wire
+        self.kind = wire.kind
+        self.path = wire.path
+        self.model_version = wire.model_version
+        self.filtered = wire.filtered
+        self.cut_off = wire.cut_off
 
     def endpoint(self, server: Server) -> str:
         return self._wire.endpoint(server)

@@ -28,7 +28,8 @@ class StubModel(ThreadingHTTPServer):
     def __init__(self, delay_s: float = 0.0, fault_pct: int = 0) -> None:
         """Answer after `delay_s`; about `fault_pct` percent of the prompts fail on their first call."""
         super().__init__(("127.0.0.1", 0), _Handler)
-        self.delay_s, self.fault_pct = delay_s, fault_pct
+        self.delay_s = delay_s
+        self.fault_pct = fault_pct
         self.calls = self.prompt_tokens = self.reply_tokens = 0
         self.lock = threading.Lock()
         self.answer: Callable[[str], str] = answer_to

@@ -100,7 +100,8 @@ class Services:
         self.requests.append(target)
         if (reply := self.intercept(target)) is not None:
             return reply
-        path, query = urlsplit(target).path.replace("//", "/"), dict(parse_qsl(urlsplit(target).query))
+        path = urlsplit(target).path.replace("//", "/")
+        query = dict(parse_qsl(urlsplit(target).query))
         routes: dict[str, tuple[Callable[[Query], object], str]] = {
             "/data.alpaca.markets/v1beta1/news": (self._alpaca, "apca-api-secret-key"),
             "/api.finnhub.io/api/v1/company-news": (self._finnhub, "x-finnhub-token"),
@@ -114,11 +115,13 @@ class Services:
         return body if isinstance(body, Reply) else Reply(json.dumps(body))
 
     def _between(self, first: str, last: str) -> list[tuple[Article, int]]:
-        lo, hi = _digits(first), _digits(last)
+        lo = _digits(first)
+        hi = _digits(last)
         return sorted((x, n) for n, x in enumerate(self.articles) if lo <= _digits(x.at)[: len(hi)] <= hi)
 
     def _alpaca(self, query: Query) -> object:
-        found, start = self._between(query["start"], query["end"]), int(query.get("page_token", 0))
+        found = self._between(query["start"], query["end"])
+        start = int(query.get("page_token", 0))
         end = start + min(50, int(query["limit"]))
         news = [
             {
@@ -166,7 +169,8 @@ class Services:
         return {"count": len(rows), "observations": rows[int(query["offset"]) :][:2]}
 
     def _edgar(self, path: str) -> object:
-        older, recent = self.filings[:-2], self.filings[-2:]
+        older = self.filings[:-2]
+        recent = self.filings[-2:]
         if path == "/www.sec.gov/files/company_tickers.json":
             return {n: {"cik_str": n + 1, "ticker": x, "title": COMPANIES[x]} for n, x in enumerate(COMPANIES)}
         if path.startswith("/data.sec.gov/submissions/CIK"):

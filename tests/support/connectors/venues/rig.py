@@ -98,7 +98,9 @@ class Rig:
                 given_up.set()
                 self.wait(time.monotonic() - started[0] if is_timed else PATIENCE_S)
 
-        usual, given_up, started = self.faults.run, Event(), list[float]()
+        usual = self.faults.run
+        given_up = Event()
+        started = list[float]()
         vars(self.faults)["run"] = run
         vars(self.venue).update(place=place, patience_s=PATIENCE_S if is_timed else 0.01)
 
@@ -116,7 +118,10 @@ class Rig:
                 ended.wait(16)  # longer than any adapter waits
             return result
 
-        usual, ended, started, pending = self.faults.run, Event(), list[float](), [meanwhile]
+        usual = self.faults.run
+        ended = Event()
+        started = list[float]()
+        pending = [meanwhile]
         vars(self.faults)["run"] = run
         try:
             yield started
@@ -178,7 +183,8 @@ class Rig:
         return reports[0]
 
     def refusal(self, *placements: Placement) -> str:
-        before, answer = len(self.engine.orders), self.venue.place(placements)
+        before = len(self.engine.orders)
+        answer = self.venue.place(placements)
         assert isinstance(answer, Refusal), answer
         assert len(self.engine.orders) == before
         return answer.kind
@@ -233,7 +239,8 @@ def ccxt_rig(
 @contextmanager
 def ib_rig(market: Market, number: str = IbGateway.key, **more: Any) -> Iterator[Rig]:
     engine = engine_of(market, **more)
-    gateway, instruments = IbGateway(engine, Faults(engine)), [Instrument(id=market.instrument)]
+    gateway = IbGateway(engine, Faults(engine))
+    instruments = [Instrument(id=market.instrument)]
     contract = IbContract(type="future" if market.kind == "future" else "stock", symbol=market.base)
     account = account_at(kind="ib", contracts={market.instrument: contract})
     with (
@@ -246,7 +253,8 @@ def ib_rig(market: Market, number: str = IbGateway.key, **more: Any) -> Iterator
 @contextmanager
 def metatrader_rig(market: Market, **more: Any) -> Iterator[Rig]:
     engine = engine_of(market, **more)
-    dialect, instruments = MetaTrader(engine, Faults(engine)), [Instrument(id=market.instrument)]
+    dialect = MetaTrader(engine, Faults(engine))
+    instruments = [Instrument(id=market.instrument)]
     with serve(dialect.answer) as url:
         venue = MetaTraderVenue(account_at(kind="metatrader"), instruments, Credentials(dialect.key), url, engine.clock)
         yield Rig(engine, dialect.faults, venue, dialect)

@@ -15,7 +15,8 @@ from tests.support.agents.scene import Scene
 
 
 def assert_equal(state: BookState, desk: Desk) -> None:
-    consensus, breakers = desk.voting.consensus, desk.breakers
+    consensus = desk.voting.consensus
+    breakers = desk.breakers
     assert (state.cash, state.equity) == (desk.cash(), desk.equity())
     assert [each.quantity for each in state.instruments] == [each.position.quantity for each in desk.listed]
     assert {each.order.id: (each.order.quantity - each.filled, each.is_canceling) for each in state.orders} == {

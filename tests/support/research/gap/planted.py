@@ -56,15 +56,21 @@ class Played:
     """A session that is written to a folder as `quorum books export` would write it."""
 
     def __init__(self, out: Path, book: Book, events: list[Event], planted: Planted) -> None:
-        self._book, self._planted, self._log = book, planted, FileLog(out)
-        self._running, self._exchange = RunningBook(book.name), SimulatedExchange(book)
+        self._book = book
+        self._planted = planted
+        self._log = FileLog(out)
+        self._running = RunningBook(book.name)
+        self._exchange = SimulatedExchange(book)
         self._pending: list[tuple[int, int, int, Event]] = []
         self._host: CodeHost | None = None
         self._closed: Closed = []
         self._tick_at = NEVER
-        self._pushed, self._seq, self._now = count(), count(1), events[0].observed_at
+        self._pushed = count()
+        self._seq = count(1)
+        self._now = events[0].observed_at
         self._push([command(BookChangeRequested, self._now, settings=settings_of(book)), *events, *planted.extra])
-        self._push([self._clock(end := events[-1].observed_at + 1)])
+        end = events[-1].observed_at + 1
+        self._push([self._clock(end)])
         self._run_until((end + 1, 0))
         self._log.close()
         (out / "book.json").write_bytes(encode(self._book))
@@ -77,8 +83,10 @@ class Played:
     def _run_until(self, end: tuple[int, int]) -> None:
         while self._pending:
             self._tick_at = min(self._tick_at, self._running.due + self._planted.clock_lag_ns)
-            clock, answer = (self._tick_at, CLOCK_RANK), (self._now if self._closed else NEVER, TARGETS_RANK + 0.5)
-            if answer < min(end, due := min(self._pending[0][:2], clock, (self._exchange.due, FILLS_RANK))):
+            clock = (self._tick_at, CLOCK_RANK)
+            answer = (self._now if self._closed else NEVER, TARGETS_RANK + 0.5)
+            due = min(self._pending[0][:2], clock, (self._exchange.due, FILLS_RANK))
+            if answer < min(end, due):
                 self._answer()
                 continue
             if due >= end:
@@ -99,7 +107,8 @@ class Played:
         self._now = max(self._now, event.observed_at)
         entry = replace(event, book="btc", seq=next(self._seq), observed_at=self._now)
         self._log.journal(entry)
-        before, events = self._running.desk, self._running.process(entry)
+        before = self._running.desk
+        events = self._running.process(entry)
         for each in events:
             self._log.derived(each)
             self._send(self._planted.leaving(each))
@@ -113,7 +122,9 @@ class Played:
             self._tick_at = NEVER
 
     def _answer(self) -> None:
-        desk, now, answers = self._running.desk, self._now, list[Event]()
+        desk = self._running.desk
+        now = self._now
+        answers = list[Event]()
         assert desk
         assert self._host
         self._host.answer(self._closed, now, answers.append)
@@ -125,7 +136,8 @@ class Played:
 
     def _send(self, event: Event) -> None:
         if isinstance(event, BookChanged):
-            book, state = book_of(event.settings), self._exchange.snapshot()
+            book = book_of(event.settings)
+            state = self._exchange.snapshot()
             self._exchange = SimulatedExchange(replace(book, venue=replace(book.venue, **self._planted.venue)))
             self._exchange.restore(state)
             self._book = replace(book)

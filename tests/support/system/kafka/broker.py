@@ -29,7 +29,8 @@ class Reader(Protocol):
 
 class Transaction:
     def __init__(self, name: str, expires_at: int) -> None:
-        self.name, self.expires_at = name, expires_at
+        self.name = name
+        self.expires_at = expires_at
         self.unmarked: dict[Partition, None] = {}
         """Its partitions that have no marker yet."""
         self.is_ended = self.is_aborted = False
@@ -39,7 +40,8 @@ class Partition:
     """A log. A transaction's marker takes an offset and has no message."""
 
     def __init__(self, topic: str, number: int) -> None:
-        self.topic, self.number = topic, number
+        self.topic = topic
+        self.number = number
         self.messages: list[Message | None] = []
         self.written_at: list[int] = []
         self.readers: dict[Reader, None] = {}
@@ -90,7 +92,8 @@ class Broker:
     """The cluster, with every topic of the topic table."""
 
     def __init__(self, kernel: Kernel, latency_s: float = 0.001) -> None:
-        self.kernel, self._latency_ns = kernel, latency_s * NS_PER_S
+        self.kernel = kernel
+        self._latency_ns = latency_s * NS_PER_S
         self.topics = {topic.name: [Partition(topic.name, n) for n in range(topic.partitions)] for topic in TOPICS}
         self.down_until = 0
         self._groups: dict[str, Group] = {}
@@ -128,7 +131,9 @@ class Broker:
 
     def request(self, name: str, action: Callable[[], T], timeout_s: float) -> T:
         """Run `action` at the broker, and return its result. After a timeout it may have run or not."""
-        kernel, task, process = self.kernel, self.kernel.task, self.kernel.alive()
+        kernel = self.kernel
+        task = self.kernel.task
+        process = self.kernel.alive()
         until = kernel.after(timeout_s)
         results: list[T] = []
         answered: list[None] = []

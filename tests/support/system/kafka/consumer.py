@@ -34,7 +34,9 @@ class _Cursor:
     __slots__ = ("consumer", "ended_at", "offset", "partition")
 
     def __init__(self, consumer: Consumer, partition: Partition, offset: int) -> None:
-        self.consumer, self.partition, self.offset = consumer, partition, offset
+        self.consumer = consumer
+        self.partition = partition
+        self.offset = offset
         self.ended_at = -1
         """Offset at which the end of the partition was last reported."""
 
@@ -44,7 +46,9 @@ class _Cursor:
 
 class Consumer:
     def __init__(self, broker: Broker, config: Mapping[str, Any]) -> None:
-        self._broker, self._kernel, self._process = broker, broker.kernel, broker.kernel.task.process
+        self._broker = broker
+        self._kernel = broker.kernel
+        self._process = broker.kernel.task.process
         self._config = config
         self._is_committed = config["isolation.level"] == "read_committed"
         self._cursors: dict[Place, _Cursor] = {}
@@ -68,7 +72,8 @@ class Consumer:
         return [self._queue.popleft() for _ in range(min(count, len(self._queue)))]
 
     def _wait(self, count: int, timeout_s: float) -> None:
-        kernel, queue = self._kernel, self._queue
+        kernel = self._kernel
+        queue = self._queue
         if len(queue) < count:
             task = self._waiter = kernel.task
             task.is_stirred |= bool(queue)
@@ -86,14 +91,17 @@ class Consumer:
             self._kernel.at(self._broker.hop(), self._fetch)
 
     def _fetch(self, _: None) -> None:
-        kernel, queued = self._kernel, len(self._queue)
+        kernel = self._kernel
+        queued = len(self._queue)
         if self._process.is_dead:
             self._unassign(list(self._cursors))
             return
         if (blocked := self._broker.blocked_until(self._process)) > kernel.now:
             kernel.at(blocked + self._broker.hop() - kernel.now, self._fetch)
             return
-        due, self._due, self._is_fetching = self._due, {}, False
+        due = self._due
+        self._due = {}
+        self._is_fetching = False
         for cursor in due:
             partition = cursor.partition
             if cursor not in partition.readers:
@@ -129,7 +137,8 @@ class Consumer:
     def incremental_assign(self, places: Iterable[TopicPartition]) -> None:
         self._has_assigned = True
         for at in places:
-            place, offset = (at.topic, at.partition), at.offset
+            place = (at.topic, at.partition)
+            offset = at.offset
             partition = self._broker.partition(place)
             if offset < 0:
                 reset = partition.end() if self._config["auto.offset.reset"] == "latest" else 0
@@ -167,7 +176,8 @@ class Consumer:
 
     def _purge(self, cursor: _Cursor) -> None:
         """Drop what was fetched of a partition and not returned."""
-        place, cursor.ended_at = (cursor.partition.topic, cursor.partition.number), -1
+        place = (cursor.partition.topic, cursor.partition.number)
+        cursor.ended_at = -1
         for _ in range(len(self._queue)):
             message = self._queue.popleft()
             if (message.topic(), message.partition()) == place:
@@ -198,10 +208,13 @@ class Consumer:
     # The group
 
     def subscribe(self, topics: list[str], *, on_assign: Callback, on_revoke: Callback, on_lost: Callback) -> None:
-        self._on_assign, self._on_revoke, self._on_lost = on_assign, on_revoke, on_lost
+        self._on_assign = on_assign
+        self._on_revoke = on_revoke
+        self._on_lost = on_lost
         self._group = self._broker.group(self._config["group.id"])
         places = [(topic, partition.number) for topic in topics for partition in self._broker.topics[topic]]
-        instance, session_s = self._config.get("group.instance.id", ""), self._config["session.timeout.ms"] / 1e3
+        instance = self._config.get("group.instance.id", "")
+        session_s = self._config["session.timeout.ms"] / 1e3
         self._member = Member(self._process, instance, session_s, places, self._notify)
         self._notify()
 
@@ -235,7 +248,8 @@ class Consumer:
 
     def _heartbeat(self, _: None) -> None:
         """Join the group if necessary, and let the next poll act on what has changed."""
-        member, now = cast("Member", self._member), self._kernel.now
+        member = cast("Member", self._member)
+        now = self._kernel.now
         if member.is_closed or self._process.is_dead:
             return
         is_out = member not in self._group.members
@@ -253,7 +267,9 @@ class Consumer:
             self._waiter.wake()
 
     def _rebalance(self) -> None:
-        member, group, self._has_news = cast("Member", self._member), self._group, False
+        member = cast("Member", self._member)
+        group = self._group
+        self._has_news = False
         if member.is_replaced:
             self._queue.appendleft(Message(error=KafkaError(KafkaError._FATAL, "static member fenced by another")))
         elif member not in group.members:
@@ -265,7 +281,8 @@ class Consumer:
             group.release(member, revoked)
         elif taken := sorted(group.take(member)):
             self._kernel.note(self._process.name, f"gets {len(taken)} partitions of group {group.name}")
-            self._owned, self._has_assigned = self._owned + taken, False
+            self._owned = self._owned + taken
+            self._has_assigned = False
             places = [TopicPartition(*place) for place in taken]
             self._on_assign(self, places)
             if not self._has_assigned:

@@ -34,7 +34,8 @@ class Member:
 
 class Group:
     def __init__(self, kernel: Kernel, name: str) -> None:
-        self._kernel, self.name = kernel, name
+        self._kernel = kernel
+        self.name = name
         self.members: list[Member] = []
         self.owners: dict[Place, Member] = {}
         self.offsets: dict[Place, int] = {}
@@ -45,7 +46,8 @@ class Group:
         member.heard_at = self._kernel.now
         for old in [each for each in self.members if member.instance and each.instance == member.instance]:
             self._kernel.counts["static member took its partitions back"] += 1
-            old.is_replaced, member.target = True, old.target
+            old.is_replaced = True
+            member.target = old.target
             self._remove(old)
         self.members.append(member)
         self._assign()
@@ -102,8 +104,10 @@ class Group:
         share, extra = divmod(len(places), len(self.members))
         ranked = sorted(self.members, key=lambda member: -len(member.target))
         for rank, member in enumerate(ranked):
-            held, size = list(member.target), share + (rank < extra)
+            held = list(member.target)
+            size = share + (rank < extra)
             self._kernel.rng.shuffle(held)
             free = held + free
-            member.target, free = dict.fromkeys(free[:size]), free[size:]
+            member.target = dict.fromkeys(free[:size])
+            free = free[size:]
             member.notify()

@@ -30,7 +30,9 @@ class Producer:
     """An idempotent producer. Each partition gets its records in order, but independently of the others."""
 
     def __init__(self, broker: Broker, config: Mapping[str, Any]) -> None:
-        self._broker, self._kernel, self._process = broker, broker.kernel, broker.kernel.task.process
+        self._broker = broker
+        self._kernel = broker.kernel
+        self._process = broker.kernel.task.process
         self._id: str = config.get("transactional.id", "")
         self._transaction_s: float = config.get("transaction.timeout.ms", 60_000) / 1e3
         self._timeout_s = self._transaction_s if self._id else config.get("message.timeout.ms", 300_000) / 1e3
@@ -56,7 +58,8 @@ class Producer:
         timestamp: int = 0,
         headers: list[tuple[str, Any]] | None = None,
     ) -> None:
-        kernel, partitions = self._kernel, self._broker.topics[topic]
+        kernel = self._kernel
+        partitions = self._broker.topics[topic]
         kernel.point(f"produce {topic}")
         self._raise_failure()
         self._topic = topic
@@ -118,7 +121,9 @@ class Producer:
 
     def _arrive(self, partition: Partition) -> None:
         """Append a partition's unsent records, or try again later."""
-        broker, kernel, records = self._broker, self._kernel, self._unsent.pop(partition)
+        broker = self._broker
+        kernel = self._kernel
+        records = self._unsent.pop(partition)
         blocked = max(broker.blocked_until(self._process), partition.leaderless_until)
         if self._process.is_dead and (blocked > kernel.now or kernel.random() < 0.5):
             kernel.counts["records died with their producer"] += 1
@@ -136,7 +141,8 @@ class Producer:
             kernel.at(broker.hop(), self._acknowledge, written)
 
     def _acknowledge(self, written: list[tuple[_Record, Message]]) -> None:
-        kernel, expires_at = self._kernel, written[0][0].expires_at
+        kernel = self._kernel
+        expires_at = written[0][0].expires_at
         blocked = self._broker.blocked_until(self._process)
         if blocked <= kernel.now:
             self._report([(record.report, None, message) for record, message in written])
@@ -165,7 +171,8 @@ class AdminClient:
         self, specs: Mapping[TopicPartition, Any], *, isolation_level: IsolationLevel, request_timeout: float
     ) -> dict[TopicPartition, SimpleNamespace]:
         """Answer every request but that for the end with the first offset, also one for a time."""
-        broker, is_committed = self._broker, isolation_level == IsolationLevel.READ_COMMITTED
+        broker = self._broker
+        is_committed = isolation_level == IsolationLevel.READ_COMMITTED
         latest = type(OffsetSpec.latest())  # type: ignore[no-untyped-call]
 
         def find() -> dict[TopicPartition, int]:

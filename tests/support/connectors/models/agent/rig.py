@@ -34,7 +34,8 @@ from tests.support.connectors.models.own import BUY, PATIENCE_S
 from tests.support.connectors.models.scripted_model import Scripted
 from tests.support.replay.archives import BTC, DAY, ETH, archive, bar, news, trade
 
-NEW, JOINS = "NEW/USD@test", "JOINS/USD@test"
+NEW = "NEW/USD@test"
+JOINS = "JOINS/USD@test"
 NOW = DAY + 127 * NS_PER_MIN + 30 * NS_PER_S
 """02:07:30, when a candle of every timeframe is forming."""
 TOMORROW = DAY + NS_PER_DAY
@@ -79,7 +80,8 @@ def market(root: Path, *, has_future: bool) -> Known:
         rows["series"] += [figure("fraud", BTC, DAY, NOW + 1, 1.0), figure("rate", "market", DAY, NOW + 2, 4.0)]
         rows["actions"] = [action(BTC, "split", 4.0), action(ETH, "split", 3.0), action(ETH, "delisting", 0.0)]
     book = book_of(instruments=instruments)
-    source, known = open_archive(archive(root, **rows), book), Known.archived(book, root, None, None)
+    source = open_archive(archive(root, **rows), book)
+    known = Known.archived(book, root, None, None)
     backtest(book, Data(source.frames(), archived_inputs(source)), sink=known)
     return known
 
@@ -88,7 +90,8 @@ class Gateway:
     """The voter `m` of a book, with its budget and its events."""
 
     def __init__(self, book: Book, known: Known | None = None) -> None:
-        self.budget, self.events = CappedBudget(book.budget), list[CallEvent]()
+        self.budget = CappedBudget(book.budget)
+        self.events = list[CallEvent]()
         clients = own_book_clients(book, self.budget, self._emit, lambda: NOW, lookup=known.lookup if known else None)
         self.voter: Any = clients["m"]
 
@@ -111,8 +114,10 @@ class Gateway:
 
 class Program:
     def __init__(self, session: ToolSession, variables: dict[str, str]) -> None:
-        self.session, self.variables = session, variables
-        self.url, self.key = variables["OPENAI_BASE_URL"], variables["OPENAI_API_KEY"]
+        self.session = session
+        self.variables = variables
+        self.url = variables["OPENAI_BASE_URL"]
+        self.key = variables["OPENAI_API_KEY"]
 
     def send(self, path: str, body: Any = b"", method: str = "POST", **headers: str) -> tuple[int, bytes]:
         data = body if isinstance(body, bytes) else json.dumps(body).encode()

@@ -1,4 +1,4 @@
 """The trading core: every decision, computed deterministically from the journal (a book's ordered inputs).
 
-Start reading at `step.py`.
+README.md lists the stages. Start reading at `step.py`.
 """

@@ -54,16 +54,16 @@ def create_app(  # noqa: C901 - one paragraph for each agent
         @app.agent(input_of(app, desk), name="decide_orders")
         async def decide_orders(journal: faust.StreamT[Fetched]) -> AsyncIterator[int]:
             """Turn each book's journal into orders: ingestion, consensus, circuit breakers, risk."""
-            async for entries in journal:
-                yield await desk.process(entries)
+            async for records in journal:
+                yield await desk.process(records)
 
     if strategies:
 
         @app.agent(input_of(app, strategies), name="run_strategies")
         async def run_strategies(journal: faust.StreamT[Fetched]) -> AsyncIterator[int]:
             """Show each book's bars to its strategy, and publish the target positions."""
-            async for entries in journal:
-                yield await strategies.process(entries)
+            async for records in journal:
+                yield await strategies.process(records)
 
     if bars:
 

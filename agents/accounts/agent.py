@@ -40,17 +40,20 @@ def is_repeated(desk: Desk, event: Booking) -> bool:
 
 def book(desk: Desk, instrument: InstrumentState, event: Booking) -> Decimal | None:
     """Book a fill, a payment or an adjustment. If that ends a round trip, return its PnL after fees."""
+    if isinstance(event, FundingPaid):
+        paid = event.amount
+        return _settle(desk, instrument, event, event.id, paid, -paid, ZERO, event.reason or "funding")
+
     if isinstance(event, OrderFilled):
         change = event.quantity if event.side == "buy" else -event.quantity
         fee = event.fee
         reason = None
         instrument.filled_at = max(instrument.filled_at, event.occurred_at)
-    elif isinstance(event, FundingPaid):
-        return _settle(desk, instrument, event, event.id, event.amount, -event.amount, ZERO, event.reason or "funding")
-    else:
+    else:  # an adjustment, whose quantity has a sign
         change = event.quantity
         fee = ZERO
         reason = event.reason
+
     paid = change * event.price * instrument.spec.multiplier
     realised = change_position(instrument.position, change, paid)
     return _settle(desk, instrument, event, event.order or event.id, paid, realised, fee, reason)
@@ -79,9 +82,13 @@ def _settle(
 ) -> Decimal | None:
     """Book what an event has paid and realized in the quote currency, and publish the position and the accounts."""
     accounts = desk.accounts
-    position = instrument.position
+    if type(event) is FundingPaid and event.currency:
+        currency = event.currency
+    else:
+        currency = desk.rates.foreign.get(instrument.index, "")
+
+    # Only foreign currencies have a balance. The totals are in the book's own currency.
     rate = None
-    currency = (type(event) is FundingPaid and event.currency) or desk.rates.foreign.get(instrument.index, "")
     if currency in accounts.balances:
         stated = event.rate if type(event) is OrderFilled else None  # the book may learn of a fill a bar later
         rate = plain(stated or desk.rates.of(currency, desk.pair_prices()))
@@ -90,8 +97,11 @@ def _settle(
         accounts.cash -= paid + fee
     accounts.realised += realised
     accounts.fees += fee
+
     desk.activate(instrument)
     request_mark(desk)
+
+    position = instrument.position
     units = position.quantity * instrument.spec.multiplier
     changed = desk.emit(
         PositionChanged,
@@ -127,6 +137,7 @@ def _pay_abroad(
     exchanged, gain = _exchange(desk, instrument, rate)
     cash = before.cash + exchanged - paid - fee
     earned = realised - fee
+
     realised = converted(realised, rate) + gain
     fee = converted(fee, rate)
     if desk.rates.exchanges:
@@ -142,9 +153,8 @@ def _exchange(desk: Desk, instrument: InstrumentState, rate: Decimal) -> tuple[D
     if instrument.index not in desk.rates.bought_outright:
         return ZERO, ZERO
     before = desk.accounts.purchases.pop(instrument.name, Purchase())
-    after, gain = before.resized(
-        instrument.position.cost - desk.rates.financed(instrument.index, instrument.position), rate
-    )
+    cost = instrument.position.cost - desk.rates.financed(instrument.index, instrument.position)
+    after, gain = before.resized(cost, rate)
     if after.cost:
         desk.accounts.purchases[instrument.name] = after
     desk.accounts.cash -= after.paid - before.paid
@@ -205,7 +215,6 @@ def on_settings(desk: Desk, old: Book) -> None:
 def _mark_equity(desk: Desk) -> None:
     """Publish the account's equity. The very first call publishes nothing."""
     accounts = desk.accounts
-    every = desk.book.mark_every_min * NS_PER_MIN
     if accounts.mark_at:
         cash = desk.cash()
         values = [desk.value(desk.instruments[name]) for name in desk.active]
@@ -221,5 +230,7 @@ def _mark_equity(desk: Desk) -> None:
             fees=plain(accounts.fees),
             gross_exposure=plain(sum(map(abs, values), ZERO)),
         )
+
+    every = desk.book.mark_every_min * NS_PER_MIN
     accounts.mark_at = (desk.now // every + 1) * every
     accounts.wants_mark = False

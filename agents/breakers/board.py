@@ -38,9 +38,10 @@ def measure(desk: Desk, name: str, value: float, instrument: InstrumentState | N
     extended only when its cooldown ends, so that a lasting condition does not flood the log.
     """
     limit = desk.book.breakers.limit(name)
-    scope = instrument or desk.breakers
     if limit is None or value <= limit:
         return
+
+    scope = instrument or desk.breakers
     if is_open(desk, name, instrument):
         scope.restrictions[name] = replace(scope.restrictions[name], last_breach=(_until(desk, name), float(value)))
     else:
@@ -79,6 +80,7 @@ def trip_breached(desk: Desk, instrument: InstrumentState | None = None) -> None
 
 
 def _until(desk: Desk, name: str) -> int:
+    """Return when a breaker that trips now resets by itself, in ns, or `NEVER`."""
     settings = desk.book.breakers
     ends = {"cooldown": desk.now + settings.cooldown_min * NS_PER_MIN, "day_end": desk.day_end()}
     return ends.get(settings.reset(name) or "", NEVER)
@@ -87,14 +89,18 @@ def _until(desk: Desk, name: str) -> int:
 def trip(desk: Desk, name: str, value: float, instrument: InstrumentState | None = None) -> None:
     """Trip a circuit breaker on one instrument or on the whole book. If it has tripped already, extend it."""
     is_new = not is_open(desk, name, instrument)
-    if is_new and name in (instrument or desk.breakers).restrictions:
+    if is_new and name in (instrument or desk.breakers).restrictions:  # it is in force with an earlier response
         reset(desk, name, instrument, "operator")
     tripped = _open(desk, name, instrument, _until(desk, name), value)
-    if is_new:
-        text = f"{tripped.key}: the {name} breaker tripped{measured(tripped)} and {EFFECTS[tripped.response]}"
-        desk.alert("critical" if tripped.response == "close" else "warning", text, tripped.key, "breaker")
-    if is_new and tripped.response == "ask":  # a person must see the entries that are under way, too
-        for each in instrument.listings if instrument else desk.listed:
+    if not is_new:
+        return
+
+    text = f"{tripped.key}: the {name} breaker tripped{measured(tripped)} and {EFFECTS[tripped.response]}"
+    desk.alert("critical" if tripped.response == "close" else "warning", text, tripped.key, "breaker")
+
+    if tripped.response == "ask":  # a person must see the entries that are under way, too
+        covered = instrument.listings if instrument else desk.listed
+        for each in covered:
             cancel_entries(desk, each, name)
             size_again(each)
 
@@ -115,7 +121,8 @@ def block(desk: Desk, name: str, reason: str = "", until: int = NEVER) -> None:
     If that breaker is already in force, the later end applies.
     """
     before = desk.breakers.restrictions.get(name)
-    _open(desk, name, None, max(until, before.until if before else 0), reason=as_name(reason) if reason else "")
+    until = max(until, before.until if before else 0)
+    _open(desk, name, None, until, reason=as_name(reason) if reason else "")
 
 
 def impose(desk: Desk, name: str, response: BreakerResponse) -> None:
@@ -126,13 +133,14 @@ def impose(desk: Desk, name: str, response: BreakerResponse) -> None:
 
 def lift_all(desk: Desk) -> None:
     """Lift all restrictions of operators and breakers, and forget the failures that were counted towards a breaker."""
-    for instrument in None, *desk.listed:
+    for instrument in None, *desk.listed:  # None stands for the whole book
         restrictions = (instrument or desk.breakers).restrictions
         for name, restriction in list(restrictions.items()):
             if restriction.source == "breaker":
                 reset(desk, name, instrument, "operator")
             elif restriction.source == "operator":
                 del restrictions[name]
+
     desk.breakers.samples.clear()
     desk.breakers.suspended.clear()
 
@@ -140,20 +148,20 @@ def lift_all(desk: Desk) -> None:
 def _open(
     desk: Desk, name: str, instrument: InstrumentState | None, until: int, value: float = 0.0, reason: str = ""
 ) -> BreakerTripped:
+    """Put a breaker's restriction in force until a time in ns, and emit `BreakerTripped`."""
     response = desk.book.breakers.response(name)
-    limit = float(desk.book.breakers.limit(name) or 0)
     (instrument or desk.breakers).restrictions[name] = Restriction("breaker", response, until)
     desk.set_timer(until, instrument)
     key = _mark_dirty(desk, instrument)
-    until = 0 if until == NEVER else until
+
     return desk.emit(
         BreakerTripped,
         key,
         desk.cause,
         rule=name,
-        limit=limit,
+        limit=float(desk.book.breakers.limit(name) or 0),
         value=value,
-        until=until,
+        until=0 if until == NEVER else until,
         response=response,
         reason=reason,
     )
@@ -164,26 +172,32 @@ def reset(desk: Desk, name: str, instrument: InstrumentState | None, reason: str
     response = (instrument or desk.breakers).restrictions.pop(name).response
     if name == "drawdown":  # a flat book would never get back within the limit
         desk.breakers.peak = desk.breakers.equity
-    for each in instrument.listings if instrument else desk.listed:
+
+    covered = instrument.listings if instrument else desk.listed
+    for each in covered:
         auctions.schedule_again(desk, each)
-    desk.emit(BreakerReset, _mark_dirty(desk, instrument), desk.cause, rule=name, reason=reason, response=response)
+    key = _mark_dirty(desk, instrument)
+    desk.emit(BreakerReset, key, desk.cause, rule=name, reason=reason, response=response)
 
 
 def reset_expired(desk: Desk, instrument: InstrumentState | None = None) -> None:
     """Reset the circuit breakers whose cooldown has ended, except those whose cause persists."""
+    settings = desk.book.breakers
     for name, restriction in list((instrument or desk.breakers).restrictions.items()):
         if restriction.until > desk.now:
             if instrument:
                 desk.set_timer(restriction.until, instrument)
-        elif restriction.last_breach[0] > desk.now and restriction.last_breach[1] > (
-            desk.book.breakers.limit(name) or inf
-        ):
-            _open(desk, name, instrument, *restriction.last_breach)
+            continue
+
+        # A breach during the cooldown extends it, unless the limit has since been raised or turned off.
+        extended_until, value = restriction.last_breach
+        if extended_until > desk.now and value > (settings.limit(name) or inf):
+            _open(desk, name, instrument, extended_until, value)
         elif restriction.response == "close" and _is_closing(desk, instrument):
-            until = desk.now + desk.book.breakers.cooldown_min * NS_PER_MIN
+            until = desk.now + settings.cooldown_min * NS_PER_MIN
             _open(desk, name, instrument, until, reason="a position is still closing")
         else:
-            reset(desk, name, instrument, "new_day" if desk.book.breakers.reset(name) == "day_end" else "cooldown")
+            reset(desk, name, instrument, "new_day" if settings.reset(name) == "day_end" else "cooldown")
 
 
 def _is_closing(desk: Desk, instrument: InstrumentState | None) -> bool:
@@ -210,7 +224,9 @@ def reopen(desk: Desk, instrument: InstrumentState) -> None:
     unless they expired.
     """
     for name, restriction in desk.breakers.suspended.pop(instrument.name, {}).items():
-        if (until := max(restriction.until, restriction.last_breach[0])) > desk.now:
+        extended_until, _ = restriction.last_breach
+        until = max(restriction.until, extended_until)
+        if until > desk.now:
             _open(desk, name, instrument, until, reason="it was open when the instrument was removed")
 
 

@@ -37,8 +37,8 @@ def unbookable(desk: Desk, instrument: InstrumentState, event: Booking) -> str:
     rate, or be too old to check for duplicates.
     """
     if isinstance(event, OrderFilled):
-        is_others = event.order.startswith(EXTERNAL) and not forced_by(event.order)
-        if is_others and event.quantity > instrument.held(-SIGN[event.side]):
+        is_outside_trade = event.order.startswith(EXTERNAL) and not forced_by(event.order)
+        if is_outside_trade and event.quantity > instrument.held(-SIGN[event.side]):
             return "the book owns only what it has traded itself"
         is_known = event.order in instrument.orders.working or event.order in instrument.orders.protective
         is_forgotten = event.occurred_at <= desk.accounts.fills.forgotten_at and not is_known
@@ -46,6 +46,7 @@ def unbookable(desk: Desk, instrument: InstrumentState, event: Booking) -> str:
         return f"the book has no rate for {event.currency}"
     else:
         is_forgotten = event.occurred_at <= desk.accounts.payments.forgotten_at
+
     return "it is older than all that the book remembers, and may be a repeat" if is_forgotten else ""
 
 
@@ -58,6 +59,7 @@ def wrong_fill(instrument: InstrumentState, fill: OrderFilled, order: Order | No
         if forced := forced_by(fill.order):
             return f"the venue closed the position by {forced}"
         return "someone else has reduced the position" if fill.order.startswith(EXTERNAL) else "an unknown order filled"
+
     if fill.quantity > order.open or SIGN[fill.side] != order.terms.side:
         return f"a fill ({fill.side} {fill.quantity}) exceeds its order"
     if order.terms.role != "entry" and fill.quantity > instrument.held(-order.terms.side):
@@ -71,7 +73,9 @@ def doubt_price(instrument: InstrumentState, fill: OrderFilled, order: Order) ->
     known = instrument.market.price_before, order.expected_price()
     if _fits_recent_prices(instrument, price) or any(_is_near(instrument, price, each) for each in known if each):
         return
-    is_at_next_open = fill.occurred_at == instrument.market.priced_at  # where one bar opens as the last one closes
+
+    # Where one bar opens as the last one closes, a fill at that time belongs to the next bar. So it counts 1 ns later.
+    is_at_next_open = fill.occurred_at == instrument.market.priced_at
     instrument.doubted_fills.append((fill.occurred_at + is_at_next_open, price))
 
 
@@ -109,6 +113,7 @@ def _fits_recent_prices(instrument: InstrumentState, price: float) -> bool:
 
 
 def _is_near(instrument: InstrumentState, price: float, recent: float) -> bool:
+    """Return whether a price is within a factor of `MOST_MOVE` of a recent one. Only positive prices can fail."""
     tick = float(instrument.spec.tick_size or 0)
     return recent / MOST_MOVE - tick <= price <= recent * MOST_MOVE + tick or min(price, recent) <= 0.0
 
@@ -119,15 +124,20 @@ def unbalanced(desk: Desk) -> str:
     Return the problem, or an empty string if the accounts balance.
     """
     accounts = desk.accounts
+
+    # Each gap must come to zero. The book's own currency has the key "".
     gaps = {"": desk.book.cash + accounts.realised - accounts.fees - accounts.cash}
     for currency, balance in accounts.balances.items():
         gaps[""] -= balance.booked
         gaps[currency] = balance.earned - balance.cash
+
+    # A position that was bought with exchanged cash has its cost in the book's currency.
     for name in desk.active:
         instrument = desk.instruments[name]
         purchase = accounts.purchases.get(name)
         currency = "" if purchase else desk.rates.foreign.get(instrument.index, "")
         gaps[currency] -= purchase.paid if purchase else instrument.position.cost
+
     return "cash and positions do not add up to the fills" if any(gaps.values()) else ""
 
 
@@ -138,9 +148,13 @@ def lost_stop(instrument: InstrumentState, ended: Order) -> str:
     orders = instrument.orders
     backoff = orders.backoffs.get("stop")
     lot = orders.lots.get(ended.protects)
-    if ended.terms.role != "stop" or not (backoff and backoff.count >= MAX_REFUSALS and lot and lot.held):
+    keeps_refusing = backoff and backoff.count >= MAX_REFUSALS
+    if not (ended.terms.role == "stop" and keeps_refusing and lot and lot.held):
         return ""
-    return "" if orders.has_sibling(ended) or ended.is_canceling else "the venue keeps no stop for the position"
+
+    if orders.has_sibling(ended) or ended.is_canceling:
+        return ""
+    return "the venue keeps no stop for the position"
 
 
 def report_stray_answer(desk: Desk, answer: Event, order: str) -> None:
@@ -151,20 +165,19 @@ def report_stray_answer(desk: Desk, answer: Event, order: str) -> None:
 
 def report_refusal(desk: Desk, instrument: InstrumentState, ended: Order, *, is_rejection: bool) -> None:
     """Alert once if the venue keeps rejecting or canceling an exit, or refuses to move a stop or a take-profit."""
-    name = instrument.name
     role = ended.terms.role
     backoff = instrument.orders.backoffs.get("move" if ended.protects else role)
-    if not backoff or backoff.seq != desk.seq:
+    if not backoff or backoff.seq != desk.seq:  # this journal record has not counted as a refusal
         return
+
+    name = instrument.name
     if role == "exit" and backoff.count == MAX_REFUSALS:
         text = f"{name}: the venue has ended {MAX_REFUSALS} exits in a row, and the position is still open"
-        desk.alert("warning" if ended.open < abs(instrument.position.quantity) else "critical", text, name, "invariant")
+        is_partial_exit = ended.open < abs(instrument.position.quantity)
+        desk.alert("warning" if is_partial_exit else "critical", text, name, "invariant")
     elif ended.level and is_rejection and backoff.count == 1:
-        desk.alert(
-            "warning",
-            f"{name}: the {role_name(role)} was not moved to {ended.level.price}; the old one stays for now",
-            name,
-        )
+        text = f"{name}: the {role_name(role)} was not moved to {ended.level.price}; the old one stays for now"
+        desk.alert("warning", text, name)
 
 
 def missed_entry(desk: Desk, instrument: InstrumentState, ended: Order, reason: str, *, has_expired: bool) -> str:
@@ -179,11 +192,14 @@ def missed_entry(desk: Desk, instrument: InstrumentState, ended: Order, reason: 
         return "the manual entry expired without a fill; request it again if you still want it"
     if reason.startswith(DECLINED) and not ended.is_canceling:
         return f"an entry of {ended.open:f} is dropped, because {reason.removeprefix(DECLINED)}"
+
+    # Only a market order at a real venue is expected to fill in full.
     waits_for_price = ended.terms.limit or ended.terms.trigger or desk.book.execution.rests
     if ended.is_canceling or waits_for_price or not desk.book.accounts:
         return ""
     if is_missed:
         return "an entry expired without a fill; check the executor, or raise `risk.max_order_delay_s`"
+
     is_thin = ended.has_filled and instrument.held(ended.terms.side) < ended.open
     if reason == NO_POWER:
         why = reason
@@ -207,7 +223,8 @@ def record_difference(desk: Desk, event: DifferenceFound) -> None:
 
 def record_owners_trade(desk: Desk, instrument: InstrumentState, event: OtherHoldingChanged) -> None:
     """Warn when the account's owner trades against the book's position, since they may have meant to close it."""
-    if event.reason == "trade" and (held := instrument.position.quantity) * event.quantity < ZERO:
+    held = instrument.position.quantity
+    if event.reason == "trade" and held * event.quantity < ZERO:
         text = (
             f"{event.key}: someone else has traded {event.quantity}. That counts as the owner's, and the book still"
             f" holds {held}; if it was meant to close the position, run `quorum control write-off`"

@@ -31,9 +31,13 @@ def follow_price(desk: Desk, instrument: InstrumentState, before: float) -> None
     state = desk.breakers
     if instrument.name in desk.active:
         state.equity += state.units.get(instrument.name, 0.0) * (instrument.market.price - before)
-    if instrument.index in desk.rates.converted_by or instrument.entered[1] != 1.0:
-        instrument.entered = instrument.entered[0], _multiple(instrument)
+
+    # That step is not enough if the price is an exchange rate, or if a fill was valued at its own price.
+    priced_at, multiple = instrument.entered
+    if instrument.index in desk.rates.converted_by or multiple != 1.0:
+        instrument.entered = priced_at, _multiple(instrument)
         _estimate(desk)
+
     if state.equity < state.floor:
         desk.decide_at(desk.now)
 
@@ -70,14 +74,13 @@ def follow_fill(instrument: InstrumentState, fill: OrderFilled) -> None:
     market = instrument.market
     held = instrument.held(SIGN[fill.side])
     if held and fill.occurred_at > market.priced_at and market.price > 0.0:
-        share = min(float(fill.quantity / held), 1.0)
-        instrument.entered = (
-            market.priced_at,
-            share * float(fill.price) / market.price + (1 - share) * _multiple(instrument),
-        )
+        new_share = min(float(fill.quantity / held), 1.0)
+        multiple = new_share * float(fill.price) / market.price + (1 - new_share) * _multiple(instrument)
+        instrument.entered = market.priced_at, multiple
 
 
 def _multiple(instrument: InstrumentState) -> float:
+    """Return the multiple of the last price at which a position is valued. It is 1 unless a fill is newer."""
     priced_at, multiple = instrument.entered
     return multiple if priced_at == instrument.market.priced_at else 1.0
 
@@ -104,18 +107,23 @@ def note_peak(desk: Desk, until: int) -> None:
     """
     if desk.live_bar[0] and (are_bars_due(desk, desk.active) or are_fills_due(desk)):
         return
+
     state = desk.breakers
-    peaks = desk.breakers.recent_peaks
+    peaks = state.recent_peaks
     has_window = desk.book.breakers.max_rolling_loss_pct
-    if state.equity <= state.peak and (not has_window or covers(peaks, until // SLOT_NS, state.equity)):
+    slot = until // SLOT_NS
+    if state.equity <= state.peak and (not has_window or covers(peaks, slot, state.equity)):
         return
-    marks = state.peak, peaks[0][1] if peaks else 0.0
+
+    peak_before = state.peak
+    recent_before = peaks[0][1] if peaks else 0.0  # the window's first value is its highest
     state.peak = max(state.peak, state.equity)
     recent = 0.0
     if has_window:
-        remember(peaks, max(desk.now // SLOT_NS, until // SLOT_NS - 1), state.equity)
-        recent = highest(peaks, until // SLOT_NS)
-    if (state.peak, recent) != marks:
+        remember(peaks, max(desk.now // SLOT_NS, slot - 1), state.equity)
+        recent = highest(peaks, slot)
+
+    if (state.peak, recent) != (peak_before, recent_before):
         set_floor(desk)
 
 
@@ -124,12 +132,15 @@ def check_equity(desk: Desk) -> None:
     state = desk.breakers
     _estimate(desk)
     for name, mark, limit in _watched(desk):
-        if (loss_pct := fall_pct(state.equity, mark)) > limit:
+        loss_pct = fall_pct(state.equity, mark)
+        if loss_pct > limit:
             trip(desk, name, loss_pct)
             if name == "daily_loss":
                 state.lost_day_end = state.day_end
+
     if desk.now >= state.day_end:
-        state.day_start, state.day_end = state.equity, desk.day_end()
+        state.day_start = state.equity
+        state.day_end = desk.day_end()
         if not desk.is_punctual:
             desk.set_timer(state.day_end)
     set_floor(desk)
@@ -138,7 +149,8 @@ def check_equity(desk: Desk) -> None:
 def start_afresh(desk: Desk) -> None:
     """Reset the baselines of drawdown, daily loss and rolling loss to the current equity."""
     _estimate(desk)
-    desk.breakers.peak = desk.breakers.day_start = desk.breakers.equity
+    desk.breakers.peak = desk.breakers.equity
+    desk.breakers.day_start = desk.breakers.equity
     desk.breakers.recent_peaks.clear()
 
 
@@ -166,11 +178,12 @@ def _watched(desk: Desk) -> list[tuple[str, float, float]]:
         ("daily_loss", state.day_start, settings.max_daily_loss_pct),
         ("rolling_loss", highest(state.recent_peaks, desk.now // SLOT_NS), settings.max_rolling_loss_pct),
     )
+    is_new_day = state.lost_day_end < state.day_end
     return [
         (name, mark, limit)
         for name, mark, limit in rows
         if limit is not None
-        if not is_open(desk, name) or (name == "daily_loss" and state.lost_day_end < state.day_end)
+        if not is_open(desk, name) or (name == "daily_loss" and is_new_day)
     ]
 
 
@@ -199,8 +212,9 @@ def adapt(desk: Desk, before: Book) -> None:
     """
     _estimate(desk)
     state = desk.breakers
-    earlier = desk.breakers.equity - float(desk.book.cash - before.cash)
-    factor = state.equity / earlier if earlier > 0.0 else 1.0
+    equity_before = state.equity - float(desk.book.cash - before.cash)
+    factor = state.equity / equity_before if equity_before > 0.0 else 1.0
+
     state.peak = state.peak * factor if before.breakers.max_drawdown_pct else state.equity
     state.day_start = state.day_start * factor if before.breakers.max_daily_loss_pct else state.equity
     peaks = state.recent_peaks if before.breakers.max_rolling_loss_pct else []

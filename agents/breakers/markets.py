@@ -18,10 +18,12 @@ def measure_row(desk: Desk, instrument: InstrumentState, row: Row, close_before:
     kind, _, _, _, _, values, _ = row
     settings = desk.book.breakers
     market = instrument.market
+
     if settings.flash_move_pct and close_before and market.close != close_before:
         board.measure(desk, "flash_move", 100.0 * abs((market.close - close_before) / close_before), instrument)
     if kind == QUOTE and market.price:
-        board.measure(desk, "spread", 10_000.0 * (values[1] - values[0]) / abs(market.price), instrument)
+        bid, ask, _, _, _, _ = values
+        board.measure(desk, "spread", 10_000.0 * (ask - bid) / abs(market.price), instrument)
     if settings.max_move_pct:
         board.measure(desk, "fast_move", _move_pct(desk, instrument, row), instrument)
 
@@ -36,15 +38,24 @@ def _move_pct(desk: Desk, instrument: InstrumentState, row: Row) -> float:
     slot_ns = desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS
     ended_at = min(occurred_at, observed_at)
     slot = ended_at // slot_ns
+
+    # The window keeps only maxima, so its lows are negated.
     top = max(highest(instrument.highs, slot), high)
     bottom = min(-highest(instrument.lows, slot), first)
+
+    # A bar's high and low count from its start, and its close from its end.
     if kind == BAR:
-        began = (ended_at - int(values[5])) // slot_ns
-        remember(instrument.highs, began, high)
-        remember(instrument.lows, began, -low)
+        length_ns = int(values[5])
+        first_slot = (ended_at - length_ns) // slot_ns
+        remember(instrument.highs, first_slot, high)
+        remember(instrument.lows, first_slot, -low)
     remember(instrument.highs, slot, close)
     remember(instrument.lows, slot, -close)
-    return max(fall_pct(low, top), -fall_pct(high, bottom), -fall_pct(close, low))
+
+    fall = fall_pct(low, top)
+    rise = -fall_pct(high, bottom)
+    rebound = -fall_pct(close, low)
+    return max(fall, rise, rebound)
 
 
 def follow_ticks(instrument: InstrumentState, high: float, low: float) -> None:
@@ -70,13 +81,19 @@ def measure_silence(desk: Desk, instrument: InstrumentState, limit_s: int) -> No
     limit.
     """
     now = desk.now
-    too_long = (limit_s + 1) * NS_PER_S
-    calendar = instrument.entry_hours or instrument.calendar
+    too_long_ns = (limit_s + 1) * NS_PER_S
+
+    # An instrument that the book no longer trades, or does not trade yet, needs data only while it is held.
     is_idle = instrument.is_gone or EXPIRING in instrument.restrictions or NOT_CURRENT in instrument.restrictions
-    since = now if is_idle and not instrument.position.quantity else instrument.market.seen_at or now
-    while calendar and now - since >= too_long and calendar.closes_at(since) <= now:
+    needs_data = not is_idle or instrument.position.quantity
+    since = (instrument.market.seen_at or now) if needs_data else now
+
+    # The silence counts again from each open.
+    calendar = instrument.entry_hours or instrument.calendar
+    while calendar and now - since >= too_long_ns and calendar.closes_at(since) <= now:
         since = calendar.next_open(since)
-    if now - since >= too_long:
+
+    if now - since >= too_long_ns:
         board.measure(desk, "data_gap", (now - since) // NS_PER_S, instrument)
         since = now
-    desk.set_timer(since + too_long, instrument)
+    desk.set_timer(since + too_long_ns, instrument)

@@ -21,9 +21,11 @@ def expect_answer(desk: Desk, instrument: InstrumentState) -> None:
     answers = desk.awaited
     answers.bar_seq = desk.seq
     awaited = answers.unanswered.setdefault(instrument.name, AwaitedBars(desk.now))
-    awaited.bars = [bar for bar in awaited.bars if _is_fresh(desk, bar[1])]
+    awaited.bars = [(seq, closed_at) for seq, closed_at in awaited.bars if _is_fresh(desk, closed_at)]
     awaited.bars.append((desk.seq, desk.now))
     awaited.has_fresh_answer = False
+
+    # A strategy that has already timed out or failed gets no new timeout.
     if answers.overdue_at == NEVER and not desk.breakers.restrictions.keys() & {SILENT, "rule"}:
         answers.overdue_at = max(desk.now, desk.breakers.catching_up_until) + ANSWER_WITHIN_NS
         desk.decide_by(answers.overdue_at)
@@ -35,12 +37,14 @@ def note_answer(desk: Desk) -> None:
     A strategy that lags a little never answers the newest bar. Its answer to a recent one is followed instead.
     """
     answers = desk.awaited
-    saw = desk.received.saw
-    answers.unanswered = {name: each for name, each in answers.unanswered.items() if each.bars[-1][0] > saw}
+    answered_seq = desk.received.saw
+    answers.unanswered = {name: each for name, each in answers.unanswered.items() if each.bars[-1][0] > answered_seq}
+
+    # After an answer to a recent bar, the wait counts from the oldest bar that is still unanswered.
     for awaited in answers.unanswered.values():
-        if any(seq <= saw and _is_fresh(desk, at) for seq, at in awaited.bars):
-            awaited.bars = [bar for bar in awaited.bars if bar[0] > saw]
-            awaited.since = awaited.bars[0][1]
+        if any(seq <= answered_seq and _is_fresh(desk, closed_at) for seq, closed_at in awaited.bars):
+            awaited.bars = [(seq, closed_at) for seq, closed_at in awaited.bars if seq > answered_seq]
+            _, awaited.since = awaited.bars[0]
             awaited.has_fresh_answer = True
 
     overdue_at = min((each.since + ANSWER_WITHIN_NS for each in answers.unanswered.values()), default=NEVER)
@@ -99,7 +103,9 @@ def record_halt(desk: Desk, event: HaltRequested) -> None:
     if event.is_failure:
         text = "Nothing is opened until you apply a corrected file and resume the book; exits still work"
         desk.alert("critical", f"{event.reason}. {text}", kind="rule")
-    if (until := event.until or NEVER) > desk.now:
+
+    until = event.until or NEVER
+    if until > desk.now:
         board.block(desk, "custom_failed" if event.is_failure else "custom", event.reason, until)
 
 
@@ -108,7 +114,9 @@ def catch_up(desk: Desk, backlog: BacklogFound) -> None:
     if desk.breakers.catching_up_until <= desk.now < backlog.until:
         seconds = (backlog.until - desk.now) / NS_PER_S
         desk.alert("info", f"the book has a backlog of {seconds:,.0f} s, and opens nothing until it has caught up")
-    desk.breakers.catching_up_until = until = max(desk.breakers.catching_up_until, backlog.until)
+
+    until = max(desk.breakers.catching_up_until, backlog.until)
+    desk.breakers.catching_up_until = until
     desk.awaited.overdue_at = max(desk.awaited.overdue_at, until + ANSWER_WITHIN_NS)
 
 

@@ -39,16 +39,16 @@ def _follow_membership(desk: Desk, instrument: InstrumentState) -> None:
 
 def _follow_expiry(desk: Desk, future: InstrumentState) -> None:
     """Keep a future flat until the book has left the contract before it, and again from its own day to close."""
-    instrument = future.spec
+    spec = future.spec
     before = desk.predecessors.get(future.name)
     keep_flat(future, NOT_CURRENT, is_on=before is not None and not is_left(desk, before))
-    if desk.now < instrument.closes_at:
-        desk.set_timer(instrument.closes_at, future)
+    if desk.now < spec.closes_at:
+        desk.set_timer(spec.closes_at, future)
         return
 
     keep_flat(future, EXPIRING)
-    if future.orders.working and desk.now < instrument.expires_at:  # from then on they cannot fill; see `is_left`
-        desk.set_timer(instrument.expires_at, future)
+    if future.orders.working and desk.now < spec.expires_at:  # from then on they cannot fill; see `is_left`
+        desk.set_timer(spec.expires_at, future)
 
 
 def keep_flat(instrument: InstrumentState, reason: str, *, is_on: bool = True) -> None:

@@ -37,7 +37,9 @@ def ask_panel(desk: Desk, draft: QuestionAsked) -> None:
     _, asked, shadows = panel_of(desk, draft.question)
     draft = replace(draft, models=asked, shadows=tuple([name for name in asked if name in shadows]))
     if desk.book.consensus.second_round:
-        second_round.expect(desk, _send(desk, draft, reserved_ns=max(0, draft.deadline_at - desk.now) // 2))
+        half_ns = max(0, draft.deadline_at - desk.now) // 2  # the second round gets half of the time
+        asked_first = _send(desk, draft, reserved_ns=half_ns)
+        second_round.expect(desk, asked_first)
     else:
         _send(desk, draft)
 

@@ -27,7 +27,9 @@ def prompt_of(book: Book, model: str, prompt: Sequence[PromptPart]) -> tuple[Pro
 def _brief(book: Book, model: str, prompt: Sequence[PromptPart]) -> Brief | None:
     """Return how a prompt changes for a model, or None if it does not."""
     settings = book.models[model]
-    if not settings.role and settings.inputs == INPUTS and type(prompt[-1]) is not OpinionPart:
+    has_opinions = type(prompt[-1]) is OpinionPart
+    if not settings.role and settings.inputs == INPUTS and not has_opinions:
         return None
+
     brief = Brief(model=model, role=settings.role, inputs=tuple([each for each in INPUTS if each in settings.inputs]))
     return replace(brief, prompt_sha256=digest_of(brief.applied_to(prompt)))

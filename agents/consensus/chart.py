@@ -34,14 +34,16 @@ class PromptCharts:
     def __init__(self, desk: Desk) -> None:
         self.slots = frozenset(slot.name for slot in desk.book.slots)
         self.sources = tuple(sources_of(desk.book))
+
         self.kept = {desk.bar_s: 20} if self.sources else {}
         """Number of candles by length. The book's own come first; they bridge the wait for its history."""
         if "market" in self.slots:
             self.kept[desk.bar_s] = max(RETURN_BARS) + 1
         for each in self.sources:
             self.kept[each.bar_s] = max(self.kept.get(each.bar_s, 1), each.candles)
-        self.bars_wanted = max([(n + 1) * length // desk.bar_s for length, n in self.kept.items()], default=0)
+        self.bars_wanted = max([(count + 1) * length // desk.bar_s for length, count in self.kept.items()], default=0)
         """Number of the book's bars that fill every slot."""
+
         self.series = tuple([each.series for each in self.sources if each.series])
         self.figures = FIGURES if "fundamentals" in self.slots and not desk.book.analysts.mask else {}
         """The series that are shown if they exist. Those of `series` must."""
@@ -68,11 +70,11 @@ def add_bar(desk: Desk, instrument: InstrumentState, bar: Candle) -> None:
     """Add a closed bar to the candles that prompts show, unless the warm-up history already contained it."""
     for length_s, count in desk.derived(PromptCharts).kept.items():
         candles = candles_of(desk, instrument, length_s)
-        if length_s != desk.bar_s:
+        if length_s != desk.bar_s:  # a longer candle, of which the bar is a part
             if not candles.closed or bar.start >= candles.closed[-1].end:
                 candles.forming = extend(candles.forming, bar, instrument.calendar, length_s, candles.closed)
         elif candles.closed and bar.start <= candles.closed[-1].start:
-            return
+            return  # it is a repeat; the book's own length comes first, so the longer candles never see it
         else:
             candles.closed.append(bar)
         del candles.closed[:-count]
@@ -80,15 +82,22 @@ def add_bar(desk: Desk, instrument: InstrumentState, bar: Candle) -> None:
 
 def learn(desk: Desk, instrument: InstrumentState, past: Sequence[Candle]) -> None:
     """Rebuild the candles for prompts from warm-up history plus the bars seen since, unless that could leave a gap."""
-    if not (past and (kept := desk.derived(PromptCharts).kept)):
+    if not past:
         return
-    own = [bar for bar in candles_of(desk, instrument, desk.bar_s).closed if bar.start > past[-1].start]
-    if len(own) < kept[desk.bar_s]:
-        for candles in desk.voting.candles[instrument.name].values():
-            candles.closed = [bar for bar in candles.closed if bar.start < past[0].start]
-            candles.forming = None
-        for bar in (*past, *own):
-            add_bar(desk, instrument, bar)
+    kept = desk.derived(PromptCharts).kept
+    if not kept:
+        return
+
+    # If all stored bars are newer than the history, bars between the two may have been dropped.
+    newer = [bar for bar in candles_of(desk, instrument, desk.bar_s).closed if bar.start > past[-1].start]
+    if len(newer) >= kept[desk.bar_s]:
+        return
+
+    for candles in desk.voting.candles[instrument.name].values():
+        candles.closed = [bar for bar in candles.closed if bar.start < past[0].start]
+        candles.forming = None
+    for bar in (*past, *newer):
+        add_bar(desk, instrument, bar)
 
 
 def adjust_prices(desk: Desk, action: CorporateActionApplied) -> None:
@@ -99,10 +108,9 @@ def adjust_prices(desk: Desk, action: CorporateActionApplied) -> None:
         return new if action.action == "split" else replace(new, volume=bar.volume)
 
     for candles in desk.voting.candles.get(action.key, {}).values():
-        candles.closed, candles.forming = (
-            [*map(adjusted, candles.closed)],
-            candles.forming and adjusted(candles.forming),
-        )
+        candles.closed = [*map(adjusted, candles.closed)]
+        if candles.forming:
+            candles.forming = adjusted(candles.forming)
 
 
 def publish(desk: Desk, reading: Reading) -> None:
@@ -126,34 +134,41 @@ def latest(desk: Desk, instrument: InstrumentState, name: str) -> list[Reading]:
     """Return an instrument's latest values of an external series, oldest first, from live events or from
     the archive.
     """
-    known = desk.voting.readings
     key = instrument.name
-    if name in QUOTED and (quote := instrument.market.quote):
-        return [Reading(key=key, name=name, about=quote[3], observed_at=quote[4], value=of_quote(name, quote))]
+    quote = instrument.market.quote
+    if name in QUOTED and quote:
+        _, _, _, occurred_at, observed_at, _, _ = quote
+        return [Reading(key=key, name=name, about=occurred_at, observed_at=observed_at, value=of_quote(name, quote))]
+
+    known = desk.voting.readings
     archived = readings_in(desk.series, name, instrument.index, key, desk.now)
     found = [*archived, *known.get(f"{MARKET}/{name}", ()), *known.get(f"{key}/{name}", ())]
     return found and _needed(found)
 
 
-def readings_in(series: Mapping[str, Published], name: str, k: int, key: str, now: int) -> list[Reading]:
+def readings_in(series: Mapping[str, Published], name: str, index: int, key: str, now: int) -> list[Reading]:
     """Return the values of the external series `name` that a prompt needs, as known at `now` in ns, oldest first.
 
-    They are those for the whole market, and for the instrument with the id `key` and the index `k`.
+    They are those for the whole market, and for the instrument with the id `key` and this `index`.
     """
     if (rows := series.get(name)) is None:
         return []
-    known = rows.instrument[: rows.observed_at.searchsorted(now, "right")]
-    own = np.flatnonzero((known == k) | (known == EVERY_INSTRUMENT))
-    about = rows.occurred_at[own]
+
+    # Of the rows that were observed by now, only those near the latest period are needed.
+    instruments = rows.instrument[: rows.observed_at.searchsorted(now, "right")]
+    relevant = np.flatnonzero((instruments == index) | (instruments == EVERY_INSTRUMENT))
+    about = rows.occurred_at[relevant]
+    recent = relevant[about >= about.max(initial=0) - reach_ns(name)]
+
     return _needed(
         Reading(
-            key=key if known[i] == k else MARKET,
+            key=key if instruments[i] == index else MARKET,
             name=name,
             about=rows.occurred_at.item(i),
             observed_at=rows.observed_at.item(i),
             value=rows.value.item(i),
         )
-        for i in own[about >= about.max(initial=0) - reach_ns(name)].tolist()
+        for i in recent.tolist()
     )
 
 

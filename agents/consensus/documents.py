@@ -52,6 +52,7 @@ def search(desk: Desk, draft: QuestionAsked) -> None:
     draft = replace(draft, id=draft.question, occurred_at=now, observed_at=now)  # valid enough for a snapshot
     state.open[draft.question] = DocumentSearch(draft, until, dict.fromkeys(queries))
     state.due = min(state.due, until)
+
     for key, query in queries.items():
         desk.emit(PassagesRequested, key, desk.cause, question=draft.question, query=query, deadline_at=until)
 
@@ -68,6 +69,7 @@ def _situation(desk: Desk, price: PricePart) -> str:
         "after a sharp rally": move > SHARP_ATRS * price.atr,
         "after a sharp drop": move < -SHARP_ATRS * price.atr,
     }
+
     headlines = HEADLINES if desk.book.shows("texts") else 0
     texts = [text[:HEADLINE_CHARS] for text in newest_texts(desk, price.instrument)[:headlines]]
     return "\n".join([f"The market is {', '.join([regime, *filter(traits.get, traits)])}.", *texts])
@@ -81,17 +83,23 @@ def record_passages(desk: Desk, event: PassagesRetrieved) -> None:
     """
     waiting = desk.voting.documents.open.get(event.question)
     settings = desk.book.documents
-    if not (waiting and settings) or waiting.found.get(event.key, ()) is not None:
+    if not (waiting and settings):
         return
+    is_awaited = event.key in waiting.found and waiting.found[event.key] is None
+    if not is_awaited:
+        return
+
     sources = [each.casefold() for each in desk.book.text.sources]
     passed = []
     for each in event.passages[: settings.passages]:
         is_listed = not sources or each.source.casefold() in sources
-        if each.observed_at <= waiting.draft.observed_at and is_listed and (vetted := _vetted(each)):
+        was_known = each.observed_at <= waiting.draft.observed_at
+        if was_known and is_listed and (vetted := _vetted(each)):
             passed.append(vetted)
         else:
             _alert(desk, f"{each.cites} is not known yet, of an unlisted source, or an injection")
     waiting.found[event.key] = tuple(passed)
+
     if event.failure:
         _alert(desk, event.failure)
     if None not in waiting.found.values():
@@ -100,6 +108,7 @@ def record_passages(desk: Desk, event: PassagesRetrieved) -> None:
 
 @lru_cache(1024)
 def _vetted(passage: Passage) -> Passage | None:
+    """Return a passage with its text cleaned and cut, or None if it looks like a prompt injection."""
     if is_injection(f"{passage.source}: {passage.title}") or is_injection(passage.text):
         return None
     source = as_name(cleaned(passage.source))
@@ -120,12 +129,17 @@ def release_overdue(desk: Desk) -> None:
 
 
 def _release(desk: Desk, question: str) -> None:
+    """End a question's wait, and ask it with the passages that were found, each after its instrument's price."""
     state = desk.voting.documents
     waiting = state.open.pop(question)
-    prompt = list[PromptPart]()
     state.reset_due()
+
+    prompt = list[PromptPart]()
     for part in waiting.draft.prompt:
-        prompt += [part, *(waiting.found[part.instrument] or ())] if type(part) is PricePart else [part]
+        prompt.append(part)
+        if type(part) is PricePart:
+            prompt += waiting.found[part.instrument] or ()
+
     draft = replace(waiting.draft, prompt=tuple(prompt), prompt_sha256=digest_of(prompt))
     if len(prompt) > MAX_PARTS or draft.contradiction():
         _alert(desk, "it would be too long; lower documents.passages or text.max_texts")

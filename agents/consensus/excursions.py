@@ -14,24 +14,39 @@ from quorum.market.frame import BAR, Row
 
 def follow_row(predictions: Predictions, row: Row, last: float) -> None:
     """Update the highest and lowest price since each open prediction with a market event whose last price is `last`."""
-    kind, _, _, at, _, values, _ = row
-    began, (first, high, low) = (at - int(values[5]), values[:3]) if kind == BAR else (at, [last] * 3)
+    kind, _, _, occurred_at, _, values, _ = row
+    if kind == BAR:
+        first, high, low, _, _, length_ns = values
+        began_at = occurred_at - int(length_ns)
+    else:
+        first = last
+        high = last
+        low = last
+        began_at = occurred_at
+
+    # Most events count in full for all predictions, so only the shared high and low change; see `settle`.
     newest = predictions.open[-1]
-    if began >= newest.made_at and not newest.awaits:  # it counts in full for all of them
+    if began_at >= newest.made_at and not newest.awaits:
         if high > predictions.high or low < predictions.low:
             predictions.high = max(predictions.high, high)
             predictions.low = min(predictions.low, low)
         return
+
     for each in predictions.open:
-        if at < each.made_at:
+        if occurred_at < each.made_at:
             continue
-        is_whole = began >= each.made_at or each.awaits == "open"
+        is_whole = began_at >= each.made_at or each.awaits == "open"
+
+        # A prediction that waits for its first price starts at the bar's open, if it could have traded there.
         if each.awaits:
-            price, each.started_at = (first, each.made_at) if is_whole and kind == BAR else (last, at)
+            starts_at_open = is_whole and kind == BAR
+            price = first if starts_at_open else last
+            each.started_at = each.made_at if starts_at_open else occurred_at
             each.price = price if price > 0.0 else each.price  # no return is measured from below zero
             each.awaits = ""
             each.high = price
             each.low = price
+
         each.high = max(each.high, high if is_whole else last)
         each.low = min(each.low, low if is_whole else last)
 

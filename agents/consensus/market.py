@@ -27,14 +27,24 @@ def returns_of(desk: Desk, instrument: InstrumentState, price: PricePart) -> Ret
     Return None if there is no benchmark with current prices, or if the instrument is the benchmark.
     """
     market = desk.book.analysts.market or desk.derived(_benchmarks).get(instrument.spec.calendar, "")
-    if market == instrument.name or not (own := _returns(desk, instrument)):
+    if market == instrument.name:
         return None
-    peers = (x for x in desk.listed if x.calendar is instrument.calendar and x.spec.is_member(desk.now))
-    others = [desk.instruments[market]] if market else (x for x in peers if x is not instrument and x.spec.traded)
-    since = candles_of(desk, instrument, desk.bar_s).closed[-1].start
-    rows = [*islice(filter(None, (_returns(desk, each, since) for each in others)), MOST_PEERS)]
+    own = _returns(desk, instrument)
+    if not own:
+        return None
+
+    # Without a benchmark, the book's other instruments with the same calendar stand for the market.
+    members = (each for each in desk.listed if each.calendar is instrument.calendar and each.spec.is_member(desk.now))
+    peers = (each for each in members if each is not instrument and each.spec.traded)
+    others = [desk.instruments[market]] if market else peers
+
+    since_s = candles_of(desk, instrument, desk.bar_s).closed[-1].start
+    returns = (_returns(desk, each, since_s) for each in others)
+    rows = [*islice(filter(None, returns), MOST_PEERS)]
     if len(rows) < (1 if market else FEWEST_PEERS):
         return None
+
+    # Only the spans that all of them have are compared.
     means = tuple([fsum(column) / len(rows) for column in zip(*rows, strict=False)][: len(own)])
     return ReturnsPart(
         cites=price.cites,

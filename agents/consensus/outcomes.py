@@ -34,22 +34,27 @@ def predict(desk: Desk, event: VerdictGiven | ConsensusReached) -> None:
 
     Its horizon defaults to a vote's lifetime.
     """
-    state = desk.voting.outcomes
-    instrument = desk.instruments.get(event.instrument)
-    now = desk.now
-    if (
-        event.action == "HOLD"
-        or event.question.startswith(ANALYSIS)
-        or not instrument
-        or instrument.market.price <= 0.0
-    ):
+    if event.action == "HOLD" or event.question.startswith(ANALYSIS):
         return
-    model, horizon_ms = (event.model, event.horizon_ms) if isinstance(event, VerdictGiven) else ("consensus", None)
+    instrument = desk.instruments.get(event.instrument)
+    if not instrument or instrument.market.price <= 0.0:
+        return
+
+    if isinstance(event, VerdictGiven):
+        model = event.model
+        horizon_ms = event.horizon_ms
+    else:
+        model = "consensus"
+        horizon_ms = None
     horizon_ns = desk.book.strategy.bias_ttl_min * NS_PER_MIN if horizon_ms is None else horizon_ms * NS_PER_MS
     horizon_ns = min(horizon_ns, MAX_HORIZON_NS)
+
+    state = desk.voting.outcomes
+    now = desk.now
     market = instrument.market
+    ends_at = instrument.clock.after(_minute(now), horizon_ns)
     prediction = Prediction(
-        until=_boundary(desk, max(now, instrument.clock.after(_minute(now), horizon_ns))),
+        until=_boundary(desk, max(now, ends_at)),
         number=state.noted,
         id=event.id,
         instrument=instrument.name,
@@ -62,13 +67,19 @@ def predict(desk: Desk, event: VerdictGiven | ConsensusReached) -> None:
         high=market.price,
         low=market.price,
     )
+
+    # After a stale price, the prediction starts at the first one that an order could get.
     if now - market.priced_at > FRESH_NS:
-        prediction.awaits = "close" if instrument.clock.age(market.priced_at, now) else "open"
+        has_been_open = instrument.clock.age(market.priced_at, now) != 0
+        prediction.awaits = "close" if has_been_open else "open"
         prediction.horizon_ns = horizon_ns
+
+    # The high and low so far belong only to the older predictions.
     predictions = state.of.setdefault(instrument.name, Predictions())
     excursions.settle(predictions)
     predictions.open.append(prediction)
-    state.noted, state.due = state.noted + 1, min(state.due, prediction.until)
+    state.noted += 1
+    state.due = min(state.due, prediction.until)
 
 
 def measure_due(desk: Desk) -> list[OutcomeMeasured]:
@@ -77,21 +88,23 @@ def measure_due(desk: Desk) -> list[OutcomeMeasured]:
     This also publishes the weekly summaries that are due.
     """
     state = desk.voting.outcomes
-    over = list[Prediction]()
     if desk.now < state.due:
         return []
+
+    ended = list[Prediction]()
     for name, predictions in list(state.of.items()):
         excursions.settle(predictions)
         for each in predictions.open:
             if each.until <= desk.now:
                 _postpone_if_early(desk, each)
-        over += [each for each in predictions.open if each.until <= desk.now]
+        ended += [each for each in predictions.open if each.until <= desk.now]
         predictions.open = [each for each in predictions.open if each.until > desk.now]
         if not predictions.open:
             del state.of[name]
-    state.due = min([each.until for own in state.of.values() for each in own.open], default=NEVER)
-    measured = [_measure(desk, each) for each in sorted(over, key=attrgetter("number"))]
-    if over and state.scorecards.due <= desk.now:
+    state.due = min([each.until for predictions in state.of.values() for each in predictions.open], default=NEVER)
+
+    measured = [_measure(desk, each) for each in sorted(ended, key=attrgetter("number"))]
+    if ended and state.scorecards.due <= desk.now:
         for draft in state.scorecards.close(desk.now):
             desk.publish(draft)
     return measured
@@ -100,10 +113,13 @@ def measure_due(desk: Desk) -> list[OutcomeMeasured]:
 def _postpone_if_early(desk: Desk, prediction: Prediction) -> None:
     """Postpone a measurement if the horizon began late, its last bar is on its way, or nothing has traded since."""
     instrument = desk.instruments[prediction.instrument]
-    started_at = prediction.started_at
     now = desk.now
-    ends_at = started_at and instrument.clock.after(_minute(started_at), prediction.horizon_ns)
+
+    # Only a prediction that has waited for its first price has a `started_at`. Its horizon counts from there.
+    started_at = prediction.started_at
+    ends_at = instrument.clock.after(_minute(started_at), prediction.horizon_ns) if started_at else 0
     has_traded = instrument.market.priced_at > started_at and instrument.market.seen_at > prediction.made_at
+
     if are_bars_due(desk, [instrument.name]):
         prediction.until = now + BAR_POLL_NS
     elif prediction.awaits or ends_at > now or not has_traded:
@@ -111,13 +127,17 @@ def _postpone_if_early(desk: Desk, prediction: Prediction) -> None:
 
 
 def _measure(desk: Desk, prediction: Prediction) -> OutcomeMeasured:
+    """Emit a prediction's outcome at the current price, and add it to the scorecards and the model's accuracy."""
     key = prediction.instrument
     start = prediction.price
     is_buy = prediction.action == "BUY"
     price = desk.instruments[key].market.price
     horizon_ms = (desk.now - prediction.made_at) // NS_PER_MS
-    high = max(prediction.high, price) / start
-    low = min(prediction.low, price) / start
+
+    # The highest and lowest price since the prediction, as multiples of its starting price.
+    high_ratio = max(prediction.high, price) / start
+    low_ratio = min(prediction.low, price) / start
+
     measured = desk.emit(
         OutcomeMeasured,
         key,
@@ -130,11 +150,12 @@ def _measure(desk: Desk, prediction: Prediction) -> OutcomeMeasured:
         horizon_ms=horizon_ms,
         return_pct=100.0 * (price / start - 1.0),
         correct=price > start if is_buy else price < start,
-        best_pct=100.0 * (high - 1.0 if is_buy else 1.0 - low),
-        worst_pct=100.0 * (low - 1.0 if is_buy else 1.0 - high),
+        best_pct=100.0 * (high_ratio - 1.0 if is_buy else 1.0 - low_ratio),
+        worst_pct=100.0 * (low_ratio - 1.0 if is_buy else 1.0 - high_ratio),
         timeframe=TIMEFRAMES[timeframe_index(horizon_ms)],
         regime=prediction.regime,
     )
+
     desk.voting.outcomes.scorecards.add(measured)
     if desk.book.consensus.learns and prediction.model in desk.book.asked:
         desk.voting.consensus.accuracy.setdefault(prediction.model, Accuracy()).add(measured)

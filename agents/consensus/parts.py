@@ -27,7 +27,7 @@ from quorum.schemas.events.verdicts import ANALYSIS, PricePart, PromptPart, Verd
 from quorum.schemas.fields import as_name
 from quorum.schemas.prompts import mask_factors
 from quorum.schemas.zones import DAY_S
-from quorum.series import bars as b
+from quorum.series.bars import VOLUME
 
 VOTES_SHOWN = 8
 """Number of a model's earlier votes on an instrument that it sees."""
@@ -51,19 +51,22 @@ def _last_event(instrument: InstrumentState) -> tuple[str, int]:
 
 
 def _price(desk: Desk, instrument: InstrumentState) -> PricePart:
+    """Build the section with an instrument's price, its built-in indicators and the tone of its news."""
     market = instrument.market
     cites, seen_at = _last_event(instrument)
     count, sentiment = tone(desk, instrument.name)
-    _, before = desk.voting.questions.asked.get(instrument.name, (0, 0.0))
+    _, last_asked_price = desk.voting.questions.asked.get(instrument.name, (0, 0.0))
+    mean_move = market.gain + market.loss
+
     price = PricePart(
         cites=cites,
         observed_at=seen_at,
         instrument=instrument.name,
         close=market.price,
-        return_since_ask=market.price / before - 1.0 if before > 0.0 else 0.0,
+        return_since_ask=market.price / last_asked_price - 1.0 if last_asked_price > 0.0 else 0.0,
         ema_fast=market.ema_fast,
         ema_slow=market.ema_slow,
-        rsi=100.0 * (market.gain / moved) if (moved := market.gain + market.loss) > 0.0 else 50.0,
+        rsi=100.0 * (market.gain / mean_move) if mean_move > 0.0 else 50.0,
         atr=market.atr,
         volatility=sqrt(market.variance),
         drawdown=market.close / market.peak - 1.0 if market.peak > 0.0 else 0.0,
@@ -75,13 +78,17 @@ def _price(desk: Desk, instrument: InstrumentState) -> PricePart:
 
 
 def _for_slots(desk: Desk, instrument: InstrumentState, price: PricePart) -> Iterator[PromptPart]:
+    """Yield the sections that fill the placeholders of the book's prompt, apart from the price and the news."""
     chart = desk.derived(PromptCharts)
     if terms := _terms(desk, instrument, chart.slots):
         yield TermsPart(cites=price.cites, observed_at=price.observed_at, **terms)
+
     for source in chart.sources:
-        of = instrument if source.instrument is None else desk.listed[source.instrument]
-        if part := _published(desk, source, of) if source.series else _from_candles(desk, source, of):
+        subject = instrument if source.instrument is None else desk.listed[source.instrument]
+        part = _published(desk, source, subject) if source.series else _from_candles(desk, source, subject)
+        if part:
             yield part
+
     if "market" in chart.slots and (returns := returns_of(desk, instrument, price)):
         yield returns
     if desk.series or desk.voting.readings:
@@ -94,11 +101,13 @@ def _for_slots(desk: Desk, instrument: InstrumentState, price: PricePart) -> Ite
 
 
 def _terms(desk: Desk, instrument: InstrumentState, slots: frozenset[str]) -> dict[str, Any]:
+    """Return the fields of a `TermsPart` that the prompt's placeholders need, such as the time, horizon and costs."""
     book = desk.book
     features = desk.book.features
     terms: dict[str, Any] = {}
     if instrument.spec.name and slots and ("name" in slots or book.analysts.mask):  # the mask removes it from texts
         terms["name"] = as_name(instrument.spec.name)
+
     minute = desk.now - desk.now % NS_PER_MIN  # live, a question is a moment later than in its replay
     opens_in = instrument.calendar.opens_at(minute) - minute if instrument.calendar else 0
     if "time" in slots:
@@ -106,6 +115,7 @@ def _terms(desk: Desk, instrument: InstrumentState, slots: frozenset[str]) -> di
         terms |= {"asked_at": minute, "opens_in_min": opens_in // NS_PER_MIN, "zone": zone}
     elif slots and opens_in:
         terms["asked_at"] = minute
+
     if "indicators" in slots:
         terms |= {
             "bar_s": features.bar_s,
@@ -116,6 +126,7 @@ def _terms(desk: Desk, instrument: InstrumentState, slots: frozenset[str]) -> di
         terms |= {"horizon_min": horizon_min, "every_min": book.analysts.every_min}
         if features.bar_s > 60 * book.analysts.every_min:
             terms["bar_s"] = features.bar_s
+
     if "costs" in slots:
         bps = float(10_000 * (desk.fee(instrument, 1) + desk.fee(instrument, -1)))  # each seed has its own slippage
         terms |= {"round_trip_bps": round(10 * bps) / 10, "shortable": instrument.is_shortable}
@@ -133,25 +144,34 @@ def _rule_opinion(desk: Desk, instrument: InstrumentState) -> str:
     stated = instrument.signal.stated
     settings = desk.book.strategy
     if settings.code or settings.rule == "external":
-        return _SIDES[0 if stated.is_locked_out else stated.side] if stated else "undecided"
+        if not stated:
+            return "undecided"
+        return _SIDES[0 if stated.is_locked_out else stated.side]
+
     side = sign(market.ema_fast - market.ema_slow)
     return _SIDES[side] if side and market.bars >= desk.book.features.ema_slow else "undecided"
 
 
 def _from_candles(desk: Desk, source: SlotSource, instrument: InstrumentState) -> CandlesPart | ValuePart | None:
+    """Build the section that shows a slot's candles, or its indicator on them. Return None if there are none yet."""
     cites, seen_at = _last_event(instrument)
     kept = candles_of(desk, instrument, source.bar_s)
     forming = [kept.forming] if kept.forming and source.indicator is None else []
     shown = [*kept.closed, *forming][-source.candles :]
-    candles = np.array([(x.open, x.high, x.low, x.close, x.volume, x.start) for x in shown], np.float64)
+    candles = np.array([(bar.open, bar.high, bar.low, bar.close, bar.volume, bar.start) for bar in shown], np.float64)
     if not (seen_at and len(candles)):
         return None
+
+    # A masked prompt hides the real level of prices, so the indicator is also computed on rescaled candles.
     if source.indicator is not None:
-        price, size = mask_factors(instrument.market.price, candles[:, b.VOLUME].tolist())
-        masked = value_on(source.indicator, candles * (price, price, price, price, size, 1.0), source.bar_s)
+        price_factor, volume_factor = mask_factors(instrument.market.price, candles[:, VOLUME].tolist())
+        factors = price_factor, price_factor, price_factor, price_factor, volume_factor, 1.0
+        masked = value_on(source.indicator, candles * factors, source.bar_s)
         value = value_on(source.indicator, candles, source.bar_s)
         return ValuePart(cites=cites, observed_at=seen_at, slot=source.slot, value=value, masked=masked)
-    first, high, low, close, volume, times = map(tuple, (candles.T + 0.0).tolist())
+
+    columns = (candles.T + 0.0).tolist()  # adding 0.0 turns -0.0 into 0.0
+    first, high, low, close, volume, times = map(tuple, columns)
     has_dates = source.bar_s >= DAY_S and "time" in desk.derived(PromptCharts).slots
     return CandlesPart(
         cites=cites,
@@ -200,6 +220,7 @@ def _figures(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePart]:
 
 
 def _account(desk: Desk, instrument: InstrumentState, price: PricePart) -> AccountPart:
+    """Build the section with the book's equity and cash, and its position in an instrument."""
     position = instrument.position
     equity = float(desk.equity())
     percent = 100 / equity if equity else 0.0
@@ -225,22 +246,28 @@ def remember_vote(desk: Desk, event: VerdictGiven) -> None:
         return
     is_known = event.model in desk.book.asked and event.instrument in desk.instruments
     is_vote = event.action != "HOLD" and not event.question.startswith(ANALYSIS)
-    if is_known and is_vote:
-        votes = desk.voting.questions.votes.setdefault(f"{event.model} {event.instrument}", [])
-        vote = VotePart(
-            cites=event.id,
-            observed_at=event.observed_at,
-            model=event.model,
-            action=event.action,
-            confidence=event.confidence,
-        )
-        pending = [each for each in votes if each.return_pct is None]
-        if len(pending) >= VOTES_SHOWN // 2:  # the older ones stay, or a long horizon would never show an outcome
-            votes.remove(pending[0])
-        votes[:] = vote, *votes[: VOTES_SHOWN - 1]
+    if not (is_known and is_vote):
+        return
+
+    # If many votes await their outcome, the newest makes room. Otherwise a long horizon would never show an outcome.
+    votes = desk.voting.questions.votes.setdefault(f"{event.model} {event.instrument}", [])
+    pending = [each for each in votes if each.return_pct is None]
+    if len(pending) >= VOTES_SHOWN // 2:
+        votes.remove(pending[0])
+
+    vote = VotePart(
+        cites=event.id,
+        observed_at=event.observed_at,
+        model=event.model,
+        action=event.action,
+        confidence=event.confidence,
+    )
+    votes[:] = vote, *votes[: VOTES_SHOWN - 1]
 
 
 def remember_outcome(desk: Desk, event: OutcomeMeasured) -> None:
     """Record how the price moved after a past vote, so that later prompts can show it."""
     if votes := desk.voting.questions.votes.get(f"{event.model} {event.instrument}"):
-        votes[:] = [replace(x, return_pct=event.return_pct) if x.cites == event.prediction else x for x in votes]
+        for index, vote in enumerate(votes):
+            if vote.cites == event.prediction:
+                votes[index] = replace(vote, return_pct=event.return_pct)

@@ -30,10 +30,16 @@ def instruction_of(book: Book) -> InstructionPart:
     A custom prompt's placeholders are not yet filled in.
     """
     analysts = book.analysts
-    closes = book.strategy.hold_exits and book.strategy.mode != "advisory"
-    text = INSTRUCTION.replace("{hold}", HOLD_CLOSES if closes else HOLD_KEEPS)
+    if analysts.prompt:
+        text = analysts.prompt.text
+    elif book.votes_on_weights:
+        text = FOR_WEIGHTS
+    else:
+        hold_closes = book.strategy.hold_exits and book.strategy.mode != "advisory"
+        text = INSTRUCTION.replace("{hold}", HOLD_CLOSES if hold_closes else HOLD_KEEPS)
+
     return InstructionPart(
-        text=analysts.prompt.text if analysts.prompt else FOR_WEIGHTS if book.votes_on_weights else text,
+        text=text,
         sample=analysts.sample,
         mask=analysts.mask,
         mask_names=analysts.mask_names if analysts.mask else (),

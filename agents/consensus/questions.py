@@ -53,12 +53,15 @@ def adapt(desk: Desk, before: Book) -> None:
     state = desk.voting.questions
     if _timing(before) != _timing(desk.book):
         state.schedules = {}
-    state.schedules = {name: each for name, each in state.schedules.items() if name in desk.derived(_markets)}
-    if len(state.schedules) < len(desk.derived(_markets)):
-        state.due = NEVER
+
+    markets = desk.derived(_markets)
+    state.schedules = {name: each for name, each in state.schedules.items() if name in markets}
+    if len(state.schedules) < len(markets):
+        state.due = NEVER  # `ask_on_schedule` then adds the missing schedules
 
 
 def _timing(book: Book) -> tuple[object, ...]:
+    """Return the settings that decide when the scheduled questions are asked."""
     before_opens = book.calendars and (book.calendars, book.analysts.deadline_s, book.execution.at)
     return bool(book.asked), book.analysts.every_min, before_opens
 
@@ -71,9 +74,9 @@ def _markets(desk: Desk) -> dict[str, list[str]]:
     return markets
 
 
-def _times(desk: Desk) -> tuple[int, int]:
-    """Return the interval between scheduled questions, and the time that the voters have to answer, in ns."""
-    return desk.book.analysts.every_min * NS_PER_MIN, desk.book.analysts.deadline_s * NS_PER_S
+def _deadline_ns(desk: Desk) -> int:
+    """Return the time that the voters have to answer."""
+    return desk.book.analysts.deadline_s * NS_PER_S
 
 
 def _instruction(desk: Desk) -> InstructionPart:
@@ -93,15 +96,21 @@ def ask_on_schedule(desk: Desk) -> None:
     state = desk.voting.questions
     now = desk.now
     markets = desk.derived(_markets)
+
+    # A new book has no schedules yet, and new settings may have dropped some.
     if state.due == NEVER:
-        for market, (first, *_) in markets.items():
-            next_at = next_question(desk.book, desk.instruments[first].calendar, now + 1)
+        for market, names in markets.items():
+            next_at = next_question(desk.book, desk.instruments[names[0]].calendar, now + 1)
             state.schedules.setdefault(market, QuestionSchedule(next_at))
         state.due = now
+
     state.due = max(state.due, desk.breakers.catching_up_until)
     if now < state.due:
         return
-    due = [each for market, names in markets.items() for each in _take_due(desk, state.schedules[market], names)]
+
+    due: list[InstrumentState] = []
+    for market, names in markets.items():
+        due += _take_due(desk, state.schedules[market], names)
     state.due = min(_next_look(desk, each) for each in state.schedules.values())
     _ask(desk, [each for each in due if _has_fresh_price(desk, each)], "cadence")
 
@@ -114,8 +123,7 @@ def _next_look(desk: Desk, schedule: QuestionSchedule) -> int:
         return desk.now + BAR_POLL_NS
 
     # A feed may be down for hours, so it is not polled. Its next price ends the wait; see `end_wait_for_feed`.
-    _, deadline = _times(desk)
-    return max(schedule.next_at - deadline, desk.now + BAR_POLL_NS)
+    return max(schedule.next_at - _deadline_ns(desk), desk.now + BAR_POLL_NS)
 
 
 def end_wait_for_feed(desk: Desk, instrument: InstrumentState) -> None:
@@ -124,6 +132,8 @@ def end_wait_for_feed(desk: Desk, instrument: InstrumentState) -> None:
     schedule = state.schedules.get(instrument.spec.calendar)
     if not (schedule and instrument.name in schedule.awaited):
         return
+
+    # A question that polls for a late bar gets its clock event soon enough.
     soonest = max(desk.now, desk.breakers.catching_up_until)
     if state.due > soonest + BAR_POLL_NS:
         state.due = soonest
@@ -133,34 +143,39 @@ def end_wait_for_feed(desk: Desk, instrument: InstrumentState) -> None:
 def _take_due(desk: Desk, schedule: QuestionSchedule, names: list[str]) -> list[InstrumentState]:
     """Advance a market's schedule, and return its instruments that are due and wait for no bar."""
     now = desk.now
-    _, deadline = _times(desk)
+    deadline_ns = _deadline_ns(desk)
     if now >= schedule.next_at:
         schedule.awaited = names
         schedule.last_at = schedule.next_at
-        schedule.next_at = next_question(desk.book, desk.instruments[names[0]].calendar, now + deadline)
+        schedule.next_at = next_question(desk.book, desk.instruments[names[0]].calendar, now + deadline_ns)
     due = [desk.instruments[name] for name in schedule.awaited if name in desk.instruments]
-    can_wait = now + BAR_POLL_NS + deadline <= schedule.next_at
+
+    # A question waits for a price only while it can still be answered before the next one.
+    can_wait = now + BAR_POLL_NS + deadline_ns <= schedule.next_at
     late = {
         each.name: None for each in due if can_wait and _lacks_price(desk, each, schedule) and _is_voted_on(desk, each)
     }
-    late = {each.name: None for each in due} if late and desk.book.votes_on_weights else late
+    if late and desk.book.votes_on_weights:  # there is one question about all instruments
+        late = {each.name: None for each in due}
 
     # A vote waits for a feed that is down. One dead instrument must not hold up the vote on a whole portfolio, though.
     voted_on = [each for each in due if can_wait and _is_voted_on(desk, each)]
     down = {each.name: None for each in voted_on if _is_feed_down(desk, each)}
     if not desk.book.votes_on_weights or len(down) == len(voted_on):
         late |= down
+
     schedule.awaited = [*late]
     return [each for each in due if each.name not in late]
 
 
 def _lacks_price(desk: Desk, instrument: InstrumentState, schedule: QuestionSchedule) -> bool:
     """Return whether a bar has just ended, or the question fell due in a downtime whose prices have yet to come."""
+    if is_bar_due(desk, instrument):
+        return True
+
     back_at = desk.breakers.catching_up_until
     is_missed = schedule.last_at < back_at and desk.now < back_at + FEED_START_NS
-    return is_bar_due(desk, instrument) or (
-        is_missed and instrument.clock.age(instrument.market.priced_at, schedule.last_at) > 0
-    )
+    return is_missed and instrument.clock.age(instrument.market.priced_at, schedule.last_at) > 0
 
 
 def _is_feed_down(desk: Desk, instrument: InstrumentState) -> bool:
@@ -175,9 +190,11 @@ def _is_feed_down(desk: Desk, instrument: InstrumentState) -> bool:
 def _has_fresh_price(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument has had a price since its last question, or in the last bar before its close."""
     seen_at = instrument.market.seen_at
-    calendar = instrument.calendar
-    if seen_at > desk.voting.questions.asked.get(instrument.name, (0, 0.0))[0]:
+    last_shown_at, _ = desk.voting.questions.asked.get(instrument.name, (0, 0.0))
+    if seen_at > last_shown_at:
         return True
+
+    calendar = instrument.calendar
     is_closed = calendar is not None and not calendar.closes_at(desk.now)
     return is_closed and desk.bar_s <= DAY_S and instrument.clock.age(seen_at, desk.now) < desk.bar_s * NS_PER_S
 
@@ -185,15 +202,20 @@ def _has_fresh_price(desk: Desk, instrument: InstrumentState) -> bool:
 def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
     """Ask the models at once about the instruments that a news item or a tweet concerns."""
     settings = desk.book.analysts
-    asked_at = desk.voting.questions.news_asked_at
     now = desk.now
     if not (settings.models and settings.on_news) or now < desk.breakers.catching_up_until:
         return
-    every, deadline = _times(desk)
+
+    # The cooldown lasts at least until the last question on news can no longer be answered.
+    cooldown_ns = max(settings.news_cooldown_s * NS_PER_S, _deadline_ns(desk))
+    max_price_age_ns = settings.every_min * NS_PER_MIN
+    asked_at = desk.voting.questions.news_asked_at
+
     due = []
-    for instrument in map(desk.instruments.__getitem__, concerned(desk, vetted.key)):
-        is_rested = now - asked_at.get(instrument.name, 0) >= max(settings.news_cooldown_s * NS_PER_S, deadline)
-        if is_rested and instrument.clock.age(instrument.market.seen_at, now) <= every:
+    for name in concerned(desk, vetted.key):
+        instrument = desk.instruments[name]
+        has_cooled_down = now - asked_at.get(instrument.name, 0) >= cooldown_ns
+        if has_cooled_down and instrument.clock.age(instrument.market.seen_at, now) <= max_price_age_ns:
             asked_at[instrument.name] = now
             due.append(instrument)
     _ask(desk, due, "news")
@@ -209,10 +231,20 @@ def ask_on_request(desk: Desk, event: AnalysisRequested) -> None:
     if not (models and instrument and _is_voted_on(desk, instrument)):
         desk.refuse(f"no model is asked about {event.instrument}: it is not traded, or has no price")
         return
+
     key = PORTFOLIO if desk.book.votes_on_weights else event.instrument
     parts = _parts_of_all(desk) if key == PORTFOLIO else parts_of(desk, instrument)
-    draft = replace(_draft(desk, key, parts, "request"), models=models, shadows=models)
-    _search_or_ask(desk, replace(draft, question=ANALYSIS + draft.question, deadline_at=desk.now + _times(desk)[1]))
+    draft = _draft(desk, key, parts, "request")
+
+    # All models are asked at once, without the screen. As shadows, they have no vote.
+    analysis = replace(
+        draft,
+        question=ANALYSIS + draft.question,
+        models=models,
+        shadows=models,
+        deadline_at=desk.now + _deadline_ns(desk),
+    )
+    _search_or_ask(desk, analysis)
 
 
 # What
@@ -226,15 +258,16 @@ def _is_voted_on(desk: Desk, instrument: InstrumentState) -> bool:
 def _ask(desk: Desk, due: list[InstrumentState], trigger: Trigger) -> None:
     """Ask about each instrument that is due, or once about the portfolio. Votes on a portfolio never overlap."""
     state = desk.voting.questions
+
+    # An instrument that is listed at several venues is asked about once, under its first listing.
     due = [each for each in due if _is_voted_on(desk, each) and each.lead is each]
+
     if not desk.book.votes_on_weights:
         for instrument in due:
             _ask_about_one(desk, instrument, trigger)
     elif due and desk.now >= state.answerable_until:
-        state.answerable_until, state.news_asked_at = (
-            desk.now + _times(desk)[1],
-            dict.fromkeys(desk.instruments, desk.now),
-        )
+        state.answerable_until = desk.now + _deadline_ns(desk)
+        state.news_asked_at = dict.fromkeys(desk.instruments, desk.now)
         draft = _draft(desk, PORTFOLIO, _parts_of_all(desk), trigger)
         _note_asked(desk, draft)
         _search_or_ask(desk, draft)
@@ -249,9 +282,11 @@ def _note_asked(desk: Desk, draft: QuestionAsked) -> None:
 
 
 def _ask_about_one(desk: Desk, instrument: InstrumentState, trigger: Trigger) -> None:
+    """Ask about one instrument, unless an entry would be refused anyway for lack of similar past trades."""
     key = instrument.name
     draft = _draft(desk, key, parts_of(desk, instrument), trigger)
     _note_asked(desk, draft)
+
     if desk.book.spares_questions and is_unfamiliar(desk, instrument):
         about = {"instrument": key, "question": draft.question, "spared": desk.book.asked}
         desk.emit(QuestionScreened, key, desk.cause, model="", confidence=0.0, **about)
@@ -262,30 +297,41 @@ def _ask_about_one(desk: Desk, instrument: InstrumentState, trigger: Trigger) ->
 def _parts_of_all(desk: Desk) -> list[PromptPart]:
     """Return the parts of each instrument, without its oldest texts if they exceed its share of a record."""
     universe = [each for _, each in sorted(desk.instruments.items()) if _is_voted_on(desk, each)]
-    room = (MAX_PROMPT_BYTES - len(encode_lines([desk.derived(_instruction)])) - 1) // len(universe)
+
+    # The instruments get equal shares of the bytes and the parts that the instruction leaves.
+    instruction_bytes = len(encode_lines([desk.derived(_instruction)]))
+    max_bytes = (MAX_PROMPT_BYTES - instruction_bytes - 1) // len(universe)
+    max_parts = (MAX_PARTS - 1) // len(universe)
+
     parts = list[PromptPart]()
-    most = (MAX_PARTS - 1) // len(universe)
     for instrument in universe:
         price, *rest = parts_of(desk, instrument)
         price = replace(price, shortable=instrument.spec.shortable)
-        while rest and (len(rest) >= most or len(encode_lines([price, *rest])) > room):
+
+        # The oldest texts come last, so they are cut first. The price part says how many unread ones are missing.
+        while rest and (len(rest) >= max_parts or len(encode_lines([price, *rest])) > max_bytes):
             cut = rest.pop()
             if isinstance(cut, TextPart) and not cut.is_old:
                 price = replace(price, texts_left_out=price.texts_left_out + 1 + cut.retellings)
-        if len(encode_lines([price])) <= room:
-            parts += [price, *rest][:most]
+        if len(encode_lines([price])) <= max_bytes:
+            parts += [price, *rest][:max_parts]
     return parts
 
 
 def _search_or_ask(desk: Desk, draft: QuestionAsked) -> None:
-    (search if desk.book.retrieves else ask)(desk, draft)
+    if desk.book.retrieves:
+        search(desk, draft)
+    else:
+        ask(desk, draft)
 
 
 def _draft(desk: Desk, instrument: str, parts: Sequence[PromptPart], trigger: Trigger) -> QuestionAsked:
+    """Build a question that names no models yet. It gets its event id and its times when it is sent."""
     settings = desk.book.analysts
     name = desk.book.name
     prompt = (desk.derived(_instruction), *parts)
     occasion = clock_id(name, desk.now) if trigger == "cadence" else desk.cause
+    deadline_s = settings.screen_deadline_s if settings.screen else settings.deadline_s
     return QuestionAsked(
         id="",
         key=instrument,
@@ -297,6 +343,6 @@ def _draft(desk: Desk, instrument: str, parts: Sequence[PromptPart], trigger: Tr
         prompt=prompt,
         prompt_version=settings.prompt.id if settings.prompt else PROMPT_VERSION,
         prompt_sha256=digest_of(prompt),
-        deadline_at=desk.now + (settings.screen_deadline_s if settings.screen else settings.deadline_s) * NS_PER_S,
+        deadline_at=desk.now + deadline_s * NS_PER_S,
         trigger=trigger,
     )

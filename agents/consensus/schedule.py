@@ -20,18 +20,23 @@ FIRST_MONDAY_NS = 4 * NS_PER_DAY
 def next_question(book: Book, calendar: Calendar | None, earliest: int) -> int:
     """Return the first time at or after `earliest` at which the models are scheduled to be asked, in ns."""
     every = book.analysts.every_min * NS_PER_MIN
-    boundary = -(-earliest // every) * every
+    boundary = -(-earliest // every) * every  # rounded up to a multiple of the interval
     if calendar is None:
         return boundary
-    for session in range(max(1, int(calendar.opens.searchsorted(earliest))), len(calendar.opens)):
+
+    next_session = max(1, int(calendar.opens.searchsorted(earliest)))
+    for session in range(next_session, len(calendar.opens)):
+        # With an interval below a day, the session before this one may still have a question left.
         if every < NS_PER_DAY:
             first = max(boundary, -(-calendar.opens.item(session - 1) // every) * every)
             if first < calendar.closes.item(session - 1):
                 return first
         elif not _begins_interval(calendar, session, every):
             continue
-        if (at := _before_open(book, calendar, session)) >= earliest:
-            return at
+
+        ask_at = _before_open(book, calendar, session)
+        if ask_at >= earliest:
+            return ask_at
     return boundary
 
 

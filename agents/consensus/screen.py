@@ -36,10 +36,12 @@ def record_answer(desk: Desk, event: VerdictGiven | VerdictFailed) -> None:
     settings = desk.book.analysts
     if event.model != settings.screen or event.question not in desk.voting.screen.asked:
         return
+
     request = _pop(desk, event.question)
     if isinstance(event, VerdictFailed) or not ends_question(event, request, settings.screen_confidence):
         _ask_others(desk, request)
         return
+
     desk.voting.consensus.screening.pop(event.question, None)
     desk.emit(
         QuestionScreened,

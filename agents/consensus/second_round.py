@@ -28,7 +28,8 @@ from quorum.schemas.fields import MAX_PARTS
 def expect(desk: Desk, asked: QuestionAsked) -> None:
     """Store a question during its first round of voting, in case the models disagree and must be asked again."""
     state = desk.voting.first_rounds
-    state.asked[asked.question], state.due = asked, min(state.due, asked.deadline_at)
+    state.asked[asked.question] = asked
+    state.due = min(state.due, asked.deadline_at)
 
 
 def begin_if_answered(desk: Desk, question_id: str) -> Sequence[Result]:
@@ -50,15 +51,17 @@ def begin_overdue(desk: Desk) -> Sequence[Result]:
 def _begin(desk: Desk, question_id: str) -> Sequence[Result]:
     """Ask again, or count the first round if a second could change nothing."""
     state = desk.voting.first_rounds
-    book = desk.book
     first = state.asked.pop(question_id)
     state.due = next_deadline(state.asked.values(), state.due)
     if not (question := desk.voting.consensus.open.get(question_id)):  # superseded, or void under new settings
         return ()
-    taken = [*filter(takes_side, filter(None, question.votes.values()))]
+
+    book = desk.book
+    taken = [vote for vote in question.votes.values() if vote and takes_side(vote)]
     again = book.hearers([vote.model for vote in taken])
     if not (again and tally.is_disputed(desk, question, taken, again)):
         return tally.end_first_round(desk, question_id, ())
+
     prompt = (*first.prompt, *(_opinion(book, vote, question.verdicts[vote.model]) for vote in taken))
     draft = replace(
         first,
@@ -68,6 +71,8 @@ def _begin(desk: Desk, question_id: str) -> Sequence[Result]:
         prompt_sha256=digest_of(prompt),
         deadline_at=question.deadline_at,
     )
+
+    # Even if the question cannot be sent, the first votes of these models no longer count.
     if len(prompt) > MAX_PARTS or draft.contradiction():
         desk.alert("warning", "a question has no room for its second round, so its vote fails; lower text.max_texts")
     elif desk.breakers.catching_up_until <= desk.now < question.deadline_at:

@@ -62,46 +62,59 @@ def _source(slot: Slot, instruments: tuple[str, ...], bar_s: int) -> SlotSource 
     if slot.is_expression:
         source = _expression(slot.name, instruments, bar_s)
     else:
-        count, timeframe, name, *_ = *slot.format.split(","), "", ""
+        count, timeframe, name, *_ = *slot.format.split(","), "", ""  # the timeframe and the instrument are optional
         index = place_of(name, instruments) if name else None
         if timeframe == LONGER:
             longer = [each for each in (*_LONGER_S, MONTH_S) if each >= _LONGER_BY * bar_s and _fits(each, bar_s)]
             return SlotSource(str(slot), index, longer[0], int(count)) if longer else None
         source = SlotSource(str(slot), index, seconds_of(timeframe) if timeframe else bar_s, int(count))
+
     if not _fits(source.bar_s, bar_s):
         raise ValueError(f"bars of {source.bar_s} s cannot be built from the book's of {bar_s} s; lower features.bar_s")
     return source
 
 
 def _fits(every_s: int, bar_s: int) -> bool:
-    return every_s == bar_s or (every_s if every_s % MONTH_S else DAY_S) % bar_s == 0
+    """Return whether candles of `every_s` seconds can be built from bars of `bar_s`. Months are built from days."""
+    divided_s = every_s if every_s % MONTH_S else DAY_S
+    return every_s == bar_s or divided_s % bar_s == 0
 
 
 def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> SlotSource:
+    """Return the source of a slot with an indicator or an external series. Raises ValueError if it is unusable."""
     from quorum.indicators.expressions import series_of  # noqa: PLC0415 - loads every indicator
 
+    # A final `.of(...)` chooses the instrument, and `.every(...)` the length of the candles.
     series = series_of(text)
     index = None
     while series.definition in ("every", "of"):
         kind = series.definition
         series, detail = series.arguments
-        index, bar_s = (place_of(detail, instruments), bar_s) if kind == "of" else (index, detail)
+        if kind == "of":
+            index = place_of(detail, instruments)
+        else:
+            bar_s = detail
     if _chooses(series):
         raise ValueError(
             "`.every` and `.of` must come last in a prompt; use one slot for each timeframe and instrument"
         )
+
     graph = Graph(instruments[:1], bar_s)
     read = graph.number(text, series, 0)
-    if len(graph.nodes) == 1 and [*graph.series.values()] == [None]:
+    is_external_series = len(graph.nodes) == 1 and [*graph.series.values()] == [None]
+    if is_external_series:
         return SlotSource(text, index, bar_s, 0, series=graph.nodes[0].name)
     if graph.reads("member", "tone", "published", "position") or graph.dividends:
         raise ValueError('an indicator in a prompt reads only its own candles; a series stands alone: {{series("pe")}}')
+
+    # The indicator is computed anew for each question, so its whole warm-up must be kept.
     (needed,) = bars_until_warm(Indicators(graph), [read], [0.0], 0)
     reads_clock = any(type(each) is Constants for node in graph.nodes for each in node.arguments)
     day = (DAY_S + 3_600) // bar_s if reads_clock else 0  # a VWAP needs all of a day, which may have 25 hours
     if max(needed, day) > MOST_CANDLES:
         raise ValueError(f'it needs more than {MOST_CANDLES:,} bars; compute it on longer ones, as with .every("1h")')
-    return SlotSource(text, index, bar_s, min(max(FEWEST_CANDLES, SETTLED * needed, day), MOST_CANDLES), series)
+    candles = min(max(FEWEST_CANDLES, SETTLED * needed, day), MOST_CANDLES)
+    return SlotSource(text, index, bar_s, candles, series)
 
 
 def _chooses(value: object) -> bool:
@@ -115,4 +128,4 @@ def value_on(indicator: Series, candles: Floats, bar_s: int) -> float | None:
         value = column_of(indicator, candles, bar_s).item(-1)
     except (ArithmeticError, ValueError):
         return None
-    return value + 0.0 if isfinite(value) else None
+    return value + 0.0 if isfinite(value) else None  # adding 0.0 turns -0.0 into 0.0

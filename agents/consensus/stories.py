@@ -30,11 +30,14 @@ def stories_of(desk: Desk, instrument: InstrumentState) -> tuple[list[TextPart],
     most = desk.book.text.max_texts
     if not most or (prompt and "texts" not in prompt.shows):
         return [], 0
+
     bookmark = desk.texts.bookmarks.get(instrument.name) or Bookmark()
     new, old = _candidates(desk, instrument, bookmark)
     chosen = _most_relevant(desk, instrument, new, most)
     left_out = bookmark.unread - len([text for story in chosen for text in story])
     chosen += _most_relevant(desk, instrument, old, most - len(chosen))
+
+    newest_first = sorted(chosen, key=lambda story: (story[0].observed_at, story[0].number), reverse=True)
     parts = [
         TextPart(
             cites=first.id,
@@ -47,7 +50,7 @@ def stories_of(desk: Desk, instrument: InstrumentState) -> tuple[list[TextPart],
             last_headline=others[-1].headline if others and others[-1].headline != first.headline else "",
             is_old=first.number <= bookmark.number,
         )
-        for first, *others in sorted(chosen, key=lambda story: (story[0].observed_at, story[0].number), reverse=True)
+        for first, *others in newest_first
     ]
     return parts, max(left_out, 0)  # an instrument that has just been added has not counted the earlier texts
 
@@ -56,16 +59,17 @@ def _candidates(
     desk: Desk, instrument: InstrumentState, bookmark: Bookmark
 ) -> tuple[list[list[SeenText]], list[list[SeenText]]]:
     """Return the texts since the last question by story, and the other stories within the window."""
-    window = desk.book.text.window_min * NS_PER_MIN
-    patience = unread_min(desk) * NS_PER_MIN
+    window_ns = desk.book.text.window_min * NS_PER_MIN
+    unread_ns = unread_min(desk) * NS_PER_MIN
+
     new: dict[int, list[SeenText]] = {}
     old: dict[int, list[SeenText]] = {}
     for each in desk.texts.quoted:
         if each.vetted and instrument.name in concerned(desk, each.key):
             age = instrument.clock.age(each.observed_at, desk.now)
-            if each.number > bookmark.number and age <= patience:
+            if each.number > bookmark.number and age <= unread_ns:
                 new.setdefault(each.story, []).append(each)
-            elif age < window:
+            elif age < window_ns:
                 old.setdefault(each.story, []).append(each)
     return [*new.values()], [texts for story, texts in old.items() if story not in new]
 
@@ -73,6 +77,7 @@ def _candidates(
 def _most_relevant(
     desk: Desk, instrument: InstrumentState, stories: list[list[SeenText]], count: int
 ) -> list[list[SeenText]]:
+    """Return up to `count` stories with the most points. In a tie, the one that was last retold wins."""
     if not 0 < count < len(stories):
         return stories[:count]
     return sorted(stories, key=lambda story: (_relevance(desk, instrument, story), story[-1].number))[-count:]

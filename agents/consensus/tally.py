@@ -51,12 +51,14 @@ def adapt(desk: Desk, before: Book) -> None:
     if voting_setup(before) != voting_setup(desk.book):
         state.open.clear()
         state.screening.clear()
+
+    # A question about the portfolio lasts only as long as the instruments stay the same.
     known = {*desk.instruments, PORTFOLIO} if before.instruments == desk.book.instruments else desk.instruments
     state.open = {key: question for key, question in state.open.items() if question.instrument in known}
     state.due = next_deadline(state.open.values())
 
 
-def _screen_votes(desk: Desk) -> bool:
+def _screen_has_vote(desk: Desk) -> bool:
     return desk.book.analysts.screen in desk.book.analysts.models
 
 
@@ -64,7 +66,7 @@ def expect_votes(desk: Desk, event: QuestionAsked) -> None:
     """Start collecting votes on a question, unless it has so far been sent only to the screening model."""
     if desk.book.analysts.screen not in event.models:
         _open_question(desk, event).votes |= {model: None for model in event.models if model not in event.shadows}
-    elif _screen_votes(desk):
+    elif _screen_has_vote(desk):
         desk.voting.consensus.screening[event.question] = None
 
 
@@ -73,19 +75,23 @@ def _open_question(desk: Desk, event: QuestionAsked) -> OpenQuestion:
     state = desk.voting.consensus
     question = OpenQuestion(instrument=event.instrument, deadline_at=event.deadline_at, votes={}, verdicts={})
     question.round = "first" if desk.book.consensus.second_round else "only"
+
+    # The answers are checked against what the question has shown.
     for part in event.prompt:
         if type(part) is PricePart and part.instrument == event.instrument:
             question.price = part.close
             question.atr = part.atr
     if event.instrument == PORTFOLIO:
         question.universe = {part.instrument: part.shortable for part in event.prompt if type(part) is PricePart}
+
     if desk.book.consensus.weights == "accuracy":
-        question.weights = weights_of(
-            panel_of(desk, event.question).voters, state.accuracy, desk.book.consensus.prior_outcomes
-        )
+        voters = panel_of(desk, event.question).voters
+        question.weights = weights_of(voters, state.accuracy, desk.book.consensus.prior_outcomes)
+
     state.open[event.question] = question
     state.due = min(state.due, event.deadline_at)
-    if _screen_votes(desk):
+
+    if _screen_has_vote(desk):
         question.votes[desk.book.analysts.screen] = None
         if answer := state.screening.pop(event.question, None):
             _count(desk, answer, question)
@@ -96,6 +102,7 @@ def strike(desk: Desk, event: ModelStageChanged) -> Sequence[Result]:
     """Remove a model that may no longer vote from all undecided questions, so that the remaining models decide them."""
     if event.stage in VOTING:
         return ()
+
     model = event.model
     struck = [(key, each) for key, each in desk.voting.consensus.open.items() if model in each.votes]
     for _, question in struck:
@@ -108,42 +115,70 @@ def count(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
 
     A late or repeated answer is ignored.
     """
-    if event.model == desk.book.analysts.screen and event.question in desk.voting.consensus.screening:
-        desk.voting.consensus.screening[event.question] = event
+    state = desk.voting.consensus
+
+    # The screening model answers before the question is open, so its vote is kept until then.
+    if event.model == desk.book.analysts.screen and event.question in state.screening:
+        state.screening[event.question] = event
         return ()
-    question = desk.voting.consensus.open.get(event.question)
-    return _conclude(desk, event.question, question) if question and _count(desk, event, question) else ()
+
+    question = state.open.get(event.question)
+    if question and _count(desk, event, question):
+        return _conclude(desk, event.question, question)
+    return ()
 
 
 def _count(desk: Desk, event: VerdictGiven | VerdictFailed, question: OpenQuestion) -> bool:
     """Record an answer as a vote. Return False instead if it is late, unsolicited or a repeat."""
     model = event.model
     votes = question.votes
-    if event.observed_at > question.deadline_at or model not in votes or votes[model] is not None:
+    is_late = event.observed_at > question.deadline_at
+    is_awaited = model in votes and votes[model] is None
+    is_of_this_round = event.is_second_round == (question.round == "second")
+    if is_late or not is_awaited or not is_of_this_round:
         return False
-    if event.is_second_round != (question.round == "second"):
-        return False
-    if question.universe and isinstance(event, VerdictGiven):
-        question.verdicts[model] = event
-        is_sure = event.confidence and event.confidence >= desk.book.consensus.min_confidence
-        weights = feasible(event.weights, question.universe) if is_sure and event.weights is not None else None
-        confidence = 0.0 if weights is None else event.confidence
-        votes[model] = Vote(
-            model=model, action="HOLD", confidence=confidence, verdict=event.id, weights=weights, keeps=event.keeps
-        )
-    elif isinstance(event, VerdictGiven):
-        action, confidence = desk.voting.consensus.counted(event, desk.book)
-        question.verdicts[model], ignored = (
-            (event, "") if action == "HOLD" else plausible(event, question.price, question.atr)
-        )
-        weight = question.weights.get(model)
-        votes[model] = Vote(
-            model=model, action=action, confidence=confidence, verdict=event.id, weight=weight, ignored=ignored
-        )
-    else:
+
+    if not isinstance(event, VerdictGiven):
         failure = as_name(f"{event.reason}: {event.detail}" if event.detail else event.reason)
         votes[model] = _no_vote(question, model, failure, event.id)
+    elif question.universe:
+        _count_portfolio(desk, event, question)
+    else:
+        _count_action(desk, event, question)
     return True
+
+
+def _count_portfolio(desk: Desk, verdict: VerdictGiven, question: OpenQuestion) -> None:
+    """Record a vote on the portfolio. A verdict without weights, or with too little confidence, is an abstention."""
+    is_sure = verdict.confidence and verdict.confidence >= desk.book.consensus.min_confidence
+    if is_sure and verdict.weights is not None:
+        weights = feasible(verdict.weights, question.universe)
+        confidence = verdict.confidence
+    else:
+        weights = None
+        confidence = 0.0
+
+    model = verdict.model
+    question.verdicts[model] = verdict
+    question.votes[model] = Vote(
+        model=model, action="HOLD", confidence=confidence, verdict=verdict.id, weights=weights, keeps=verdict.keeps
+    )
+
+
+def _count_action(desk: Desk, verdict: VerdictGiven, question: OpenQuestion) -> None:
+    """Record a vote on one instrument. A BUY or SELL is kept without the levels that are implausible at its price."""
+    action, confidence = desk.voting.consensus.counted(verdict, desk.book)
+    checked = verdict
+    ignored = ""
+    if action != "HOLD":
+        checked, ignored = plausible(verdict, question.price, question.atr)
+
+    model = verdict.model
+    weight = question.weights.get(model)
+    question.verdicts[model] = checked
+    question.votes[model] = Vote(
+        model=model, action=action, confidence=confidence, verdict=verdict.id, weight=weight, ignored=ignored
+    )
 
 
 def is_disputed(desk: Desk, question: OpenQuestion, taken: list[Vote], again: Sequence[str]) -> bool:
@@ -152,7 +187,8 @@ def is_disputed(desk: Desk, question: OpenQuestion, taken: list[Vote], again: Se
     It is not if the votes of the models outside `again`, which would not be asked again, already decide the result.
     """
     differ = any((vote.action, vote.weights) != (taken[0].action, taken[0].weights) for vote in taken)
-    is_settled = not question.universe and _agreeing(desk, [vote for vote in taken if vote.model not in again])
+    standing = [vote for vote in taken if vote.model not in again]
+    is_settled = not question.universe and _agreeing(desk, standing)
     return differ and _suffice(desk, taken) and not is_settled
 
 
@@ -173,18 +209,22 @@ def close_overdue(desk: Desk) -> Sequence[Result]:
     now = desk.now
     if now < desk.voting.consensus.due:
         return ()
-    over = [(key, question) for key, question in desk.voting.consensus.open.items() if now >= question.deadline_at]
-    return [result for key, question in over for result in _conclude(desk, key, question, time_is_up=True)]
+    overdue = [(key, question) for key, question in desk.voting.consensus.open.items() if now >= question.deadline_at]
+    return [result for key, question in overdue for result in _conclude(desk, key, question, time_is_up=True)]
 
 
 def _conclude(desk: Desk, question_id: str, question: OpenQuestion, *, time_is_up: bool = False) -> Sequence[Result]:
     """Close the question once its result is certain: the agreed action, else the fallback model's, else a failure."""
     state = desk.voting.consensus
-    taken = [*filter(takes_side, filter(None, question.votes.values()))]
-    if question.round == "first" or question_id not in state.open:  # this event may have decided a newer question
+    if question.round == "first":  # `second_round` ends that round
         return ()
+    if question_id not in state.open:  # this event may have decided a newer question
+        return ()
+
+    taken = [vote for vote in question.votes.values() if vote and takes_side(vote)]
     has_quorum = _suffice(desk, taken)
     is_waiting = not (time_is_up or all(question.votes.values()))
+
     if has_quorum and question.universe:
         if is_waiting:  # every answer may change the weights
             return ()
@@ -197,6 +237,7 @@ def _conclude(desk: Desk, question_id: str, question: OpenQuestion, *, time_is_u
         return ()
     else:
         result = _failed(desk, question_id, question, taken)
+
     del state.open[question_id]
     superseded = [*_supersede(desk, question)] if type(result) is ConsensusReached else []
     state.due = next_deadline(state.open.values(), state.due)
@@ -206,19 +247,25 @@ def _conclude(desk: Desk, question_id: str, question: OpenQuestion, *, time_is_u
 def _supersede(desk: Desk, decided: OpenQuestion) -> Iterator[Result]:
     """End the older questions about the same instrument. Their late results would replace a vote on newer data."""
     state = desk.voting.consensus
-    screen = desk.voting.screen
     name = decided.instrument
     ended: dict[str, tuple[Vote, ...]] = {}
-    for key, question in [*state.open.items()] if state.due < decided.deadline_at else ():
-        if question.instrument == name and question.deadline_at < decided.deadline_at:
-            ended[key] = _all_votes(state.open.pop(key), NOT_NEEDED)
+
+    # `due` is the earliest deadline of all, so it tells whether any open question is older.
+    if state.due < decided.deadline_at:
+        for key, question in [*state.open.items()]:
+            if question.instrument == name and question.deadline_at < decided.deadline_at:
+                ended[key] = _all_votes(state.open.pop(key), NOT_NEEDED)
+
+    # An older question may also still wait for the screening model. Those are kept oldest first.
+    screen = desk.voting.screen
     asked_at = decided.deadline_at - desk.book.analysts.deadline_s * NS_PER_S
-    for key, request in [*takewhile(lambda each: each[1].observed_at < asked_at, screen.asked.items())]:
+    for request in [*takewhile(lambda each: each.observed_at < asked_at, screen.asked.values())]:
         if request.instrument == name:
-            del screen.asked[key]
-            state.screening.pop(key, None)
+            del screen.asked[request.question]
+            state.screening.pop(request.question, None)
             screen.due = next_deadline(screen.asked.values(), screen.due)
-            ended[key] = ()
+            ended[request.question] = ()
+
     for key, votes in ended.items():
         yield desk.emit(
             ConsensusFailed, name, desk.cause, instrument=name, question=key, reason="superseded", votes=votes
@@ -238,9 +285,12 @@ def _fallback(desk: Desk, question: OpenQuestion, taken: list[Vote], *, time_is_
     """Return the fallback model's vote if it took a side, and only the failures of others prevent a quorum."""
     if question.round == "second":  # it would overrule those who have disagreed with it
         return []
+
+    # A model without a vote may still answer, or else it is down: it has failed, or missed the deadline.
     missing = [vote for vote in _all_votes(question, SILENT) if vote.failure]
     waiting = [vote for vote in missing if not time_is_up and question.votes[vote.model] is None]
     down = [vote for vote in missing if vote not in waiting]
+
     is_needed = not _suffice(desk, taken + waiting) and _suffice(desk, taken + down)
     return [vote for vote in taken if is_needed and vote.model == desk.book.consensus.fallback]
 
@@ -250,6 +300,8 @@ def _suffice(desk: Desk, votes: Sequence[Vote]) -> bool:
     needed = desk.book.consensus.agree
     if desk.book.consensus.weights != "accuracy":
         return len(votes) >= needed
+
+    # The votes must weigh more than `needed` - 1/2 equal ones. Doubling both sides keeps that in integers.
     weight = sum([vote.weight or 0 for vote in votes], WHOLE)
     return len(votes) >= min(2, needed) and 2 * weight > (2 * needed - 1) * EQUAL
 
@@ -257,12 +309,15 @@ def _suffice(desk: Desk, votes: Sequence[Vote]) -> bool:
 def _failed(desk: Desk, question_id: str, question: OpenQuestion, taken: list[Vote]) -> Result:
     """Emit `ConsensusFailed`. The reason is `no_quorum` only if the models that failed could have made a quorum."""
     reason: Literal["disagreement", "no_quorum", "abstained"]
-    key = question.instrument
     votes = _all_votes(question, SILENT)
     if _suffice(desk, taken):
         reason = "disagreement"
+    elif _suffice(desk, taken + [vote for vote in votes if vote.failure]):
+        reason = "no_quorum"
     else:
-        reason = "no_quorum" if _suffice(desk, taken + [vote for vote in votes if vote.failure]) else "abstained"
+        reason = "abstained"
+
+    key = question.instrument
     failed = desk.emit(
         ConsensusFailed, key, desk.cause, instrument=key, question=question_id, reason=reason, votes=votes
     )
@@ -272,11 +327,14 @@ def _failed(desk: Desk, question_id: str, question: OpenQuestion, taken: list[Vo
 
 
 def _may_alert(desk: Desk, failed: ConsensusFailed) -> bool:
-    """Return whether the book wants disagreement alerts and the last one is old enough."""
-    every = desk.book.consensus.disagreement_alert_min
+    """Return whether the book wants disagreement alerts and the last one is old enough. If so, note the new one."""
+    every_min = desk.book.consensus.disagreement_alert_min
+    if every_min is None:
+        return False
+
     now = failed.observed_at
-    last = desk.voting.consensus.alerted_at.get(failed.instrument)
-    if every is None or (last is not None and now - last < every * NS_PER_MIN):
+    last_at = desk.voting.consensus.alerted_at.get(failed.instrument)
+    if last_at is not None and now - last_at < every_min * NS_PER_MIN:
         return False
     desk.voting.consensus.alerted_at[failed.instrument] = now
     return True
@@ -287,12 +345,22 @@ def _reached(
 ) -> Result:
     """Emit the agreed action, with the weighted mean confidence and the most careful size, stop and take-profit."""
     action = agreeing[0].action
-    weights = [v.weight or 1 for v in agreeing]
-    directed = [question.verdicts[v.model] for v in agreeing] if action != "HOLD" else []
-    hints = [v.size_hint for v in directed if v.size_hint is not None]
-    stops = [v.stop_price for v in directed if v.stop_price is not None]
-    targets = [v.target_price for v in directed if v.target_price is not None]
-    nearest_stop, nearest_target = (max, min) if action == "BUY" else (min, max)
+    weights = [vote.weight or 1 for vote in agreeing]
+    weighted = [vote.confidence * weight for vote, weight in zip(agreeing, weights, strict=True)]
+
+    verdicts = [question.verdicts[vote.model] for vote in agreeing] if action != "HOLD" else []
+    sizes = [each.size_hint for each in verdicts if each.size_hint is not None]
+    stops = [each.stop_price for each in verdicts if each.stop_price is not None]
+    take_profits = [each.target_price for each in verdicts if each.target_price is not None]
+
+    # The most careful levels are those nearest to the price.
+    if action == "BUY":
+        stop = max(stops, default=None)
+        take_profit = min(take_profits, default=None)
+    else:
+        stop = min(stops, default=None)
+        take_profit = max(take_profits, default=None)
+
     reached = ConsensusReached(
         id="",
         key=question.instrument,
@@ -301,16 +369,18 @@ def _reached(
         instrument=question.instrument,
         question=question_id,
         action=action,
-        confidence=fsum([v.confidence * w for v, w in zip(agreeing, weights, strict=True)]) / sum(weights, WHOLE),
+        confidence=fsum(weighted) / sum(weights, WHOLE),
         agree=len(agreeing),
         of=len(question.votes),
         votes=_all_votes(question, NOT_NEEDED),
         fallback=is_fallback,
-        size_hint=min(hints) if hints else None,
-        stop_price=nearest_stop(stops) if stops else None,
-        target_price=nearest_target(targets) if targets else None,
+        size_hint=min(sizes, default=None),
+        stop_price=stop,
+        target_price=take_profit,
     )
-    return desk.publish(reached if question.factor == 1.0 else with_levels(reached, question.factor))
+    if question.factor != 1.0:  # the levels are in prices from before a split
+        reached = with_levels(reached, question.factor)
+    return desk.publish(reached)
 
 
 def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, taken: list[Vote]) -> Result:
@@ -323,6 +393,9 @@ def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, 
     asked = {key: present.get(key, 0.0) for key in question.universe}
     answers = [(vote.weights or {}) | {key: asked.get(key, 0.0) for key in vote.keeps} for vote in taken]
     weights = present | agreed(asked, answers, agree)
+
+    # The result has the highest confidence that `agree` voters reach.
+    confidence = sorted(vote.confidence for vote in taken)[-agree]
     return desk.emit(
         ConsensusReached,
         PORTFOLIO,
@@ -330,7 +403,7 @@ def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, 
         instrument=PORTFOLIO,
         question=question_id,
         action="HOLD",
-        confidence=sorted(vote.confidence for vote in taken)[-agree],
+        confidence=confidence,
         agree=len(taken),
         of=len(question.votes),
         votes=_all_votes(question, SILENT),

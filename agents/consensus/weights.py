@@ -22,7 +22,8 @@ def feasible(weights: Weights, shortable: Mapping[str, bool]) -> dict[str, float
 
     `shortable` says for each known instrument whether it may be shorted.
     """
-    kept = {key: x for key, x in sorted(weights.items()) if key in shortable and (x > 0.0 or (x and shortable[key]))}
+    known = {key: weight for key, weight in sorted(weights.items()) if key in shortable}
+    kept = {key: weight for key, weight in known.items() if weight > 0.0 or (weight and shortable[key])}
     gross = max(_gross(kept), 1.0)
     return {key: weight / gross for key, weight in kept.items()}
 
@@ -33,17 +34,21 @@ def agreed(present: Weights, answers: Sequence[Weights], agree: int) -> dict[str
     `agree` must be more than half of the number of answers, and at most that number.
     """
     wanted = {key: _moved(now, [each.get(key, 0.0) for each in answers], agree) for key, now in present.items()}
-    most = min(_moved(_gross(present), list(map(_gross, answers)), agree), _ALL)
+    max_gross = min(_moved(_gross(present), list(map(_gross, answers)), agree), _ALL)
+
+    # The reductions are made in full. The increases share the headroom that is left.
     reduced = {key: without_increase(now, wanted[key]) for key, now in present.items()}
-    room = max(most - _gross(reduced), 0.0)
+    headroom = max(max_gross - _gross(reduced), 0.0)
     needed = _gross(wanted) - _gross(reduced)
-    if needed <= room:
+    if needed <= headroom:
         return wanted
+
     # Different majorities back different increases, so together they can exceed what any voter would invest.
-    return {key: weight + (wanted[key] - weight) * (room / needed) for key, weight in reduced.items()}
+    return {key: weight + (wanted[key] - weight) * (headroom / needed) for key, weight in reduced.items()}
 
 
 def _moved(now: float, weights: Sequence[float], agree: int) -> float:
+    """Return the weight `now`, raised or lowered as far as at least `agree` of the voters' `weights` go."""
     ranked = sorted(weights)
     return min(max(now, ranked[-agree]), ranked[agree - 1])
 

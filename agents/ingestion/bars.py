@@ -33,12 +33,15 @@ def period_of(calendar: Calendar | None, at: int, part_s: int, length_s: int) ->
     if calendar is None or length_s >= DAY_S:
         start, end = periods.period_of(periods.periods_of((calendar,), length_s).sessions, at, part_s, length_s)
         return int(start), int(end)
+
+    # This is the session that is under way, or else the next one.
     session = int(calendar.closes.searchsorted(at * NS_PER_S, "right"))
     opens = calendar.opens.item(session) // NS_PER_S
     closes = calendar.closes.item(session) // NS_PER_S
-    if at + part_s <= opens:
+    if at + part_s <= opens:  # between two sessions
         start = at - at % length_s
         return max(start, calendar.closes.item(session - 1) // NS_PER_S), min(start + length_s, opens)
+
     opens -= (opens - at) % part_s  # parts that straddle the open cannot be divided
     start = at - (at - opens) % length_s
     return start, min(start + length_s, closes)
@@ -62,6 +65,8 @@ def extend(
     start, end = period_of(calendar, part.start, part.end - part.start or 1, length_s)
     if not end:
         return forming
+
+    # The first part of a later bar completes the one before it.
     if forming and start > forming.start:
         closed.append(forming)
         forming = None
@@ -72,6 +77,7 @@ def extend(
         forming.volume = forming.volume + part.volume
     else:
         forming = Candle(start, end, part.open, part.high, part.low, part.close, part.volume)
+
     if part.end < forming.end:
         return forming
     closed.append(forming)
@@ -83,10 +89,13 @@ def add_part(market: MarketState, part: Candle, source: int, calendar: Calendar 
 
     `source` says whether it is a shorter bar, a quote or a trade. Only the best source that is delivering data is used.
     """
+    # A shorter bar must divide the book's bars evenly, and must not overlap one that was counted.
     if source == FROM_SHORTER_BARS:
         if bar_s % (part.end - part.start) or part.start < market.parts_until:
             return []
         market.parts_until = part.end
+
+    # A worse source takes over only once the better one has been silent for two bars. Quotes never do.
     if source < market.source:
         heard_at = market.forming.end if market.forming else market.closed_until
         if source == FROM_QUOTES or part.start < heard_at + 2 * bar_s + LATE_BAR_S:
@@ -94,6 +103,7 @@ def add_part(market: MarketState, part: Candle, source: int, calendar: Calendar 
     if source != market.source:
         market.source = source
         market.forming = None
+
     closed: list[Candle] = []
     market.forming = extend(market.forming, part, calendar, bar_s, closed)
     return [bar for bar in closed if bar.end > market.closed_until]

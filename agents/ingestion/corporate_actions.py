@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.indicators import scale
+from quorum.agents.state.ingestion import MarketState
 from quorum.ledger.money import COST_STEP, ZERO, exact, floor_to_step, plain
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.corporate_actions import DELISTINGS, CorporateActionApplied, CorporateActionTaken
@@ -26,12 +27,13 @@ def record_action(
     instrument. A rename, or an action that cannot be applied, also gives None and raises an alert.
     """
     market = instrument.market
-    name = instrument.name
     is_new = event.occurred_at // NS_PER_DAY > market.actions.get(event.action, 0) // NS_PER_DAY
     is_history = event.occurred_at <= (market.adjusted_until or desk.began_at - 1)
     if not is_new or is_history or instrument.spec.kind != "spot" or is_delisted(instrument):
         return None
     market.actions[event.action] = event.occurred_at
+
+    name = instrument.name
     if event.action == "rename":
         desk.alert("warning", f"{name} now trades as {event.symbol}; a live book needs the new id in its file", name)
         return None
@@ -39,52 +41,71 @@ def record_action(
         text = f"{name}: the {event.action} of {event.per_share:g} {NOT_APPLIED}, because {problem}"
         desk.alert("critical", text, name)
         return None
-    if event.action == "dividend" and desk.began_at and desk.book.accounts and instrument.filled_at > event.occurred_at:
+
+    # A real broker pays for the shares that were held when the dividend took effect.
+    is_at_broker = desk.began_at and desk.book.accounts
+    if event.action == "dividend" and is_at_broker and instrument.filled_at > event.occurred_at:
         text = f"{name}: the dividend of {event.per_share:g} is booked on the position after a later fill"
         desk.alert("warning", f"{text}; if the broker pays another amount, correct the book's `cash`", name)
+
     action = _effects(desk, instrument, event)
     if action.action != "delisting":
-        market.price = float(action.price)
-        market.quote = None
-        scale(market, action.factor)
-        if (bar := market.forming) and action.action == "split":
-            bar.open, bar.high, bar.low, bar.close = (
-                x * action.factor for x in (bar.open, bar.high, bar.low, bar.close)
-            )
-            bar.volume /= action.factor
+        _adjust_prices(market, action)
     return action
 
 
+def _adjust_prices(market: MarketState, action: CorporateActionApplied) -> None:
+    """Adjust the last price and the indicators for a split or a dividend, and the unfinished bar for a split."""
+    market.price = float(action.price)
+    market.quote = None
+    scale(market, action.factor)
+
+    bar = market.forming
+    if bar and action.action == "split":
+        bar.open *= action.factor
+        bar.high *= action.factor
+        bar.low *= action.factor
+        bar.close *= action.factor
+        bar.volume /= action.factor
+
+
 def _problem(instrument: InstrumentState, event: CorporateActionTaken) -> str:
-    price = instrument.market.price
+    """Return why a corporate action cannot be applied, or an empty string if it can."""
     is_late = instrument.market.priced_at > event.occurred_at
     if event.action in ("split", "dividend") and is_late and instrument.filled_at > event.occurred_at:
         return "the book has traded since it took effect"
-    if price < 0.0 or (event.action == "dividend" and not is_late and 0.0 < price <= event.per_share):
+
+    price = instrument.market.price
+    takes_whole_price = event.action == "dividend" and not is_late and 0.0 < price <= event.per_share
+    if price < 0.0 or takes_whole_price:
         return f"the last price is only {price:g}"
     return ""
 
 
 def _effects(desk: Desk, instrument: InstrumentState, event: CorporateActionTaken) -> CorporateActionApplied:
+    """Emit the price, the quantity and the cash that the book has after a split, a dividend or a delisting."""
     spec = instrument.spec.at(desk.now)
     held = instrument.position.quantity
     last = exact(instrument.market.price)
-    value = exact(event.per_share)
-    new, old = event.ratio.as_integer_ratio()
+    per_share = exact(event.per_share)
+    new_shares, old_shares = event.ratio.as_integer_ratio()
+
+    # A price from after the action already reflects it.
     is_in_price = instrument.market.priced_at > event.occurred_at
     if event.action == "dividend":
-        price = last if is_in_price or not last else last - value
+        price = last if is_in_price or not last else last - per_share
         quantity = held
-        cash = held * value
+        cash = held * per_share
     elif event.action == "split":
-        price = last if is_in_price else last * old / new
-        shares = held * new / old
+        price = last if is_in_price else last * old_shares / new_shares
+        shares = held * new_shares / old_shares
         quantity = floor_to_step(shares, spec.lot_size)
-        cash = (shares - quantity) * price
-    else:
-        price = ZERO if event.action == "bankruptcy" else value or last
+        cash = (shares - quantity) * price  # a fraction of a lot is paid out
+    else:  # a delisting pays the stated amount, or else the last price
+        price = ZERO if event.action == "bankruptcy" else per_share or last
         quantity = ZERO
         cash = held * price
+
     return desk.emit(
         CorporateActionApplied,
         instrument.name,
@@ -98,8 +119,8 @@ def _effects(desk: Desk, instrument: InstrumentState, event: CorporateActionTake
         factor=float(price / last) if last else _factor_of_history(instrument, event),
         lot_size=plain(spec.lot_size),
         tick_size=spec.tick_size and plain(spec.tick_size),
-        new_shares=new,
-        old_shares=old,
+        new_shares=new_shares,
+        old_shares=old_shares,
     )
 
 

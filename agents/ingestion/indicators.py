@@ -34,15 +34,22 @@ def count_bar(desk: Desk, market: MarketState, bar: Candle | Bar) -> None:
     """Update the indicators with a bar that has closed."""
     count = market.bars
     market.bars = count + 1
-    market.close_before = close_before = market.close
+    close_before = market.close
+    market.close_before = close_before
     market.close = bar.close
+
+    # A swing is the range of one day's number of bars. The one before it is kept too.
     if not count % desk.bars_per_day:
         market.swing_before = market.swing_from, market.swing_high, market.swing_low, close_before
-        market.swing_from = market.swing_high = market.swing_low = close_before or bar.close
+        start = close_before or bar.close
+        market.swing_from = start
+        market.swing_high = start
+        market.swing_low = start
     if bar.high > market.swing_high:  # noqa: PLR1730 - calling `max` takes several times as long, on every bar
         market.swing_high = bar.high
     if bar.low < market.swing_low:  # noqa: PLR1730
         market.swing_low = bar.low
+
     if desk.measures_bars:
         _measure(market, bar, count, desk.book.features)
 
@@ -60,27 +67,38 @@ def swings(start: float, high: float, low: float, price: float) -> tuple[float, 
 def _measure(market: MarketState, bar: Candle | Bar, count: int, periods: FeatureSettings) -> None:
     """Add the bar after `count` others. The first has no true range, so its range stands in until the second."""
     close = bar.close
-    before = market.close_before
-    move = market.move
     if not count % ANCHOR_BARS:
         market.anchor_before = market.anchor if count else close
         market.anchor = close
     if not count:
-        market.ema_fast = market.ema_slow = market.peak = close
+        market.ema_fast = close
+        market.ema_slow = close
+        market.peak = close
         market.atr = bar.high - bar.low
         return
+
+    # Each average is a plain mean until its period is full, and has exponential weights from then on.
     fast = periods.ema_fast
     slow = periods.ema_slow
-    change = close - before
     market.ema_fast += (close - market.ema_fast) * (1.0 / (count + 1) if count < fast else 2.0 / (fast + 1.0))
     market.ema_slow += (close - market.ema_slow) * (1.0 / (count + 1) if count < slow else 2.0 / (slow + 1.0))
-    gain, loss = (change, 0.0) if change > 0.0 else (0.0, -change)
+
+    # The RSI compares the average gain with the average loss.
+    before = market.close_before
+    change = close - before
+    gain = change if change > 0.0 else 0.0  # noqa: FURB136 - `max` is slower
+    loss = 0.0 if change > 0.0 else -change
     weight = 1.0 / count if count < periods.rsi else 1.0 / periods.rsi
     market.gain += (gain - market.gain) * weight
     market.loss += (loss - market.loss) * weight
-    atr, decay = (market.atr, periods.volatility_decay) if count > 1 else (0.0, 0.0)
+
+    # The ATR and the variance start with the second bar, which is the first to have a close before it.
+    atr = market.atr if count > 1 else 0.0
     true_range = max(bar.high, before) - min(bar.low, before)
     market.atr = atr + (true_range - atr) * (1.0 / count if count < periods.atr else 1.0 / periods.atr)
+
+    move = market.move
+    decay = periods.volatility_decay if count > 1 else 0.0
     market.variance = decay * market.variance + (1.0 - decay) * move * move
     market.usual_variance += (move * move - market.usual_variance) / min(REGIME_BARS, count)
     market.peak = max(market.peak, close)
@@ -115,9 +133,8 @@ def measured_atr(desk: Desk, instrument: InstrumentState) -> Decimal:
     """Return an instrument's average true range, or 0 if it is based on too few bars or is far below one tick."""
     market = instrument.lead.market
     tick = float(instrument.spec.tick_size or 0)
-    return (
-        exact(market.atr) if market.bars >= desk.book.features.atr and market.atr >= LEAST_MOVE_TICKS * tick else ZERO
-    )
+    is_measured = market.bars >= desk.book.features.atr and market.atr >= LEAST_MOVE_TICKS * tick
+    return exact(market.atr) if is_measured else ZERO
 
 
 def regime_of(market: MarketState) -> Regime:

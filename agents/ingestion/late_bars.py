@@ -20,16 +20,24 @@ def is_bar_due(desk: Desk, instrument: InstrumentState) -> bool:
     A bar built from ticks needs one more tick.
     """
     market = instrument.market
-    now = desk.now
-    calendar = instrument.calendar
-    if not market.row or (market.row[0] == BAR and not market.bar_delay):
+    if not market.row:
         return False
+    is_punctual = market.row[0] == BAR and not market.bar_delay  # as in a backtest
+    if is_punctual:
+        return False
+
+    # Find the latest end of a bar. That bar is due if it is still missing, and the market was open during it.
+    now = desk.now
     bar_ns = desk.bar_s * NS_PER_S
     grace = grace_ns(desk.bar_s)
-    start = (market.forming.start if market.forming else market.closed_until) * NS_PER_S
-    end = now - (now - start) % bar_ns
-    if start < end and now - end < grace and instrument.clock.age(end - bar_ns, end) > 0:
+    missing_from = (market.forming.start if market.forming else market.closed_until) * NS_PER_S
+    end = now - (now - missing_from) % bar_ns
+    has_just_ended = missing_from < end and now - end < grace
+    if has_just_ended and instrument.clock.age(end - bar_ns, end) > 0:
         return True
+
+    # The close of a trading day ends a bar too, even before its full length.
+    calendar = instrument.calendar
     return bool(market.bar_delay and calendar and market.priced_at < calendar.next_close(now - grace) <= now)
 
 
@@ -43,19 +51,30 @@ def are_bars_due(desk: Desk, instruments: Iterable[str]) -> bool:
     ended_at, observed_at = desk.live_bar
     if not ended_at:
         return False
+
     bar_ns = desk.bar_s * NS_PER_S
-    has_just_come = desk.now - observed_at < grace_ns(desk.bar_s)
+    has_peer_just_come = desk.now - observed_at < grace_ns(desk.bar_s)
     back_at = desk.breakers.catching_up_until
     is_just_back = 0 <= desk.now - back_at < grace_ns(desk.bar_s)
-    for instrument in map(desk.instruments.__getitem__, instruments):
+
+    for name in instruments:
+        instrument = desk.instruments[name]
         market = instrument.market
         age = instrument.clock.age
+
+        # The feed has yet to deliver a bar that ended during the downtime.
         if is_just_back and market.closed_until and age(market.closed_until * NS_PER_S, back_at) >= bar_ns:
             return True
+
         is_alive = market.bar_delay and age(market.priced_at, desk.now) < 2 * bar_ns
-        if not is_alive or desk.now - market.priced_at < grace_ns(_length_ns(instrument) // NS_PER_S):
+        if not is_alive:
             continue
-        if is_bar_due(desk, instrument) or (has_just_come and age(market.priced_at, ended_at) > 0):
+        has_delivered = desk.now - market.priced_at < grace_ns(_length_ns(instrument) // NS_PER_S)
+        if has_delivered:
+            continue
+
+        # Its own bar has just ended, or it lags behind a bar that has just come for another instrument.
+        if is_bar_due(desk, instrument) or (has_peer_just_come and age(market.priced_at, ended_at) > 0):
             return True
     return False
 
@@ -68,11 +87,17 @@ def are_fills_due(desk: Desk) -> bool:
     ended_at, observed_at = desk.live_bar
     if not ended_at or len(desk.active) <= 1:
         return False
-    for instrument in map(desk.instruments.__getitem__, desk.active):
+
+    # That bar fills the market orders that were placed during it.
+    for name in desk.active:
+        instrument = desk.instruments[name]
         length_ns = _length_ns(instrument)
-        orders = instrument.orders.working.values()
-        ages = (instrument.clock.age(x.placed_at, ended_at) for x in orders if not (x.terms.limit or x.terms.trigger))
-        if any(0 < age <= length_ns for age in ages) and desk.now - observed_at < grace_ns(length_ns // NS_PER_S):
+        has_order_to_fill = any(
+            0 < instrument.clock.age(order.placed_at, ended_at) <= length_ns
+            for order in instrument.orders.working.values()
+            if not (order.terms.limit or order.terms.trigger)
+        )
+        if has_order_to_fill and desk.now - observed_at < grace_ns(length_ns // NS_PER_S):
             return True
     return False
 
@@ -80,4 +105,7 @@ def are_fills_due(desk: Desk) -> bool:
 def _length_ns(instrument: InstrumentState) -> int:
     """Return the length of the bar that gave an instrument's last price; 0 if that was a tick."""
     row = instrument.market.row
-    return int(row[5][-1]) if row and row[0] == BAR else 0
+    if not row:
+        return 0
+    kind, _, _, _, _, values, _ = row
+    return int(values[-1]) if kind == BAR else 0

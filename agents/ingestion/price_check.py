@@ -24,12 +24,15 @@ def doubted_move(desk: Desk, event: Event, text: str) -> DoubtedMove | None:
     least_pct = desk.book.text.crash_move_pct
     if least_pct is None:
         return None
+
     for name in text_window.concerned(desk, event.key):
         instrument = desk.instruments[name]
         is_closed = instrument.calendar and not instrument.calendar.closes_at(event.occurred_at)
         has_history = instrument.market.bars > min(ANCHOR_BARS, desk.bars_per_day) and instrument.market.swing_low > 0.0
         if is_closed or not has_history:
             continue
+
+        # A claim that states no size needs the move of `text.crash_move_pct`.
         if claim := price_claim(text, name, instrument.spec.name, is_company=bool(instrument.calendar)):
             needed_pct = SHOWN_SHARE * claim.size_pct or least_pct
             move = DoubtedMove(name, event.occurred_at, claim.words, claim.side, needed_pct)

@@ -27,14 +27,19 @@ def record_row(desk: Desk, instrument: InstrumentState, row: Row) -> Sequence[Ca
     market = instrument.market
     bar_s = desk.bar_s
     closed: Sequence[Candle]
+
     if kind == BAR:
         first, high, low, price, volume, length_ns = values
         start = number // NS_PER_S
+
+        # Only a live bar is observed after its end.
         delay = observed_at - occurred_at
         if delay and occurred_at > desk.live_bar[0]:
             desk.live_bar = occurred_at, observed_at
+
+        # A bar of the book's own length is used as it is. Any other can only be a part of one.
         if length_ns == bar_s * NS_PER_S:
-            if bar_s >= DAY_S and start % DAY_S and instrument.calendar:
+            if bar_s >= DAY_S and start % DAY_S and instrument.calendar:  # it is not stamped with midnight in UTC
                 start = date_of(instrument.calendar, start, bar_s)
             if start + bar_s >= market.closed_until:  # a feed that lags must not interrupt the bars of ticks
                 market.source = FROM_BARS
@@ -47,15 +52,21 @@ def record_row(desk: Desk, instrument: InstrumentState, row: Row) -> Sequence[Ca
             part = Candle(start, start + int(length_ns) // NS_PER_S, first, high, low, price, volume)
             closed = add_part(market, part, FROM_SHORTER_BARS, instrument.calendar, bar_s)
     else:
-        price, volume = values[:2] if kind == TRADE else (0.5 * (values[0] + values[1]), 0.0)
-        if kind == QUOTE:
+        if kind == TRADE:
+            price, volume = values[:2]
+            source = FROM_TRADES
+        else:
+            price = 0.5 * (values[0] + values[1])  # midway between bid and ask
+            volume = 0.0
+            source = FROM_QUOTES
             market.quote = row
+
+        # A tick counts as a bar without length.
         at = occurred_at // NS_PER_S
         delay = 0
-        source = FROM_TRADES if kind == TRADE else FROM_QUOTES
-        closed = add_part(
-            market, Candle(at, at, price, price, price, price, volume), source, instrument.calendar, bar_s
-        )
+        part = Candle(at, at, price, price, price, price, volume)
+        closed = add_part(market, part, source, instrument.calendar, bar_s)
+
     market.price_before = market.price
     market.seen_at = observed_at
     market.row = row
@@ -64,6 +75,7 @@ def record_row(desk: Desk, instrument: InstrumentState, row: Row) -> Sequence[Ca
     market.bar_delay = delay
     if desk.predecessors:
         _note_spreads(desk, instrument)
+
     for bar in closed:
         market.closed_until = bar.end
         market.closed_at = min(occurred_at, bar.end * NS_PER_S)
@@ -76,11 +88,13 @@ def record_regular_bar(desk: Desk, market: MarketState, row: Row, bar: Bar, star
 
     `start` is the bar's start in s, and `closed_at` is the time of its close in ns.
     """
+    observed_at = row[4]
     market.price_before = market.price
     market.price = bar.close
     market.row = row
-    market.priced_at = row[4]
-    market.seen_at = row[4]
+    market.priced_at = observed_at
+    market.seen_at = observed_at
+
     market.closed_until = start + desk.bar_s
     market.closed_at = closed_at
     count_bar(desk, market, bar)

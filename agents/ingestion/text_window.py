@@ -63,13 +63,16 @@ def keep_wording(desk: Desk, event: Event, source: str, text: str) -> None:
     texts = desk.texts.quoted
     while texts and _is_too_old(desk, texts[0].observed_at, unread_min(desk)):
         texts.pop(0)
+
     room = min(max(MAX_TEXTS, TEXTS_PER_INSTRUMENT * len(desk.listed)), MOST_TEXTS)
     if len(texts) >= room:  # a flood about one symbol must not displace the news of another
         keys = [each.key for each in texts]
         [(busiest, _)] = Counter(keys).most_common(1)
         del texts[keys.index(busiest)]
+
     title = event.title if isinstance(event, NewsPublished) else ""
-    cut = cleaned(title if text == f"{title}. {title}" else text)[: desk.book.text.max_chars]
+    repeats_title = text == f"{title}. {title}"
+    cut = cleaned(title if repeats_title else text)[: desk.book.text.max_chars]
     seen = SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text=cut)
     seen.title_chars = len(cleaned(title))
     _mark_unread(desk, seen)
@@ -82,7 +85,9 @@ def _mark_unread(desk: Desk, seen: SeenText) -> None:
         bookmark = desk.texts.bookmarks.setdefault(name, Bookmark())
         if seen.number <= bookmark.number:
             bookmark.unread += 1
-    seen.number = desk.texts.numbered = desk.texts.numbered + 1
+
+    desk.texts.numbered += 1
+    seen.number = desk.texts.numbered
 
 
 def mark_read(desk: Desk, instrument: str) -> None:
@@ -97,11 +102,14 @@ def include(desk: Desk, event: NewsVetted) -> None:
     tones.append(Tone(event.observed_at, event.key, event.sentiment, weight))
     while tones and (_is_too_old(desk, tones[0].observed_at, desk.book.text.window_min) or len(tones) > MAX_TEXTS):
         tones.pop(0)
+
     for seen in reversed(desk.texts.quoted):
         if seen.id == (event.text or event.cause):
             if event.text:  # it has waited
                 _mark_unread(desk, seen)
-            seen.vetted, seen.sentiment, seen.story = True, event.sentiment, _story_of(desk, seen)
+            seen.story = _story_of(desk, seen)  # while it is not vetted, so that it is not compared with itself
+            seen.vetted = True
+            seen.sentiment = event.sentiment
             break
 
 
@@ -109,25 +117,30 @@ def _story_of(desk: Desk, new: SeenText) -> int:
     """Return the story that an article retells, or else its own number. Every post is an opinion of its own."""
     if not new.title_chars:
         return new.number
-    firsts = [x for x in desk.texts.quoted if x.key == new.key and x.vetted and x.title_chars and x.story == x.number]
-    if not (firsts := firsts[-STORIES_COMPARED:]):
+
+    # The first article of each recent story stands for that story.
+    articles = [each for each in desk.texts.quoted if each.key == new.key and each.vetted and each.title_chars]
+    firsts = [each for each in articles if each.story == each.number][-STORIES_COMPARED:]
+    if not firsts:
         return new.number
+
     own, *gists = (gist_of(each.headline) for each in (new, *firsts))
     alike = similar(own.vector, [each.vector for each in gists], SAME_STORY_PCT)
     for first, gist, is_alike in zip(firsts, gists, alike, strict=True):
         is_column = first.source == new.source and gist == own  # a standing title, such as "Morning briefing"
-        if is_alike and own.is_complete and gist.is_complete and not (is_column or differ(gist, own, by_numbers=True)):
+        may_retell = is_alike and own.is_complete and gist.is_complete and not is_column
+        if may_retell and not differ(gist, own, by_numbers=True):
             return first.story
     return new.number
 
 
-def exclude(desk: Desk, entry: ComparedText) -> None:
+def exclude(desk: Desk, compared: ComparedText) -> None:
     """Remove a news item or a tweet from the sentiment average and from prompts, after it was first accepted."""
     tones = desk.texts.tones
-    own = (entry.observed_at, entry.key, entry.sentiment)
+    own = (compared.observed_at, compared.key, compared.sentiment)
     if found := next((each for each in tones if (each.observed_at, each.key, each.score) == own), None):
         tones.remove(found)
-    unquote(desk, entry.id)
+    unquote(desk, compared.id)
 
 
 def unquote(desk: Desk, text: str) -> None:
@@ -147,6 +160,7 @@ def tone(desk: Desk, instrument: str) -> tuple[int, float]:
     clock = desk.instruments[instrument].clock
     window = settings.window_min * NS_PER_MIN
     half = (settings.half_life_min or 0) * NS_PER_MIN
+
     weights = []
     scores = []
     for observed_at, key, score, source_weight in desk.texts.tones:
@@ -156,6 +170,7 @@ def tone(desk: Desk, instrument: str) -> tuple[int, float]:
                 weight *= half / (half + age)
             weights.append(weight)
             scores.append(weight * score)
+
     whole = fsum(weights)
     return len(weights), fsum(scores) / whole if whole else 0.0
 

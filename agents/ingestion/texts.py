@@ -48,10 +48,12 @@ def vet(desk: Desk, event: TweetPosted | NewsPublished) -> list[NewsVetted]:
         source = event.source
         headline = event.title
         text = f"{event.title}. {event.text}"
+
     recheck(desk)  # this text may cause a question
     decisions = [*_vet(desk, event, source, text, headline=headline)]
     if desk.has_voters and type(decisions[-1]) is not NewsDiscarded:
         text_window.keep_wording(desk, event, source, text if event.text else headline)
+
     vetted = [each for each in decisions if isinstance(each, NewsVetted)]
     for each in vetted:
         text_window.include(desk, each)
@@ -77,140 +79,167 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
     if unfit := _unfit_source(desk, event, source):
         yield desk.emit(NewsDiscarded, event.key, event.id, source=source, reason=unfit)
         return
-    found = examine(text, headline, is_article=isinstance(event, NewsPublished), compares=compares(desk))
+
+    examined = examine(text, headline, is_article=isinstance(event, NewsPublished), compares=compares(desk))
     is_stale = event.observed_at - event.occurred_at > desk.book.text.max_age_s * NS_PER_S
-    if is_stale or not found.has_words:
-        yield desk.emit(
-            NewsDiscarded, event.key, event.id, source=source, reason="stale" if found.has_words else "empty"
-        )
+    if is_stale or not examined.has_words:
+        reason = "stale" if examined.has_words else "empty"
+        yield desk.emit(NewsDiscarded, event.key, event.id, source=source, reason=reason)
         return
 
-    entry = _record(event, source, found)
-    screening = found.screening
+    compared = _as_compared(event, source, examined)
+    screening = examined.screening
     if screening.score >= FLAGGED_FROM:
         claim = ", ".join(screening.rules)
-        yield _flag(desk, entry, text, "injection", claim, score=screening.score)
+        yield _flag(desk, compared, text, "injection", claim, score=screening.score)
         return
-    if needs_source := desk.book.text.corroborate_min and entry.claims:
-        entry.doubts = found.doubts
-    released = _claiming_the_same(desk, entry, desk.texts.waiting.values())
-    move = price_check.doubted_move(desk, event, text) if found.mentions_move else None
-    if _is_again(desk, entry, found, released=bool(released)):
+
+    # A claim may need a second source, or be the one that waiting texts need. A claim about prices must match them.
+    needs_source = bool(desk.book.text.corroborate_min and compared.claims)
+    if needs_source:
+        compared.doubts = examined.doubts
+    confirmed = _claiming_the_same(desk, compared, desk.texts.waiting.values())
+    move = price_check.doubted_move(desk, event, text) if examined.mentions_move else None
+
+    if _is_duplicate(desk, compared, examined, confirms=bool(confirmed)):
         yield desk.emit(NewsDiscarded, event.key, event.id, source=source, reason="duplicate")
     elif move and price_check.is_priced(desk, move):
-        yield _flag(desk, entry, text, "no_price_move", move.words, move_pct=price_check.shown_pct(desk, move))
-    elif needs_source and not (released or _claiming_the_same(desk, entry, desk.texts.vetted)):
-        yield _flag(desk, entry, text, "uncorroborated", ", ".join(entry.claims))
+        yield _flag(desk, compared, text, "no_price_move", move.words, move_pct=price_check.shown_pct(desk, move))
+    elif needs_source and not (confirmed or _claiming_the_same(desk, compared, desk.texts.vetted)):
+        yield _flag(desk, compared, text, "uncorroborated", ", ".join(compared.claims))
     else:
-        for each in released:
+        for each in confirmed:
             del desk.texts.waiting[each.id]
-            yield _pass(desk, event, each, text=each.id)
+            yield _accept(desk, event, each, text=each.id)
+
+        # The prices up to the text's time have yet to come, so `recheck` looks at its claim again.
         if move and len(desk.texts.unpriced) < MAX_WAITING:
-            desk.texts.unpriced.append(UnpricedText(entry, cleaned(text)[:EXCERPT_CHARS], move))
+            desk.texts.unpriced.append(UnpricedText(compared, cleaned(text)[:EXCERPT_CHARS], move))
             desk.set_timer(desk.now + desk.bar_s * NS_PER_S)
-        yield _pass(desk, event, entry)
+        yield _accept(desk, event, compared)
 
 
 def _unfit_source(desk: Desk, event: Event, source: str) -> str:
     """Return why a text is discarded before its content is checked, or an empty string."""
-    if desk.derived(_sources) and source.casefold() not in desk.derived(_sources):
+    listed = desk.derived(_sources)
+    name = source.casefold()
+    if listed and name not in listed:
         return "disguised" if skeleton(source) in desk.derived(_skeletons) else "unknown_source"
-    if not source.isascii() and not desk.derived(_sources):
-        name = source.casefold()
-        if desk.texts.names.get(skeleton(source), name) != name:
+
+    # Without a list, a name is disguised if it only looks like that of a source whose text was vetted before.
+    if not listed and not source.isascii():
+        lookalike = desk.texts.names.get(skeleton(source), name)
+        if lookalike != name:
             return "disguised"
+
     if event.id in desk.texts.waiting:
         return "duplicate"  # from the other topic; a person who accepts that id means the first text
     return ""
 
 
-def _record(event: Event, source: str, found: Examined) -> ComparedText:
+def _as_compared(event: Event, source: str, examined: Examined) -> ComparedText:
     """Return what is kept of a text for comparing it with later ones."""
     return ComparedText(
         id=event.id,
         key=event.key,
         source=source,
         observed_at=event.observed_at,
-        sentiment=found.sentiment,
-        claims=found.claims,
-        sketch=found.sketch,
-        gist=found.gist,
+        sentiment=examined.sentiment,
+        claims=examined.claims,
+        sketch=examined.sketch,
+        gist=examined.gist,
         is_article=isinstance(event, NewsPublished),
         is_repost=isinstance(event, TweetPosted) and (event.is_retweet or event.text.startswith("RT @")),
-        fingerprint=found.fingerprint,
+        fingerprint=examined.fingerprint,
     )
 
 
 # Duplicates
 
 
-def _is_again(desk: Desk, entry: ComparedText, found: Examined, *, released: bool) -> bool:
-    """Return whether a text repeats a recent one. A second source may repeat a claim that waits for one."""
-    _forget(desk, entry.observed_at)
-    worded_before = _was_worded_before(desk, entry.fingerprint, entry.key, entry.observed_at)
-    if entry.is_article and not (entry.claims or (entry.gist and entry.gist.stances)):
+def _is_duplicate(desk: Desk, compared: ComparedText, examined: Examined, *, confirms: bool) -> bool:
+    """Return whether a text repeats a recent one, and remember its words.
+
+    A text that `confirms` a waiting claim as its second source may repeat that claim.
+    """
+    _forget(desk, compared.observed_at)
+    worded_before = _was_worded_before(desk, compared.fingerprint, compared.key, compared.observed_at)
+    has_claim_or_stance = compared.claims or (compared.gist and compared.gist.stances)
+    if compared.is_article and not has_claim_or_stance:
         # Remember it also without its numbers, which is how a post that repeats it is compared.
-        _was_worded_before(desk, found.fingerprint_of_words, entry.key, entry.observed_at)
-    if _is_copy(desk, entry, desk.texts.vetted):
+        _was_worded_before(desk, examined.fingerprint_of_words, compared.key, compared.observed_at)
+
+    if _is_copy(desk, compared, desk.texts.vetted):
         return True
-    if released:
+    if confirms:
         return False
-    waiting = [each for each in desk.texts.waiting.values() if _has_same_claims(each, entry)]
-    if not entry.is_repost:  # a waiting repost cannot be confirmed, so its original must wait too
-        known = *waiting, *desk.texts.vetted
-        same = [each.is_repost for each in known if each.fingerprint == entry.fingerprint]
-        worded_before &= not (same and all(same))
+
+    waiting = [each for each in desk.texts.waiting.values() if _has_same_claims(each, compared)]
+    if not compared.is_repost:  # a waiting repost cannot be confirmed, so its original must wait too
+        same_words = [each for each in (*waiting, *desk.texts.vetted) if each.fingerprint == compared.fingerprint]
+        if same_words and all(each.is_repost for each in same_words):
+            worded_before = False
         waiting = [each for each in waiting if not each.is_repost]
-    return worded_before or _is_copy(desk, entry, waiting) or _is_paraphrase(desk, entry)
+    return worded_before or _is_copy(desk, compared, waiting) or _is_paraphrase(desk, compared)
 
 
-def _is_paraphrase(desk: Desk, entry: ComparedText) -> bool:
+def _is_paraphrase(desk: Desk, compared: ComparedText) -> bool:
     """Return whether a vetted text from the last `window_min` already tells this story.
 
     It must come from a listed source or the same one. Otherwise anyone could silence news by posting a guess.
     """
-    oldest = entry.observed_at - desk.book.text.window_min * NS_PER_MIN
-    if entry.gist is None or not desk.book.text.meaning_pct:
+    if compared.gist is None or not desk.book.text.meaning_pct:
         return False
+
+    oldest = compared.observed_at - desk.book.text.window_min * NS_PER_MIN
     return any(
-        covers(each.gist, entry.gist, desk.book.text.meaning_pct)
+        covers(each.gist, compared.gist, desk.book.text.meaning_pct)
         for each in desk.texts.vetted
         if each.observed_at > oldest
         and each.gist
-        and each.key == entry.key
-        and all(kind in each.claims for kind in entry.claims)
-        and each.sentiment * entry.sentiment >= 0
-        and (each.source == entry.source or each.source.casefold() in desk.derived(_sources))
+        and each.key == compared.key
+        and all(kind in each.claims for kind in compared.claims)
+        and each.sentiment * compared.sentiment >= 0  # their tones are not opposite
+        and (each.source == compared.source or each.source.casefold() in desk.derived(_sources))
     )
 
 
-def _is_copy(desk: Desk, entry: ComparedText, others: list[ComparedText]) -> bool:
-    if not desk.book.text.similar_pct:
+def _is_copy(desk: Desk, compared: ComparedText, others: list[ComparedText]) -> bool:
+    """Return whether a text is worded much like one of `others` under the same key, or is contained in one."""
+    similar_pct = desk.book.text.similar_pct
+    if not similar_pct:
         return False
-    by_one_word = bool(desk.book.text.meaning_pct or entry.claims)  # a flood of mere mood must not pass with synonyms
-    gist = entry.gist
-    near = [
+
+    # However alike their wording, texts that differ in what they say are no copies.
+    gist = compared.gist
+    by_one_word = bool(desk.book.text.meaning_pct or compared.claims)  # a flood of mood must not pass with synonyms
+    by_numbers = compared.is_article
+    sketches = [
         each.sketch
         for each in others
-        if each.key == entry.key
-        and not (gist and each.gist and differ(gist, each.gist, by_one_word=by_one_word, by_numbers=entry.is_article))
+        if each.key == compared.key
+        and not (gist and each.gist and differ(gist, each.gist, by_one_word=by_one_word, by_numbers=by_numbers))
     ]
-    return any(similar(entry.sketch, near, desk.book.text.similar_pct)) or any(
-        contained(entry.sketch, near, max(CONTAINED_PCT, desk.book.text.similar_pct))
-    )
+
+    if any(similar(compared.sketch, sketches, similar_pct)):
+        return True
+    return any(contained(compared.sketch, sketches, max(CONTAINED_PCT, similar_pct)))
 
 
 def _forget(desk: Desk, now: int) -> None:
     """Forget texts that are too old to count. A claim that found no second source in time may be made again."""
     oldest = now - desk.book.text.dedupe_hours * 3600 * NS_PER_S
     vetted = desk.texts.vetted
-    waiting = desk.texts.waiting
     while vetted and (len(vetted) > MAX_COMPARED or vetted[0].observed_at < oldest):
         del vetted[0]
-    for text in [text for text, entry in waiting.items() if entry.expires_at < now]:
-        if (entry := waiting.pop(text)).reason == "uncorroborated":
-            for suffix in ("", *(f"/{instrument}" for instrument in text_window.concerned(desk, entry.key))):
-                desk.texts.seen.pop(entry.fingerprint + suffix, None)
+
+    waiting = desk.texts.waiting
+    for text_id in [text_id for text_id, each in waiting.items() if each.expires_at < now]:
+        expired = waiting.pop(text_id)
+        if expired.reason == "uncorroborated":
+            desk.texts.seen.pop(expired.fingerprint, None)
+            for instrument in text_window.concerned(desk, expired.key):
+                desk.texts.seen.pop(f"{expired.fingerprint}/{instrument}", None)
 
 
 def _was_worded_before(desk: Desk, fingerprint: str, key: str, now: int) -> bool:
@@ -219,12 +248,16 @@ def _was_worded_before(desk: Desk, fingerprint: str, key: str, now: int) -> bool
     oldest = now - desk.book.text.dedupe_hours * 3600 * NS_PER_S
     while seen and (len(seen) >= MAX_REMEMBERED or next(iter(seen.values())) < oldest):
         del seen[next(iter(seen))]
+
     concerned = text_window.concerned(desk, key)
     if fingerprint in seen or all(f"{fingerprint}/{instrument}" in seen for instrument in concerned):
         return True
+
+    # A text about all instruments is remembered once, and any other once for each of its instruments.
     is_for_all = len(concerned) == len(desk.instrument_ids)
-    for entry in [fingerprint] if is_for_all else [f"{fingerprint}/{instrument}" for instrument in concerned]:
-        seen.setdefault(entry, now)
+    seen_keys = [fingerprint] if is_for_all else [f"{fingerprint}/{instrument}" for instrument in concerned]
+    for seen_key in seen_keys:
+        seen.setdefault(seen_key, now)
     return False
 
 
@@ -236,16 +269,21 @@ def recheck(desk: Desk) -> None:
     texts = desk.texts
     if not texts.unpriced:
         return
+
     unpriced = texts.unpriced
     texts.unpriced = []
     for each in unpriced:
-        entry, excerpt, move = each
-        if move.instrument not in desk.instruments or (shown := price_check.shown_pct(desk, move)) >= move.needed_pct:
+        compared, excerpt, move = each
+        if move.instrument not in desk.instruments:
             continue
+        shown_pct = price_check.shown_pct(desk, move)
+        if shown_pct >= move.needed_pct:  # the claim was true
+            continue
+
         if price_check.is_priced(desk, move):
-            texts.vetted = [other for other in texts.vetted if other.id != entry.id]
-            text_window.exclude(desk, entry)
-            _flag(desk, entry, excerpt, "no_price_move", move.words, move_pct=shown, was_vetted=True)
+            texts.vetted = [other for other in texts.vetted if other.id != compared.id]
+            text_window.exclude(desk, compared)
+            _flag(desk, compared, excerpt, "no_price_move", move.words, move_pct=shown_pct, was_vetted=True)
         else:
             texts.unpriced.append(each)
 
@@ -255,51 +293,59 @@ def _has_same_claims(known: ComparedText, new: ComparedText) -> bool:
     return known.reason != "injection" and (known.claims, known.doubts) == (new.claims, new.doubts)
 
 
-def _claiming_the_same(desk: Desk, entry: ComparedText, others: Iterable[ComparedText]) -> list[ComparedText]:
+def _claiming_the_same(desk: Desk, compared: ComparedText, others: Iterable[ComparedText]) -> list[ComparedText]:
     """Return the recent texts that make the same claim and come from other sources that the book lists."""
-    gist = entry.gist
-    is_listed = entry.source.casefold() in desk.derived(_sources)
-    if not (desk.book.text.corroborate_min and entry.claims and gist and is_listed) or entry.is_repost:
+    gist = compared.gist
+    may_confirm = compared.source.casefold() in desk.derived(_sources) and not compared.is_repost
+    if not (desk.book.text.corroborate_min and compared.claims and gist and may_confirm):
         return []
-    oldest = entry.observed_at - desk.book.text.corroborate_min * NS_PER_MIN
+
+    oldest = compared.observed_at - desk.book.text.corroborate_min * NS_PER_MIN
     near = [
         each
         for each in others
         if each.observed_at >= oldest
-        and each.key == entry.key
-        and each.source.casefold() != entry.source.casefold()
+        and each.key == compared.key
+        and each.source.casefold() != compared.source.casefold()
         and each.source.casefold() in desk.derived(_sources)
         and not each.is_repost
-        and _has_same_claims(each, entry)
+        and _has_same_claims(each, compared)
     ]
+
     # Both texts will be vetted, so neither may add anything.
     near = [each for each in near if each.gist and backs(each.gist, gist) and backs(gist, each.gist)]
+
     if desk.book.text.meaning_pct:
         return [each for each in near if each.gist and covers(each.gist, gist, desk.book.text.meaning_pct)]
-    alike = similar(entry.sketch, [each.sketch for each in near], CLAIM_SIMILAR_PCT)
+    alike = similar(compared.sketch, [each.sketch for each in near], CLAIM_SIMILAR_PCT)
     return [each for each, is_alike in zip(near, alike, strict=True) if is_alike]
 
 
 # Answers
 
 
-def _pass(desk: Desk, cause: Event, entry: ComparedText, text: str = "") -> NewsVetted:
+def _accept(desk: Desk, cause: Event, compared: ComparedText, text: str = "") -> NewsVetted:
     """Vet a text, and remember it for comparison."""
     if compares(desk):
-        entry.reason = ""
-        entry.expires_at = 0
-        desk.texts.vetted.append(entry)
+        compared.reason = ""
+        compared.expires_at = 0
+        desk.texts.vetted.append(compared)
+
+    # Without a list of sources, their names are remembered, so that a later lookalike is found out.
     if not desk.derived(_sources):
         names = desk.texts.names
         while len(names) >= MAX_REMEMBERED:
             del names[next(iter(names))]
-        names.setdefault(skeleton(entry.source), entry.source.casefold())
-    return desk.emit(NewsVetted, entry.key, cause.id, source=entry.source, sentiment=entry.sentiment, text=text)
+        names.setdefault(skeleton(compared.source), compared.source.casefold())
+
+    return desk.emit(
+        NewsVetted, compared.key, cause.id, source=compared.source, sentiment=compared.sentiment, text=text
+    )
 
 
 def _flag(
     desk: Desk,
-    entry: ComparedText,
+    compared: ComparedText,
     text: str,
     reason: str,
     claim: str,
@@ -314,27 +360,30 @@ def _flag(
     """
     settings = desk.book.text
     second_source_min = (settings.corroborate_min or 0) if reason == "uncorroborated" else 0
-    patience = max(settings.review_wait_min, second_source_min) * NS_PER_MIN
-    if patience:
+    wait_ns = max(settings.review_wait_min, second_source_min) * NS_PER_MIN
+
+    if wait_ns:
         alike = [each for each in desk.texts.waiting.values() if each.reason == reason]
-        if reason == "injection" and _is_copy(desk, entry, alike):
-            return desk.emit(NewsDiscarded, entry.key, entry.id, source=entry.source, reason="duplicate")
-        entry.expires_at = (desk.now if was_vetted else entry.observed_at) + patience
-        entry.reason = reason
-        desk.texts.waiting[entry.id] = entry
+        if reason == "injection" and _is_copy(desk, compared, alike):
+            return desk.emit(NewsDiscarded, compared.key, compared.id, source=compared.source, reason="duplicate")
+
+        compared.expires_at = (desk.now if was_vetted else compared.observed_at) + wait_ns
+        compared.reason = reason
+        desk.texts.waiting[compared.id] = compared
         while len(desk.texts.waiting) > MAX_WAITING:
             del desk.texts.waiting[next(iter(desk.texts.waiting))]
+
     return desk.emit(
         NewsFlagged,
-        entry.key,
-        entry.id,
-        source=entry.source,
+        compared.key,
+        compared.id,
+        source=compared.source,
         reason=reason,
         claim=claim[:200],
         move_pct=move_pct,
         score=score,
-        excerpt=cleaned(text)[:EXCERPT_CHARS] if patience else "",
-        expires_at=entry.expires_at,
+        excerpt=cleaned(text)[:EXCERPT_CHARS] if wait_ns else "",
+        expires_at=compared.expires_at,
         was_vetted=was_vetted,
     )
 
@@ -345,13 +394,13 @@ def review(desk: Desk, event: TextAccepted | TextRejected) -> list[NewsVetted]:
     Return its `NewsVetted` event if it is accepted.
     """
     _forget(desk, event.observed_at)
-    entry = desk.texts.waiting.pop(event.text, None)
-    if entry is None:
+    compared = desk.texts.waiting.pop(event.text, None)
+    if compared is None:
         desk.refuse(f"text {event.text} does not wait for a person: it was decided, came too late, or is unknown")
     elif isinstance(event, TextAccepted):
-        vetted = _pass(desk, event, entry, text=entry.id)
+        vetted = _accept(desk, event, compared, text=compared.id)
         text_window.include(desk, vetted)
         return [vetted]
     else:
-        desk.emit(NewsDiscarded, entry.key, event.id, source=entry.source, reason="rejected", text=entry.id)
+        desk.emit(NewsDiscarded, compared.key, event.id, source=compared.source, reason="rejected", text=compared.id)
     return []

@@ -33,7 +33,8 @@ class TradeHistory:
         """Keep at most `most` trades in `stored`. Its arrays become views of buffers with room to grow."""
         self.stored = stored
         self._most = most
-        self._facts = stored.facts = stored.facts.view(FACTS)[-most:]  # a snapshot omits the names of the fields
+        stored.facts = stored.facts.view(FACTS)[-most:]  # a snapshot omits the names of the fields
+        self._facts = stored.facts
         self._columns = stored.vectors[-most:].T.copy()
         stored.vectors = self._columns.T
         self._end = len(self)
@@ -42,20 +43,27 @@ class TradeHistory:
     def add(self, trade: TradeClosed) -> None:
         """Append a trade, and drop the oldest if there are too many."""
         stored = self.stored
-        s = trade.situation
+        situation = trade.situation
+
+        # Full buffers are replaced by ones of twice the length of what is kept.
         if self._end == len(self._facts):
             self._end = len(self)
             self._facts = np.concatenate([stored.facts, np.zeros(self._end + 1, FACTS)])
             self._columns = np.zeros((DIMENSIONS, len(self._facts)), np.int8)
             self._columns[:, : self._end] = stored.vectors.T
-        labels = trade.instrument, trade.side, s.regime, s.models, s.patterns
+
+        # Each combination of labels is stored once, and a trade has only its index.
+        labels = trade.instrument, trade.side, situation.regime, situation.models, situation.patterns
         index = self._index_of.setdefault(labels, len(stored.labels))
         if index == len(stored.labels):
             stored.labels.append(labels)
-        facts = trade.opened_at, trade.observed_at, float(trade.pnl), trade.return_pct, index, s.hour, s.weekday
+
+        pnl = float(trade.pnl)
+        facts = trade.opened_at, trade.observed_at, pnl, trade.return_pct, index, situation.hour, situation.weekday
         self._facts[self._end] = facts
-        self._columns[:, self._end] = np.frombuffer(s.vector, np.int8)
+        self._columns[:, self._end] = np.frombuffer(situation.vector, np.int8)
         self._end += 1
+
         kept = slice(max(0, self._end - self._most), self._end)
         stored.count = stored.count + 1
         stored.facts = self._facts[kept]

@@ -39,8 +39,10 @@ def adapt(desk: Desk, before: Book) -> None:
     if not desk.book.lessons.learn or before.lessons.every_hours != desk.book.lessons.every_hours:
         desk.memory.lessons.review_at = NEVER
         _reset_due(desk)
-    for key in () if desk.book.lessons.learn else list(desk.memory.lessons.lessons):
-        _end(desk, key, "turned off")
+
+    if not desk.book.lessons.learn:
+        for key in list(desk.memory.lessons.lessons):
+            _end(desk, key, "turned off")
 
 
 def cases(desk: Desk) -> list[TradeCase]:
@@ -85,6 +87,7 @@ def review_now(desk: Desk) -> None:
 
 
 def _review(desk: Desk) -> None:
+    """Count the recent closed trades, and search them for losing patterns if there are enough, and enough new ones."""
     returns = history_of(desk).stored.facts["return_pct"][-desk.book.lessons.window_trades :]
     missing = max(desk.memory.lessons.missing, desk.book.lessons.fewest_trades - len(returns))
     losses = len(returns[returns <= 0.0])
@@ -95,14 +98,19 @@ def _review(desk: Desk) -> None:
 
 
 def _search(desk: Desk, trades: list[TradeCase]) -> None:
+    """Search closed trades for losing patterns, and propose a lesson against each that passes the test."""
     state = desk.memory.lessons
     state.missing = len(trades) * NEW_TRADES_PCT // 100
+
+    # What is already avoided, proposed or dismissed is not proposed again.
     state.dismissed = [(until, conditions) for until, conditions in state.dismissed if until > desk.now]
     known = [*desk.book.lessons.avoid, *(conditions for _, conditions in state.dismissed)]
     known += [lesson.proposal.conditions for lesson in state.lessons.values()]
+
     tried, findings = search(trades, desk.book.lessons, known)
     passed = [finding for finding in findings if not finding.objection]
     desk.emit(LossesSearched, desk.book.name, desk.cause, tried=tried, tested=len(findings), passed=len(passed))
+
     for conditions, samples, p_value, _ in passed:
         proposal = desk.emit(
             LessonProposed,
@@ -116,6 +124,7 @@ def _search(desk: Desk, trades: list[TradeCase]) -> None:
         state.lessons[proposal.id] = Lesson(proposal)
         if desk.book.lessons.trust:
             _apply(desk, proposal.id)
+
         fate = "is in force" if desk.book.lessons.trust else "waits for approval"
         text = f"a lesson against {name_of(conditions)} {fate}; see `quorum control pending {desk.book.name}`"
         desk.alert("info", text)

@@ -65,9 +65,9 @@ def with_similar_trades(desk: Desk, instrument: InstrumentState, price: PricePar
 def is_unfamiliar(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument has no position, and too few similar past trades for an entry to be allowed."""
     rag = desk.book.rag or RagSettings()
-    if _is_gathering(desk, rag) or any(
-        each.held_or_ordered(1) or each.held_or_ordered(-1) for each in instrument.listings
-    ):
+    if _is_gathering(desk, rag):
+        return False
+    if any(each.held_or_ordered(1) or each.held_or_ordered(-1) for each in instrument.listings):
         return False
     return all(len(similar_trades(desk, instrument, side)) < rag.min_similar_trades for side in (1, -1))
 
@@ -87,6 +87,8 @@ def check_entry(desk: Desk, instrument: InstrumentState, side: int, passed: list
     if rag := desk.book.rag:
         neighbours = similar(history_of(desk), situation.vector, desk.now, rag)
         rate = win_rate(neighbours, rag)
+
+        # A book without enough trades could never gather them if it refused every unfamiliar entry.
         if not _is_gathering(desk, rag):
             limit = "rag.min_similar_trades"
             least = str(rag.min_similar_trades)
@@ -94,16 +96,19 @@ def check_entry(desk: Desk, instrument: InstrumentState, side: int, passed: list
             if rate is None:
                 return Denial("too few similar trades", limit, least, count)
             passed.append(Checked(limit=limit, limit_value=least, value=count))
+
         if rate is not None:
             limit = "rag.min_weighted_win_rate"
             least = str(rag.min_weighted_win_rate)
             if rate < rag.min_weighted_win_rate:
                 return Denial("similar trades lost", limit, least, str(rate))
             passed.append(Checked(limit=limit, limit_value=least, value=str(rate)))
+
     return _losing_pattern(desk, situation, side) if desk.book.lessons.is_on else None
 
 
 def _situation_when_proposed(desk: Desk, instrument: InstrumentState, side: int) -> Situation:
+    """Return the situation in which an entry was put to a person for confirmation, or else the present one."""
     for asked in instrument.pending.confirmations:
         if asked.leg.side == side and (opening := desk.memory.pending.get(asked.proposal)):
             return opening.situation
@@ -111,9 +116,14 @@ def _situation_when_proposed(desk: Desk, instrument: InstrumentState, side: int)
 
 
 def _losing_pattern(desk: Desk, situation: Situation, side: int) -> Denial | None:
+    """Return a denial if an entry matches `lessons.avoid`, or a learned lesson that is in force."""
     present = conditions_of("long" if side > 0 else "short", situation)
     lessons = [("lessons.avoid", conditions) for conditions in desk.book.lessons.avoid]
     for key, lesson in desk.memory.lessons.lessons.items():
         if lesson.status == "in force":
             lessons.append((f"lesson {key}", lesson.proposal.conditions))
-    return next((Denial("losing pattern", name, value=name_of(x)) for name, x in lessons if matches(x, present)), None)
+
+    for name, conditions in lessons:
+        if matches(conditions, present):
+            return Denial("losing pattern", name, value=name_of(conditions))
+    return None

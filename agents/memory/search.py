@@ -66,9 +66,12 @@ def search(
     """
     if len(cases) < settings.fewest_trades:
         return 0, []
+
+    # The first two thirds pick the candidates. Only trades that opened after those had closed can test them.
     split = len(cases) * 2 // 3
     later = [case for case in cases[split:] if case.opened_at >= cases[split - 1].closed_at]
     tried, candidates = _candidates(without(cases[:split], known), settings.min_trades)
+
     findings = []
     taken = list(known)
     for conditions, found in candidates:
@@ -77,6 +80,8 @@ def search(
         if not period.supports(group, settings.min_trades):
             findings.append(LosingPattern(conditions, (found,), 1.0, "too few later trades can test it"))
             continue
+
+        # Each candidate is another chance of a false finding, so the p-value is multiplied by their number.
         tested = period.sample(group)
         p_value = min(1.0, len(candidates) * normal_tail(period.score(group)))
         if tested.mean_pct >= 0.0:
@@ -110,12 +115,15 @@ def _candidates(cases: list[TradeCase], min_trades: int) -> tuple[int, list[tupl
         period = _Period(cases)
         groups = {key: group for key, group in groups_of(cases).items() if period.supports(group, min_trades)}
         tried = max(tried, len(groups))
+
+        # A group must lose money, and also do worse than the average trade.
         losing = [key for key, group in groups.items() if _total(group) < min(0.0, period.mean * len(group))]
         gaps = {key: period.gap(groups[key]) - PAIR_HANDICAP * (len(key) - 1) for key in losing}
         ranked = sorted((key for key in losing if gaps[key] >= MIN_SCORE), key=gaps.__getitem__, reverse=True)
         worst = next((key for key in ranked if period.score(groups[key]) >= MIN_SCORE), None)
         if worst is None:
             break
+
         picked.append((worst, period.sample(groups[worst])))
         cases = without(cases, [worst])
     return tried, picked
@@ -187,6 +195,6 @@ def normal_tail(score: float) -> float:
     base = 0.0
     for coefficient in _TAIL:
         base = base * abs(score) + coefficient
-    for _ in range(4):
+    for _ in range(4):  # to the power of 16
         base *= base
     return 0.5 / base if score >= 0.0 else 1.0 - 0.5 / base

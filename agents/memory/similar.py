@@ -23,6 +23,7 @@ def similar(closed: TradeHistory, vector: bytes, now: int, rag: RagSettings) -> 
     since = now - int(rag.max_age_days * NS_PER_DAY)
     reach = UNRELATED * (1.0 - rag.min_similarity)
     half = rag.half_life_days * NS_PER_DAY
+
     neighbours = []
     for trade, squared in closed.near(vector, since, rag.max_similar_trades, int(reach * reach)):
         similarity = 1.0 - sqrt(squared) / UNRELATED

@@ -29,6 +29,7 @@ def vector_of(side: int, market: MarketState, regime: str, tone: tuple[int, floa
     """
     price = market.price
     atr = market.atr
+    text_count, sentiment = tone
     values = (
         LIMIT * side,  # so far apart that a long is never similar to a short
         16 * _ratio(market.ema_fast - market.ema_slow, atr),
@@ -40,8 +41,8 @@ def vector_of(side: int, market: MarketState, regime: str, tone: tuple[int, floa
         60 * _ratio(price - market.peak, market.peak),
         32 * (regime == "trending"),
         32 * (regime == "turbulent"),
-        8 * _octaves(1 + tone[0]),
-        48 * tone[1],
+        8 * _octaves(1 + text_count),
+        48 * sentiment,
         *_meaning(texts),
     )
     return np.array([round(max(-LIMIT, min(LIMIT, value))) for value in values], np.int8).tobytes()

@@ -50,20 +50,29 @@ def note_fill(desk: Desk, instrument: InstrumentState, order: str) -> None:
 
     A late fill of the same entry order does not start a second record.
     """
-    if not ((lot := instrument.orders.lots.get(order)) and lot.held):
+    lot = instrument.orders.lots.get(order)
+    if not (lot and lot.held):
         return
+
+    # Only an entry that makes up the whole position begins a trade.
     approved = desk.memory.pending.pop(lot.approval, None)
-    if opening := desk.memory.open.get(instrument.name) or (
-        approved if lot.held == instrument.held(lot.side) else None
-    ):
-        desk.memory.open[instrument.name], opening.opened_at = opening, opening.opened_at or desk.now
-        opening.notional = max(opening.notional, abs(converted(instrument.position.cost, desk.rate(instrument))))
+    opening = desk.memory.open.get(instrument.name)
+    if not opening and lot.held == instrument.held(lot.side):
+        opening = approved
+    if not opening:
+        return
+
+    desk.memory.open[instrument.name] = opening
+    opening.opened_at = opening.opened_at or desk.now
+    cost = abs(converted(instrument.position.cost, desk.rate(instrument)))
+    opening.notional = max(opening.notional, cost)
 
 
 def close(desk: Desk, instrument: InstrumentState, side: int, pnl: Decimal) -> None:
     """Add a finished round trip and its result to the memory of past trades."""
     if (opening := desk.memory.open.pop(instrument.name, None)) is None:
         return
+
     trade = desk.emit(
         TradeClosed,
         instrument.name,
@@ -78,6 +87,7 @@ def close(desk: Desk, instrument: InstrumentState, side: int, pnl: Decimal) -> N
         situation=opening.situation,
     )
     history_of(desk).add(trade)
+
     totals = desk.memory.totals
     if pnl > ZERO:
         totals.wins = totals.wins + 1

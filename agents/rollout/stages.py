@@ -68,10 +68,15 @@ def adapt(desk: Desk, before: Book) -> Iterator[ModelStageChanged]:
     book = desk.book
     trials = trials_of(desk)
     known = [each.model for each in before.rollout.candidates]
+
     for name, trial in list(trials.items()):
+        # A round cannot be scored once one of its instruments has left the book.
         trial.rounds = [
-            x for x in trial.rounds if all(one.instrument in desk.instruments for one in x.questions.values())
+            asked
+            for asked in trial.rounds
+            if all(question.instrument in desk.instruments for question in asked.questions.values())
         ]
+
         if name not in desk.derived(_replaces):
             yield move(desk, name, "removed", "it is no longer among rollout.candidates")
             del trials[name]
@@ -81,8 +86,11 @@ def adapt(desk: Desk, before: Book) -> Iterator[ModelStageChanged]:
             trials[name] = Trial(version=version_of(book, name))
             reason = "the model, the model that it replaces, its prompt or the horizon has changed"
             yield move(desk, name, "shadow", reason)
-        elif _steering(before, rival := incumbent_of(desk, name)) != _steering(book, rival):
-            trial.rival = ""
+        else:
+            incumbent = incumbent_of(desk, name)
+            if _steering(before, incumbent) != _steering(book, incumbent):
+                trial.rival = ""  # `_follow_incumbents` then starts the comparison again
+
     _follow_incumbents(desk)
     reset_due(desk)
 
@@ -101,11 +109,13 @@ def _follow_incumbents(desk: Desk) -> None:
     for name in desk.derived(_replaces):
         trial = desk.rollout.trials[name]
         incumbent = incumbent_of(desk, name)
-        if trial.rival != (rival := f"{incumbent} {version_of(desk.book, incumbent)}"):
+        rival = f"{incumbent} {version_of(desk.book, incumbent)}"
+        if trial.rival != rival:
             trial.rival = rival
             trial.in_stage = 0.0
             trial.is_announced = False
-            trial.record.lead = trial.record.lag = 0.0
+            trial.record.lead = 0.0
+            trial.record.lag = 0.0
 
 
 def objection_to(desk: Desk, model: str) -> str:
@@ -128,20 +138,22 @@ def follow_request(desk: Desk, event: PromotionRequested | DemotionRequested) ->
     record.
     """
     trial = trials_of(desk).get(event.model)
-    verb = "promoted" if type(event) is PromotionRequested else "demoted"
+    is_promotion = type(event) is PromotionRequested
     if trial is None:
-        reason = "it is not among rollout.candidates"
-    elif verb == "promoted":
-        reason = objection_to(desk, event.model)
+        refusal = "it is not among rollout.candidates"
+    elif is_promotion:
+        refusal = objection_to(desk, event.model)
     else:
-        reason = "" if trial.stage in VOTING else "it has no vote"
-    if trial is None or reason:
-        desk.refuse(f"{event.model} cannot be {verb}: {reason}")
-    else:
-        yield move(
-            desk, event.model, NEXT[trial.stage] if verb == "promoted" else "shadow", event.reason, event.operator
-        )
-        trial.is_held_back = verb == "demoted"
+        refusal = "" if trial.stage in VOTING else "it has no vote"
+
+    if trial is None or refusal:
+        verb = "promoted" if is_promotion else "demoted"
+        desk.refuse(f"{event.model} cannot be {verb}: {refusal}")
+        return
+
+    stage: Stage = NEXT[trial.stage] if is_promotion else "shadow"
+    yield move(desk, event.model, stage, event.reason, event.operator)
+    trial.is_held_back = not is_promotion
 
 
 def move(desk: Desk, name: str, stage: Stage, reason: str, operator: str = "") -> ModelStageChanged:
@@ -152,6 +164,7 @@ def move(desk: Desk, name: str, stage: Stage, reason: str, operator: str = "") -
     trial.is_announced = False
     trial.is_held_back = False
     _follow_incumbents(desk)
+
     fields = {"model": name, "version": trial.version, "performance": trial.record.performance(), "stage": stage}
     return desk.emit(ModelStageChanged, desk.book.name, desk.cause, **fields, reason=reason, operator=operator)
 
@@ -164,16 +177,21 @@ def panel_of(desk: Desk, question: str) -> Panel:
     book = desk.book
     trials = trials_of(desk)
     replaces = desk.derived(_replaces)
+
+    # If several candidates for one vote may vote on this question, the last in the list does.
     holders = {
         replaced: name for name, replaced in replaces.items() if _votes_on(book, name, trials[name].stage, question)
     }
     voters = tuple([holders.get(replaced, replaced) for replaced in book.analysts.models])
+
     asked = [name for name in book.analysts.models if name != book.analysts.screen]
     asked += [name for name in replaces if trials[name].stage != "stopped"]
-    return Panel(voters, tuple(asked), tuple([name for name in (*replaces, *replaces.values()) if name not in voters]))
+    shadows = [name for name in (*replaces, *replaces.values()) if name not in voters]
+    return Panel(voters, tuple(asked), tuple(shadows))
 
 
 def _votes_on(book: Book, model: str, stage: Stage, question: str) -> bool:
+    """Return whether a candidate votes on a question. A hash picks its share, so that a replay picks the same."""
     if stage != "share":
         return stage == "full"
     return int.from_bytes(sha256(f"{model}/{question}".encode()).digest()[:4]) % 100 < book.rollout.share_pct

@@ -28,6 +28,7 @@ from quorum.market.bars import Candle
 from quorum.market.frame import BAR, QUOTE, Frame
 from quorum.replay.exchange.matching import opening_ns
 from quorum.replay.exchange.overnight_costs import is_night_after
+from quorum.replay.exchange.state import ASK, BID, INTERVAL_NS
 from quorum.replay.ports import Exchange, Gateway, Pacer, Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -103,7 +104,10 @@ class Engine:
         """Searches the book's documents. An audit or a what-if replaces it."""
         self._pending: list[tuple[int, int, int, Event]] = []
         """A heap of inputs: time, rank, order of arrival (0 for the archive's next one), and event."""
-        self._pushed = self._ticked_at = 0
+        self._pushed = 0
+        """Number of answers received so far, which gives each its order of arrival."""
+        self._ticked_at = 0
+        """Time of the last clock event; 0 before the first."""
         self._inputs: Iterator[Event] = iter(())
         self._frames: Iterator[Frame] = iter(())
         self._ahead: list[Frame] = []
@@ -116,9 +120,12 @@ class Engine:
         """No row that is observed before this time has to wait for another event."""
         self._caught_up = -1
         """The value of `rows` when all events before the next row were last journaled."""
-        self._horizon = self._ends_at = NEVER
+        self._horizon = NEVER
+        """Time up to which a paced replay may run before it pauses."""
+        self._ends_at = NEVER
+        """Time at which the data ended; NEVER until then."""
         self._market_rank = MARKET_RANK
-        """That of the rows being replayed. A replay of a live session follows its journal's order."""
+        """Rank of the rows being replayed. A replay of a live session follows its journal's order."""
 
     @property
     def seq(self) -> int:
@@ -141,6 +148,7 @@ class Engine:
         self._inputs = iter(inputs)
         if not self.inputs_pulled:
             self._pull()
+
         self._frames = iter(frames)
         for frame in iter(self._next_frame, None):
             self.desk.series = frame.series
@@ -158,10 +166,14 @@ class Engine:
 
     def _start(self, first: int) -> None:
         """Journal the first clock event, so that the desk knows the time before anything else happens."""
-        if not self._ticked_at:
-            first = min(first, self._pending[0][0]) if self._pending else first
-            self._horizon = NEVER if self.pacer is None else first
-            self._tick(first)
+        if self._ticked_at:
+            return
+
+        if self._pending:
+            pending_at, _, _, _ = self._pending[0]
+            first = min(first, pending_at)
+        self._horizon = NEVER if self.pacer is None else first
+        self._tick(first)
 
     def _run_frame(self, frame: Frame) -> None:
         """Replay a frame in batches, each of which ends with a whole moment."""
@@ -173,17 +185,21 @@ class Engine:
 
     def _run_batch(self, frame: Frame, lo: int, hi: int) -> int:
         """Take turns between the quiet path and the rows that it leaves. Return the next row, `hi` or later."""
-        host = self.strategy
         bars = None
-        if type(host) is CodeHost and are_regular_bars(self.desk, frame.cut(lo, hi)):
+        if type(self.strategy) is CodeHost and are_regular_bars(self.desk, frame.cut(lo, hi)):
             bars = RegularBars(self.desk, frame, lo, hi)
 
-        count = 1
+        rows_between_skips = 1
         while lo < hi and not self.stop:
-            reached = self._skip_bars(frame, bars, lo, hi) if bars else self._skip_ticks(frame, lo)
-            if not bars:  # a search for quiet ticks takes time, so the less it finds, the less often it is tried
-                count = 2 if reached - lo >= FEWEST_SKIPPED else min(2 * count, ROWS_AT_ONCE)
-            lo = max(reached, min(reached + count, hi))
+            if bars:
+                reached = self._skip_bars(frame, bars, lo, hi)
+            else:
+                # A search for quiet ticks takes time, so the less it finds, the less often it is tried.
+                reached = self._skip_ticks(frame, lo)
+                has_paid_off = reached - lo >= FEWEST_SKIPPED
+                rows_between_skips = 2 if has_paid_off else min(2 * rows_between_skips, ROWS_AT_ONCE)
+
+            lo = max(reached, min(reached + rows_between_skips, hi))
             self._run_rows(frame, reached, lo)
         return lo
 
@@ -194,6 +210,8 @@ class Engine:
         hi = horizon(self.desk, frame, lo, self._due)
         if hi < lo + FEWEST_SKIPPED:
             return lo
+
+        # First the exchange and then the desk end the span at the first tick that they need to see.
         hi = self.exchange.next_touch(frame, lo, hi)
         if hi > lo:
             hi = skip_ticks(self.desk, frame, lo, hi)
@@ -226,6 +244,7 @@ class Engine:
             if waiting:
                 self._closed += closed_of(desk, waiting)
 
+            # The exchange gets the bars that were taken, except those that it has seen ahead of the desk.
             count = bars.next_row - lo
             if not count:
                 break
@@ -241,6 +260,7 @@ class Engine:
         if self._caught_up == self.rows:
             return
         self._caught_up = self.rows
+
         now = frame.observed_at.item(row)
         is_new_bar = now > self.desk.now and frame.kind.item(row) == BAR and frame.occurred_at.item(row) == now
         if is_new_bar and self._may_need_open():
@@ -252,34 +272,45 @@ class Engine:
         desk = self.desk
         exchange = self.exchange
         limits = exchange.watch.limits
+        unseen = lo  # the exchange gets the rows from here on in bulk, when it next has to be up to date
         for i, row in enumerate(frame.rows(lo, hi), lo):
-            kind, k, _, occurred_at, observed_at, values, _ = row
+            kind, index, _, occurred_at, observed_at, values, _ = row
+
+            # The strategy's answer to the last moment comes first, and so do the other events that are due.
             if self._closed and observed_at > desk.now:
                 self._answer(desk.now)
             if observed_at >= self._due or observed_at > desk.due:
-                exchange.absorb(frame, lo, i)
-                lo = i
+                exchange.absorb(frame, unseen, i)
+                unseen = i
                 self._catch_up(frame, i)
             if self.stop:
                 hi = i
                 break
-            ticks_at, bars_at, below, above = limits[k]
-            low, high = (values[2], values[1]) if kind == BAR else (values[0], values[kind == QUOTE])
-            is_due = occurred_at > bars_at if kind == BAR else occurred_at >= ticks_at
-            if self._rows_ahead:
+
+            # Only a row that reaches a time or a price that the exchange watches has to be matched.
+            ticks_at, bars_at, below, above = limits[index]
+            if kind == BAR:
+                _, high, low, _, _, _ = values
+                is_due = occurred_at > bars_at
+            else:
+                low = values[BID]  # or a trade's price, which has the same column
+                high = values[ASK] if kind == QUOTE else low
+                is_due = occurred_at >= ticks_at
+            if self._rows_ahead:  # it was matched together with an earlier row of its moment
                 self._rows_ahead -= 1
-                lo = i + 1
+                unseen = i + 1
             elif is_due or low <= below or high >= above:
-                exchange.absorb(frame, lo, i)
-                lo = i + 1
+                exchange.absorb(frame, unseen, i)
+                unseen = i + 1
                 self._match(frame, i, observed_at)
+
             self.rows += 1
             try:
                 for bar in on_market_data(desk, row):
-                    self._closed.append((desk.listed[k], bar))
+                    self._closed.append((desk.listed[index], bar))
             except Exception as error:
                 raise stopped(frame.event(i, desk.book.name, desk.seq), error) from error
-        exchange.absorb(frame, lo, hi)
+        exchange.absorb(frame, unseen, hi)
 
     def _match(self, frame: Frame, row: int, now: int) -> None:
         """Let the exchange match a row that is observed at `now`, and journal the reports that come before it."""
@@ -296,6 +327,7 @@ class Engine:
             self._apply_pending()
 
     def _may_need_open(self) -> bool:
+        """Return whether the desk may have something to do after the fills at the open of the next bars."""
         desk = self.desk
         if self._awaits_own_exit():
             return self._sees_opens
@@ -318,12 +350,16 @@ class Engine:
         the next.
         """
         desk = self.desk
-        _, k, start, end, _, values, _ = frame.row(lo)
-        calendar = desk.listed[k].calendar
-        opens_at, closes_at = calendar.span_of_bar(start, end, int(values[5])) if calendar else (start, end)
-        if (until := opens_at + opening_ns(opens_at, closes_at) // 2) <= opens_at:
+        _, index, start, end, _, values, _ = frame.row(lo)
+        calendar = desk.listed[index].calendar
+        opens_at, closes_at = calendar.span_of_bar(start, end, int(values[INTERVAL_NS])) if calendar else (start, end)
+
+        # Time advances only halfway through the span in which a new order still gets the opening price.
+        until = opens_at + opening_ns(opens_at, closes_at) // 2
+        if until <= opens_at:
             return
         self._run_until(until, PAUSE_RANK)
+
         if desk.scheduled or awaits_exits(desk) or self._awaits_own_exit():
             self._push(self.exchange.on_opens(self._rows_until(frame, lo, end), desk.now, until))
 
@@ -336,8 +372,10 @@ class Engine:
 
     def _frames_until(self, frame: Frame, at: int) -> list[Frame]:
         """Return the frames after the present one that may have rows which are observed by some time."""
-        while (frame, *self._ahead)[-1].observed_at[-1] <= at and (later := next(self._frames, None)):
+        last = self._ahead[-1] if self._ahead else frame
+        while last.observed_at[-1] <= at and (later := next(self._frames, None)):
             self._ahead.append(later)
+            last = later
         return self._ahead
 
     def _answer(self, now: int) -> None:
@@ -353,19 +391,23 @@ class Engine:
         desk = self.desk
         exchange = self.exchange
         pending = self._pending
-        while not self.stop or self._ends_at < NEVER:
-            at, rank = first = min(
+        while not self.stop or self._ends_at < NEVER:  # `stop` does not interrupt `_finish`
+            timer = min(
                 (exchange.due, FILLS_RANK),
                 (self.strategy.due, TARGETS_RANK),
                 (desk.due, CLOCK_RANK),
                 (self._horizon + 1, PAUSE_RANK),
             )
-            if pending and pending[0] < first:
+            at, rank = timer
+
+            # The earliest pending input or the earliest timer is next. If it lies beyond `end`, its time is noted.
+            if pending and pending[0] < timer:
                 if pending[0] > end:
-                    self._due = pending[0][0]
+                    pending_at, _, _, _ = pending[0]
+                    self._due = pending_at
                     return
                 self._apply_pending()
-            elif first > end:
+            elif timer > end:
                 self._due = at
                 return
             elif rank == CLOCK_RANK:
@@ -382,23 +424,25 @@ class Engine:
 
         This takes no time, so `stop` does not interrupt it: a log ends either here or with the clock event of a stop.
         """
-        if self._pending:
-            self._start(self._pending[0][0])
+        if self._pending:  # without market data, the clock has not started yet
+            pending_at, _, _, _ = self._pending[0]
+            self._start(pending_at)
         self._answer(self.now)
-        desk = self.desk
         self._horizon = NEVER
         self._ends_at = self.now
 
         # Every run ends with a mark, also if the desk would not ask for it.
+        desk = self.desk
         mark_at = next_mark_at(desk)
         self._run_until(mark_at, CLOCK_RANK)
         if max(desk.accounts.mark_at, self.now) <= mark_at < desk.due and self._ticked_at:
             self._tick(mark_at)
         self._run_until(mark_at, CLOCK_RANK + 1)
-        while desk.bars_due_at and desk.accounts.mark_at == mark_at:
+        while desk.bars_due_at and desk.accounts.mark_at == mark_at:  # the mark waits for bars that are missing
             self._run_until(desk.bars_due_at, CLOCK_RANK + 1)
 
-        self._pending[:] = sorted(each for each in self._pending if each[2])
+        # The archive's next input, whose order of arrival is 0, lies after the end and is dropped.
+        self._pending[:] = sorted((at, rank, arrival, event) for at, rank, arrival, event in self._pending if arrival)
         while self._pending:
             self._apply_pending()
 
@@ -413,13 +457,16 @@ class Engine:
         self._journal(ClockTicked(id=id, key=name, occurred_at=now, observed_at=now, book=name, seq=seq))
 
     def _apply_pending(self) -> None:
+        """Journal the earliest pending input, unless it is the charge for a night after the end of the data."""
         at, _, arrival, event = heappop(self._pending)
-        if not arrival:
+        is_from_archive = not arrival
+        if is_from_archive:
             self._pull()
             if type(event) is FundingSettled:
                 self._push(self.exchange.on_funding(event))
             elif type(event) is CorporateActionTaken:
                 self._deliver_fills(event)
+
         if at <= self._ends_at or not is_night_after(event, self._ends_at):
             self._apply(event)
 
@@ -428,28 +475,40 @@ class Engine:
 
         A night lies between a real close and an action, but none between two bars that last from midnight to midnight.
         """
+        reports = sorted(
+            (at, rank, arrival, event)
+            for at, rank, arrival, event in self._pending
+            if rank == FILLS_RANK and event.key == action.key
+        )
+
+        # The reports after the last fill keep their times.
+        while reports:
+            *_, last = reports[-1]
+            if type(last) is OrderFilled:
+                break
+            reports.pop()
+
         now = action.observed_at
-        own = sorted(each for each in self._pending if each[1] == FILLS_RANK and each[3].key == action.key)
-        while own and type(own[-1][3]) is not OrderFilled:
-            own.pop()
-        self._pending[:] = sorted(each for each in self._pending if each not in own)
-        for *_, answer in own:
-            self._apply(replace(answer, occurred_at=min(answer.occurred_at, now), observed_at=now))
+        self._pending[:] = sorted(each for each in self._pending if each not in reports)
+        for *_, report in reports:
+            self._apply(replace(report, occurred_at=min(report.occurred_at, now), observed_at=now))
 
     def _apply(self, event: Event) -> None:
         """Make an input the next journal record."""
         self._journal(replace(event, book=self.desk.book.name, seq=self.desk.seq + 1))
 
-    def _journal(self, entry: Event) -> None:
-        """Log an entry and what follows from it. Only then are orders and questions passed on, since that may raise."""
-        self.log.journal(entry)
-        events = step(self.desk, entry)
+    def _journal(self, record: Event) -> None:
+        """Log a record and what follows from it, and pass the resulting orders and questions on."""
+        self.log.journal(record)
+        events = step(self.desk, record)
         for event in events:
             self.log.derived(event)
+
+        # Passing an event on may raise, so all of them are logged first.
         for event in events:
             if send := OUTPUTS.get(type(event)):
                 self._push(send(self, event))
-        if answers := self.strategy.follow(entry, events):
+        if answers := self.strategy.follow(record, events):
             self._push(answers)
 
     def _push(self, answers: Iterable[Event]) -> None:
@@ -472,7 +531,7 @@ class Engine:
         saved = Checkpoint(
             desk=self.desk.snapshot(),
             exchange=self.exchange.snapshot(),
-            pending=[(at, rank, n, encode(event)) for at, rank, n, event in sorted(self._pending)],
+            pending=[(at, rank, arrival, encode(event)) for at, rank, arrival, event in sorted(self._pending)],
             pushed=self._pushed,
             rows=self.rows,
             inputs=self.inputs_pulled,
@@ -492,14 +551,15 @@ class Engine:
         self.desk.restore(saved.desk)
         self.exchange.restore(saved.exchange)
         self.strategy.restore(saved.strategy)
-        self._pending = [(at, rank, n, decode(line)) for at, rank, n, line in saved.pending]
+
+        self._pending = [(at, rank, arrival, decode(line)) for at, rank, arrival, line in saved.pending]
         self._closed = [(self.desk.instruments[name], bar) for name, bar in saved.closed]
         self._pushed = saved.pushed
         self._ticked_at = saved.ticked_at
         self.rows = saved.rows
         self.inputs_pulled = saved.inputs
         self._rows_ahead = saved.rows_ahead
-        self._push(())
+        self._push(())  # resets `_due`, so that the next row looks for what comes before it
 
 
 OUTPUTS: dict[type[Event], Callable[[Engine, Any], Iterable[Event]]] = {

@@ -12,7 +12,7 @@ import msgspec
 
 from quorum.market.calendar import Calendar
 from quorum.market.frame import BAR, TRADE, Frame
-from quorum.replay.exchange.state import Moment, Seen
+from quorum.replay.exchange.state import CLOSE, INTERVAL_NS, OPEN, Moment, Seen
 from quorum.replay.exchange.tape import is_covered, is_quoted
 from quorum.schemas.base import NS_PER_DAY
 
@@ -32,13 +32,7 @@ class Stretch(msgspec.Struct, frozen=True, gc=False):
 
 
 def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> Moment | None:
-    """Work out the time span of a bar, trade or quote, for matching orders.
-
-    `seen` sums up the instrument's earlier data.
-
-    A bar starts one interval before it closes, and its last trade came before the close. One that is a little shorter,
-    such as February or the day on which clocks go forward, starts when the one before it closed. With a
-    calendar, a bar lasts as long as its sessions do.
+    """Work out the time span of a bar, trade or quote, for matching orders. `seen` sums up the earlier data.
 
     Returns None if orders do not meet the row: it lies in no session, or is a bar that finer rows cover.
     """
@@ -46,29 +40,40 @@ def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> 
     occurred_at = frame.occurred_at.item(row)
     observed_at = frame.observed_at.item(row)
     values: list[float] = frame.values[row].tolist()
-    starts_at = last_at = occurred_at
-    if kind == BAR and is_covered(seen, frame.number.item(row), int(values[5])):
+    interval_ns = values[INTERVAL_NS]
+    if kind == BAR and is_covered(seen, frame.number.item(row), int(interval_ns)):
         return None
     if calendar and kind != BAR and calendar.opens_at(occurred_at) > occurred_at:
         return None
+
+    previous_at = seen.last_at
     if calendar and kind == BAR:
-        starts_at, closes_at = calendar.span_of_bar(frame.number.item(row), occurred_at, int(values[5]))
+        # With a calendar, a bar lasts as long as its sessions do.
+        stated_start = frame.number.item(row)
+        starts_at, closes_at = calendar.span_of_bar(stated_start, occurred_at, int(interval_ns))
         occurred_at = min(closes_at, occurred_at)
-        if starts_at > (last_at := occurred_at - 1):
+        last_at = occurred_at - 1
+        if starts_at > last_at:
             return None
-        previous_at = seen.last_at
-        if values[5] < NS_PER_DAY and previous_at == frame.number.item(row) and not calendar.closes_at(previous_at - 1):
+        continues_intraday = interval_ns < NS_PER_DAY and previous_at == stated_start
+        if continues_intraday and not calendar.closes_at(previous_at - 1):
             starts_at = previous_at  # the data includes the time before the session, and so may this bar's open
     elif kind == BAR:
-        starts_at = occurred_at - int(values[5])
+        # A bar starts one interval before it closes, and its last trade came before the close. One that is a little
+        # shorter, such as February or the day on which clocks go forward, starts when the one before it closed.
+        starts_at = occurred_at - int(interval_ns)
         last_at = occurred_at - 1
-        previous_at = seen.last_at
-        if 0 < previous_at - starts_at <= MOST_SHORTFALL * values[5]:
+        if 0 < previous_at - starts_at <= MOST_SHORTFALL * interval_ns:
             starts_at = previous_at
-    if kind == BAR:
-        may_gap = not calendar or seen.last_at != starts_at or not calendar.closes_at(starts_at - 1)
     else:
-        may_gap = calendar is not None and calendar.closes_at(seen.last_at) <= occurred_at
+        starts_at = occurred_at
+        last_at = occurred_at
+
+    # `closes_at` is 0 while the market is closed.
+    if kind == BAR:
+        may_gap = not calendar or previous_at != starts_at or not calendar.closes_at(starts_at - 1)
+    else:
+        may_gap = calendar is not None and calendar.closes_at(previous_at) <= occurred_at
     is_coarse = kind == TRADE and is_quoted(seen, occurred_at)
     return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, is_coarse, may_gap, seen.last_price)
 
@@ -79,9 +84,13 @@ def next_bar(seen: Seen, calendar: Calendar | None) -> tuple[int, int]:
     ends_at = seen.next_at
     if calendar is None:
         return starts_at, ends_at
+
+    # A bar of at most a day ends with its trading day at the latest.
     opens_at = calendar.opens_at(starts_at)
     length = ends_at - starts_at
-    return opens_at, ends_at if length > NS_PER_DAY else min(opens_at + length, calendar.next_close(opens_at))
+    if length <= NS_PER_DAY:
+        ends_at = min(opens_at + length, calendar.next_close(opens_at))
+    return opens_at, ends_at
 
 
 def ways(bar: Moment) -> tuple[tuple[Stretch, ...], tuple[Stretch, ...]]:
@@ -95,12 +104,11 @@ def ways(bar: Moment) -> tuple[tuple[Stretch, ...], tuple[Stretch, ...]]:
 
 def shorter_way(bar: Moment) -> tuple[Stretch, ...]:
     """Return the likelier price path through a bar: open, low, high, close if it rose, and otherwise the high first."""
-    return ways(bar)[bar.values[3] < bar.values[0]]
+    low_first, high_first = ways(bar)
+    return high_first if bar.values[CLOSE] < bar.values[OPEN] else low_first
 
 
 def beyond(bar: Moment, limit: float) -> Stretch:
-    """Return the worst-case price path after a limit order that arrived inside a bar has filled: on to the bar's
-    extreme.
-    """
+    """Return the worst path after the fill of a limit order that arrived inside a bar: on to the bar's extreme."""
     _, high, low, last = bar.values[:4]
     return Stretch("close", limit, low if last < limit else high)

@@ -32,13 +32,13 @@ from quorum.market.frame import BAR, QUOTE
 from quorum.replay.exchange.bar_path import Stretch, next_bar
 from quorum.replay.exchange.costs import FEE_STEP, Costs, FillTerms
 from quorum.replay.exchange.market_rules import day_offset_ns
-from quorum.replay.exchange.state import ExchangeState, Funding, Moment, seen_in
+from quorum.replay.exchange.state import ASK, ExchangeState, Funding, Moment, seen_in
 from quorum.replay.exchange.tape import Tape
 from quorum.replay.exchange.watch import UNBOUNDED, Bounds
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
-from quorum.schemas.events.execution import LIQUIDATION, SETTLEMENT, FundingPaid, OrderFilled
+from quorum.schemas.events.execution import LIQUIDATION, SETTLEMENT, FundingPaid, OrderFilled, Side
 from quorum.schemas.events.market import FundingSettled
 
 REMEMBERED_FILLS = 256
@@ -61,14 +61,14 @@ class Clearing:
         markets = zip(book.instruments, self.calendars, strict=True)
         offsets = [day_offset_ns(calendar) if each.price_limits_pct else NEVER for each, calendar in markets]
         self.tape = Tape(seen_in(state.seen), offsets)
-        self.contracts = [k for k, each in enumerate(book.instruments) if each.kind != "spot"]
+        self.contracts = [index for index, each in enumerate(book.instruments) if each.kind != "spot"]
         """Indices of the perpetuals and futures."""
         self.funded_share = ONE
         """The share of each purchase that the cash pays for, while simultaneous ones are filled; see `funds`."""
         self.is_selling = False
-        """Whether a market sale in another instrument has yet to fill while those are."""
+        """Whether a market sale in another instrument has yet to fill while such purchases are filled."""
         self.watched: dict[int, tuple[int, Bounds]] = {}
-        """For each of them that is held: when it is settled, and the prices from which it may be liquidated."""
+        """For each contract that is held: when it is settled, and the prices from which it may be liquidated."""
 
     def balance(self, currency: str) -> Decimal:
         """Return the cash in one currency."""
@@ -103,9 +103,9 @@ class Clearing:
         rate = rate or self._rate_of(currency)
         return converted(subtract(amount, financed), rate), financed
 
-    def rate(self, k: int) -> Decimal:
-        """Return the last exchange rate from the `k`-th instrument's currency to the book's; 1 if they are the same."""
-        return self._rate_of(self.rates.foreign[k]) if k in self.rates.foreign else ONE
+    def rate(self, index: int) -> Decimal:
+        """Return the last exchange rate from an instrument's currency to the book's; 1 if they are the same."""
+        return self._rate_of(self.rates.foreign[index]) if index in self.rates.foreign else ONE
 
     def _rate_of(self, currency: str) -> Decimal:
         return self.rates.of(currency, self._pair_prices())
@@ -113,21 +113,24 @@ class Clearing:
     def _pair_prices(self) -> dict[int, float]:
         return {pair: self.tape.read_one(pair).last_price for legs in self.rates.legs.values() for pair, _ in legs}
 
-    def rate_of_fill(self, k: int, price: Decimal, at: int | None = None) -> Decimal | None:
-        """Return the exchange rate for a fill, or None if it is in the book's currency.
-
-        A currency pair uses its own fill price. A pair's bar that ends together with the instrument's is ignored, so
-        the result does not depend on which of the two is read first.
-        """
-        if not (currency := self.rates.foreign.get(k)):
+    def rate_of_fill(self, index: int, price: Decimal, at: int | None = None) -> Decimal | None:
+        """Return the exchange rate for a fill, or None if it is in the book's currency."""
+        currency = self.rates.foreign.get(index)
+        if not currency:
             return None
+
+        # A pair's bar that ends together with the instrument's is ignored, so the result does not depend on which of
+        # the two is read first.
         seen = self.tape.read()
-        until = NEVER if at is None else min(at, seen[k].last_at - 1)
-        prices = {
-            pair: (seen[pair].last_at > until and seen[pair].earlier_price) or seen[pair].last_price
-            for pair, _ in self.rates.legs[currency]
-        }
-        return plain(self.rates.of(currency, prices | {k: float(price)})) or None
+        until = NEVER if at is None else min(at, seen[index].last_at - 1)
+        prices = {}
+        for pair, _ in self.rates.legs[currency]:
+            is_too_new = seen[pair].last_at > until
+            earlier_price = seen[pair].earlier_price
+            prices[pair] = earlier_price if is_too_new and earlier_price else seen[pair].last_price
+
+        prices[index] = float(price)  # a currency pair uses its own fill price
+        return plain(self.rates.of(currency, prices)) or None
 
     def cash(self) -> Decimal:
         """Return the cash in all currencies, at the last rates."""
@@ -141,232 +144,254 @@ class Clearing:
         A contract counts with its profit, and not with its notional. A sale later in the same bar does not count.
         """
         cash = self.cash()
-        for k in self.contracts:
-            if self.state.held[k].quantity:
-                cash = add(cash, self._margined(k).value)
+        for index in self.contracts:
+            if self.state.held[index].quantity:
+                cash = add(cash, self._margined(index).value)
+
         received_at, proceeds = self.state.late_proceeds
         return subtract(cash, proceeds) if at < received_at else cash
 
-    def note_late_proceeds(self, k: int, fill: OrderFilled) -> None:
-        """Remember a sale of the `k`-th instrument inside a bar or at its close, which pays for nothing at the open."""
+    def note_late_proceeds(self, index: int, fill: OrderFilled) -> None:
+        """Remember a sale of an instrument inside a bar or at its close, which pays for nothing at the open."""
         received_at, before = self.state.late_proceeds
-        proceeds = multiply(spent_on(fill, self.book.instruments[k].multiplier), self.rate(k)).copy_negate()
+        proceeds = multiply(spent_on(fill, self.book.instruments[index].multiplier), self.rate(index)).copy_negate()
         if fill.occurred_at == received_at:
             proceeds = add(before, proceeds)
         self.state.late_proceeds = fill.occurred_at, proceeds
 
-    def _margined(self, k: int) -> MarkedPosition:
+    def _margined(self, index: int) -> MarkedPosition:
         """Return a position in the book's currency, in which margin is reckoned."""
-        held = self.holding(k)
-        if k not in self.rates.foreign:
+        held = self.holding(index)
+        if index not in self.rates.foreign:
             return held
-        rate = self.rate(k)
+        rate = self.rate(index)
         return held._replace(cost=converted(held.cost, rate), rate=rate)
 
-    def holding(self, k: int) -> MarkedPosition:
-        """Return the position in the book's `k`-th instrument, at its last price and in its quote currency."""
-        own = self.state.held[k]
-        price = exact(self.tape.read_one(k).last_price)
-        return MarkedPosition(self.book.instruments[k], own.quantity, own.cost, price)
+    def holding(self, index: int) -> MarkedPosition:
+        """Return the position in an instrument, at its last price and in its quote currency."""
+        account = self.state.held[index]
+        price = exact(self.tape.read_one(index).last_price)
+        return MarkedPosition(self.book.instruments[index], account.quantity, account.cost, price)
 
     def holdings(self) -> dict[int, MarkedPosition]:
         """Return the open positions in the book's currency, by instrument."""
-        return {k: self._margined(k) for k, own in enumerate(self.state.held) if own.quantity}
+        return {index: self._margined(index) for index, account in enumerate(self.state.held) if account.quantity}
 
-    def lacks_margin(self, k: int, quantity: Decimal, price: Decimal) -> bool:
-        """Return whether available funds are below the maintenance margin of a new position in instrument `k`.
+    def lacks_margin(self, index: int, quantity: Decimal, price: Decimal) -> bool:
+        """Return whether available funds are below the maintenance margin of a new position in an instrument.
 
         That can happen after a liquidation. The result is False if the instrument already has a position, or if any
         cross-margined position is open: the margin inside a bar is then unknown, and `CrossMargin` checks it
         afterwards.
         """
-        if self.state.held[k].quantity or next(self.cross(), None) is not None:
+        if self.state.held[index].quantity or next(self.cross(), None) is not None:
             return False
-        opened = self._margined(k)._replace(quantity=quantity, price=price)
+        opened = self._margined(index)._replace(quantity=quantity, price=price)
         return available(self.cash(), [*self.holdings().values()]) < opened.maintenance
 
     def danger_levels(self) -> dict[int, float]:
         """Return the price at which each contract exhausts its spare margin, or its equal share of the account's."""
-        levels = {}
         cross = {*self.cross()}
         share = ZERO
-        if cross:
+        if cross:  # a surplus is divided among the cross positions, but a deficit counts in full for each
             common = cushion(self._margined(min(cross)), self.cash(), [*self.holdings().values()])
             share = divide(common, len(cross)) if common > ZERO else common
-        for k in self.contracts:
-            if self.state.held[k].quantity:
-                held = self._margined(k)
-                levels[k] = float(price_after(held, share if k in cross else cushion(held, ZERO, ())))
+
+        levels = {}
+        for index in self.contracts:
+            if self.state.held[index].quantity:
+                held = self._margined(index)
+                spare_margin = share if index in cross else cushion(held, ZERO, ())
+                levels[index] = float(price_after(held, spare_margin))
         return levels
 
     def review(self) -> None:
         """Recompute when each open contract settles, and from which price it may be liquidated."""
         self.watched = {}
-        for k, level in self.danger_levels().items():
-            instrument = self.book.instruments[k]
-            is_long = self.state.held[k].quantity > ZERO
+        for index, level in self.danger_levels().items():
+            instrument = self.book.instruments[index]
+            is_long = self.state.held[index].quantity > ZERO
             rounding = 2 * float(instrument.tick_size or 0)
             bound = {"sell_below": level + rounding} if is_long else {"buy_above": level - rounding}
             if instrument.margin_mode == "cross" and (self.rates.foreign or self.state.unjudged_at):
                 bound = {"sell_below": inf}  # any rate or bar moves the level
-            self.watched[k] = self._settles_at(k), UNBOUNDED._replace(**bound)
+            self.watched[index] = self._settles_at(index), UNBOUNDED._replace(**bound)
 
-    def _settles_at(self, k: int) -> int:
+    def _settles_at(self, index: int) -> int:
         """Return when a contract is settled, or NEVER. A bar that ends with it may come late, and is waited for."""
-        if not (expires_at := self.costs[k].expires_at):
+        if not (expires_at := self.costs[index].expires_at):
             return NEVER
-        starts_at, ends_at = next_bar(self.tape.read_one(k), self.calendars[k])
+        starts_at, ends_at = next_bar(self.tape.read_one(index), self.calendars[index])
         wait_ns = LATE_BAR_S * NS_PER_S if starts_at < expires_at == ends_at else 0
-        return max(expires_at + wait_ns, self.state.held[k].known_at) + 1
+        return max(expires_at + wait_ns, self.state.held[index].known_at) + 1
 
-    def record(self, k: int, fill: OrderFilled, notional: Decimal, protects: str = "") -> None:
-        """Apply a fill of this notional value in the `k`-th instrument to the position and the cash.
+    def record(self, index: int, fill: OrderFilled, notional: Decimal, protects: str = "") -> None:
+        """Apply a fill of this notional value to an instrument's position and the cash.
 
         For a stop or take-profit, `protects` is the id of its entry order, whose lot is reduced first.
         """
-        own = self.state.held[k]
+        account = self.state.held[index]
         change = change_by(fill)
         if fill.side == "sell":
             notional = notional.copy_negate()
-        own.share_out(protects or fill.order, change, fill.price)
-        if currency := self.rates.foreign.get(k):
-            before = self.rates.financed(k, own)
-            change_position(own, change, notional)
-            self.pay(currency, add(notional, fill.fee), subtract(self.rates.financed(k, own), before), fill.rate)
+        account.share_out(protects or fill.order, change, fill.price)
+
+        if currency := self.rates.foreign.get(index):
+            before = self.rates.financed(index, account)
+            change_position(account, change, notional)
+            financed = subtract(self.rates.financed(index, account), before)
+            self.pay(currency, add(notional, fill.fee), financed, fill.rate)
         else:
-            change_position(own, change, notional)
+            change_position(account, change, notional)
             self.pay(self.rates.home, add(notional, fill.fee))
-        own.known_at = fill.observed_at
-        if self.book.instruments[k].kind != "spot":
-            own.fills = _with_fill(own.fills, fill.occurred_at, change)
-            own.last_fill = fill.id
-            if fill.liquidity == "taker" and (change > ZERO) == (own.quantity > ZERO):
-                own.entered_at = fill.occurred_at
+        account.known_at = fill.observed_at
 
-    def record_action(self, k: int, action: CorporateActionApplied) -> None:
-        """Book a corporate action in the `k`-th instrument."""
-        own = self.state.held[k]
-        before = self.rates.financed(k, own)
-        book_action(own, action)
-        self.pay(self.rates.currency(k), action.cash.copy_negate(), subtract(self.rates.financed(k, own), before))
+        # Funding and liquidations depend on when a contract was traded.
+        if self.book.instruments[index].kind != "spot":
+            account.fills = _with_fill(account.fills, fill.occurred_at, change)
+            account.last_fill = fill.id
+            is_on_held_side = (change > ZERO) == (account.quantity > ZERO)
+            if fill.liquidity == "taker" and is_on_held_side:
+                account.entered_at = fill.occurred_at
 
-    def fund(self, k: int, rate: FundingSettled) -> list[Event]:
-        """Charge funding on the perpetual position that instrument `k` had at the rate's time, and return the payment.
+    def record_action(self, index: int, action: CorporateActionApplied) -> None:
+        """Book a corporate action in an instrument."""
+        account = self.state.held[index]
+        before = self.rates.financed(index, account)
+        book_action(account, action)
+        financed = subtract(self.rates.financed(index, account), before)
+        self.pay(self.rates.currency(index), action.cash.copy_negate(), financed)
+
+    def fund(self, index: int, rate: FundingSettled) -> list[Event]:
+        """Charge funding on the perpetual position that an instrument had at the rate's time, and return the payment.
 
         The list is empty if there was no position, if the instrument is no perpetual, or if the rate is a repeat.
         """
-        if self.book.instruments[k].kind != "perpetual":
+        if self.book.instruments[index].kind != "perpetual":
             return []
-        own = self.state.held[k]
-        held = self.holding(k)
-        if rate.occurred_at < own.funded_at + SAME_RATE_NS:
+        account = self.state.held[index]
+        held = self.holding(index)
+        if rate.occurred_at < account.funded_at + SAME_RATE_NS:
             return []
-        own.funded_at = rate.occurred_at
+
+        account.funded_at = rate.occurred_at
         per_unit = multiply(multiply(held.price, held.instrument.multiplier), exact(rate.rate))
         funding = Funding(rate.id, rate.occurred_at, per_unit)
-        quantity = own.quantity
-        if own.orders or quantity:
-            priced_at = own.pending_bar.starts_at if own.pending_bar else self.tape.read_one(k).last_at
-            own.fundings = tuple(each for each in (*own.fundings, funding) if each.at > priced_at)
-        for at, change in own.fills:
+
+        # The next bar may show a fill from before the rate, so the rates since the last price are kept.
+        if account.orders or account.quantity:
+            priced_at = account.pending_bar.starts_at if account.pending_bar else self.tape.read_one(index).last_at
+            account.fundings = tuple(each for each in (*account.fundings, funding) if each.at > priced_at)
+
+        # A rate may arrive late. The fills since its time do not count.
+        quantity = account.quantity
+        for at, change in account.fills:
             if at > rate.occurred_at:
                 quantity = subtract(quantity, change)
-        return [self._charge(k, funding, quantity, rate.observed_at + self.latency_ns)] if quantity else []
+        return [self._charge(index, funding, quantity, rate.observed_at + self.latency_ns)] if quantity else []
 
-    def with_funding(self, k: int, held: Decimal, answers: list[Event], row: Moment) -> list[Event]:
+    def with_funding(self, index: int, held: Decimal, answers: list[Event], row: Moment) -> list[Event]:
         """Return a bar's order events (`answers`), with funding corrections for fills that preceded a funding time.
 
-        `k` is the instrument's index, and `held` its position before the bar. See `with_payments`.
+        `held` is the instrument's position before the bar. See `with_payments`.
         """
 
         def payments(fill: OrderFilled) -> list[Event]:
-            later = (each for each in self.state.held[k].fundings if each.at > traded_at(fill, row))
-            return [self._charge(k, each, change_by(fill), fill.observed_at, fill.id) for each in later]
+            later = (each for each in self.state.held[index].fundings if each.at > traded_at(fill, row))
+            return [self._charge(index, each, change_by(fill), fill.observed_at, fill.id) for each in later]
 
         return with_payments(answers, held, payments)
 
-    def _charge(self, k: int, funding: Funding, quantity: Decimal, known_at: int, fill: str = "") -> FundingPaid:
+    def _charge(self, index: int, funding: Funding, quantity: Decimal, known_at: int, fill: str = "") -> FundingPaid:
+        """Book and return the funding payment on a signed quantity. `fill` is the id of a fill that it corrects for."""
         paid = FundingPaid(
             id=derived_id(funding.id + fill, f"{self.book.name}/exchange", 0),
-            key=self.state.instruments[k],
+            key=self.state.instruments[index],
             occurred_at=funding.at,
             observed_at=max(known_at, funding.at),
             book=self.book.name,
             cause=funding.id,
             amount=plain(quantize(multiply(quantity, funding.per_unit), FEE_STEP)),
         )
-        self.pay(self.rates.currency(k), paid.amount)
+        self.pay(self.rates.currency(index), paid.amount)
         return paid
 
-    def liquidate(self, k: int, moment: Moment, leg: Stretch, *, is_last: bool = False) -> list[Event]:
+    def liquidate(self, index: int, moment: Moment, stretch: Stretch, *, is_last: bool = False) -> list[Event]:
         """Liquidate a contract if this stretch of a bar reaches its liquidation price. `is_last` marks the last one."""
-        if not self.state.held[k].quantity or self.state.held[k].pending_bar or self.is_judged_jointly(k, moment):
+        account = self.state.held[index]
+        if not account.quantity or account.pending_bar or self.is_judged_jointly(index, moment):
             return []
-        held = self.holding(k)
-        at_close = self.state.held[k].entered_at > moment.last_at  # also after a late tick, which has no close
+        held = self.holding(index)
+        at_close = account.entered_at > moment.last_at  # also after a late tick, which has no close
         if at_close and not is_last:  # a low says nothing of a later position
             return []
-        level = liquidation_price(self._margined(k), self.cash(), [*self.holdings().values()])
+
+        # A short is bought back at the ask. A position that was entered at the close meets only the last price.
         side = 1 if held.quantity > ZERO else -1
-        first, last = (moment.values[1],) * 2 if side < 0 and moment.kind == QUOTE else (leg.start, leg.end)
-        first = last if at_close else first
+        meets_ask = side < 0 and moment.kind == QUOTE
+        last = moment.values[ASK] if meets_ask else stretch.end
+        first = last if meets_ask or at_close else stretch.start
+        level = liquidation_price(self._margined(index), self.cash(), [*self.holdings().values()])
         if level is None or min(side * first, side * last) > side * float(level):
             return []
+
+        # An isolated position loses only its margin, so it is closed at its level even after a gap.
         has_gapped = side * first <= side * float(level)
         price = exact(first) if has_gapped and held.is_cross else level
-        at = max(moment.starts_at, self.state.held[k].entered_at) if leg.phase == "open" else moment.occurred_at
-        return [self.liquidate_at(k, price, at, moment.observed_at)]
+        at = max(moment.starts_at, account.entered_at) if stretch.phase == "open" else moment.occurred_at
+        return [self.liquidate_at(index, price, at, moment.observed_at)]
 
     def cross(self) -> Iterator[int]:
         """Yield the index of each instrument that has an open cross-margined position."""
         held = self.state.held
         instruments = self.book.instruments
-        return (k for k in self.contracts if held[k].quantity and instruments[k].margin_mode == "cross")
+        return (index for index in self.contracts if held[index].quantity and instruments[index].margin_mode == "cross")
 
-    def is_judged_jointly(self, k: int, moment: Moment) -> bool:
+    def is_judged_jointly(self, index: int, moment: Moment) -> bool:
         """Return whether liquidation on this bar is left to `CrossMargin`, which checks several positions together.
 
-        That is the case if instrument `k` and at least one other have cross-margined positions. It is False for ticks.
+        That is the case if this instrument and another have cross-margined positions. It is False for ticks.
         """
-        if moment.kind != BAR or not self.state.held[k].quantity:
+        if moment.kind != BAR or not self.state.held[index].quantity:
             return False
-        instrument = self.book.instruments[k]
+        instrument = self.book.instruments[index]
         is_cross = instrument.kind != "spot" and instrument.margin_mode == "cross"
-        return is_cross and any(each != k for each in self.cross())
+        return is_cross and any(each != index for each in self.cross())
 
     # Closing
 
-    def liquidate_at(self, k: int, price: Decimal, at: int, known_at: int) -> Event:
+    def liquidate_at(self, index: int, price: Decimal, at: int, known_at: int) -> Event:
         """Close a position whose margin is used up."""
-        held = self.holding(k)._replace(price=price)
-        return self._close(k, held, LIQUIDATION, self._penalty(k, held), at, known_at)
+        held = self.holding(index)._replace(price=price)
+        return self._close(index, held, LIQUIDATION, self._penalty(index, held), at, known_at)
 
-    def _penalty(self, k: int, held: MarkedPosition) -> Decimal:
+    def _penalty(self, index: int, held: MarkedPosition) -> Decimal:
         """Return the fee of a liquidation. An exchange keeps the margin that is left; a futures broker does not."""
         if not held.is_cross:
             return add(held.margin, subtract(held.value, held.cost))
-        return held.maintenance if held.instrument.kind == "perpetual" else self._taker_fee(k, held)
+        return held.maintenance if held.instrument.kind == "perpetual" else self._taker_fee(index, held)
 
-    def _taker_fee(self, k: int, held: MarkedPosition) -> Decimal:
-        return self.costs[k].fee(
-            FillTerms("sell" if held.quantity > ZERO else "buy", magnitude(held.quantity), _notional(held))
-        )
+    def _taker_fee(self, index: int, held: MarkedPosition) -> Decimal:
+        side: Side = "sell" if held.quantity > ZERO else "buy"
+        return self.costs[index].fee(FillTerms(side, magnitude(held.quantity), _notional(held)))
 
-    def settle(self, k: int, now: int) -> Event:
+    def settle(self, index: int, now: int) -> Event:
         """Close a future that has expired, at its last price."""
-        held = self.holding(k)
-        due, _ = self.watched[k]
-        due = min(due, max(now - self.latency_ns, self.costs[k].expires_at + 1))  # another row may have ended the wait
-        return self._close(k, held, SETTLEMENT, self._taker_fee(k, held), due - 1, due + self.latency_ns)
+        held = self.holding(index)
+        due, _ = self.watched[index]
+        earliest = self.costs[index].expires_at + 1
+        due = min(due, max(now - self.latency_ns, earliest))  # another row may have ended the wait
+        return self._close(index, held, SETTLEMENT, self._taker_fee(index, held), due - 1, due + self.latency_ns)
 
-    def _close(self, k: int, held: MarkedPosition, why: str, fee: Decimal, at: int, known_at: int) -> Event:
-        own = self.state.held[k]
-        id = derived_id(own.last_fill, "clearing", 0)
+    def _close(self, index: int, held: MarkedPosition, why: str, fee: Decimal, at: int, known_at: int) -> Event:
+        """Book and return the fill that closes a whole position at `held.price`, in a liquidation or a settlement."""
+        account = self.state.held[index]
+        id = derived_id(account.last_fill, "clearing", 0)
         fill = OrderFilled(
             id=id,
             key=held.instrument.id,
             occurred_at=at,
-            observed_at=max(at, known_at, own.known_at),  # no latency: a mark in between would miss the loss
+            observed_at=max(at, known_at, account.known_at),  # no latency: a mark in between would miss the loss
             book=self.book.name,
             order=f"{why}/{id}",
             side="sell" if held.quantity > ZERO else "buy",
@@ -374,17 +399,21 @@ class Clearing:
             price=plain(held.price),
             fee=plain(quantize(fee, FEE_STEP)),
             leaves_quantity=ZERO,
-            rate=self.rate_of_fill(k, held.price),
+            rate=self.rate_of_fill(index, held.price),
         )
-        self.record(k, fill, _notional(held))
-        own.quantity = ZERO  # not 0.000, which a refusal would print
+
+        self.record(index, fill, _notional(held))
+        account.quantity = ZERO  # not 0.000, which a refusal would print
         return fill
 
 
 def _with_fill(fills: tuple[tuple[int, Decimal], ...], at: int, change: Decimal) -> tuple[tuple[int, Decimal], ...]:
     """Return the remembered fills with one more. At the limit, fills of one second are merged to keep older ones."""
-    if len(fills) >= REMEMBERED_FILLS and (at - 1) // NS_PER_S == (fills[-1][0] - 1) // NS_PER_S:
-        return (*fills[:-1], (at, add(fills[-1][1], change)))
+    if len(fills) >= REMEMBERED_FILLS:
+        last_at, last_change = fills[-1]
+        is_same_second = (at - 1) // NS_PER_S == (last_at - 1) // NS_PER_S
+        if is_same_second:
+            return (*fills[:-1], (at, add(last_change, change)))
     return (*fills[1 - REMEMBERED_FILLS :], (at, change))
 
 
@@ -417,7 +446,8 @@ def with_payments(answers: list[Event], held: Decimal, payments: Callable[[Order
         if type(answer) is OrderFilled:
             change = change_by(answer)
             paid = payments(answer)
-            events += [*paid, answer] if multiply(held, change) < ZERO else [answer, *paid]
+            is_exit = multiply(held, change) < ZERO
+            events += [*paid, answer] if is_exit else [answer, *paid]
             held = add(held, change)
         else:
             events.append(answer)

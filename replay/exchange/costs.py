@@ -33,7 +33,7 @@ from quorum.ledger.money import (
 from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.fill_check import check_fill
 from quorum.replay.exchange.matching import Hit, Liquidity
-from quorum.replay.exchange.state import Moment, Working
+from quorum.replay.exchange.state import ASK_SIZE, BAR_VOLUME, BID_SIZE, HIGH, LOW, SIZE, Moment, Working
 from quorum.replay.exchange.tape import Tape
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument, VenueSettings
@@ -82,6 +82,7 @@ def on_tick(price: Decimal, side: Side, tick: Decimal | None, limit: Decimal | N
         if side == "buy":
             return subtract(nearest, step) if limit and nearest > limit else nearest
         return add(nearest, step) if limit and nearest < limit else nearest
+
     floor = floor_to_step(price, tick)
     if side == "buy":
         return floor if floor == price else min(add(floor, tick), limit or _NO_LIMIT)
@@ -97,16 +98,21 @@ class Costs:
         self.expires_at = instrument.expires_at
         self._ticks = (instrument.tick_size, *instrument.tick_size_before.values()) if instrument.tick_size else ()
         """Earlier tick sizes stay valid, since a stop is sent again with the level that it first had."""
-        self.fees = fees = venue.at(instrument.id)
-        slip, maker, taker = map(_share, (venue.slippage_bps, fees.maker_bps, fees.taker_bps))
+
+        fees = venue.at(instrument.id)
+        self.fees = fees
+        self._rate: dict[Liquidity, Decimal] = {"maker": _share(fees.maker_bps), "taker": _share(fees.taker_bps)}
         self._tax: dict[Side, Decimal] = {"buy": _share(fees.buy_tax_bps), "sell": _share(fees.sell_tax_bps)}
         self._per_unit = fees.per_unit(instrument)
         self._half_spread = _share(fees.spread_bps / 2)
+
+        slip = _share(venue.slippage_bps)
         self.factor: dict[Side, Decimal] = {"buy": add(ONE, slip), "sell": subtract(ONE, slip)}
         """What slippage multiplies a price by."""
-        self._rate: dict[Liquidity, Decimal] = {"maker": maker, "taker": taker}
         self._slippage_bps = venue.slippage_bps
         self._overrun_pct = venue.stop_overrun_pct if venue.slippage_bps else venue.stop_overrun_pct or 0.0
+        """None stands for `usual_overrun_pct`. In a book without slippage, the default is 0 instead."""
+
         pct = venue.max_volume_pct if instrument.has_volume else None
         self.share = ZERO if pct is None else percent_of(ONE, exact(pct))
         """Part of a row's size that the book may take; 0 if there is no cap."""
@@ -127,21 +133,25 @@ class Costs:
         return price
 
     def doubt(self, order: Working, hit: Hit, bar: Moment, at: int) -> float:
-        """Return how much worse per unit an order's fill on a bar would be under pessimistic assumptions.
+        """Return how much worse per unit an order's fill on a bar would be under pessimistic assumptions."""
+        extreme = HIGH if order.request.side == "buy" else LOW
+        worst = bar.values[extreme] if hit.worst is None else hit.worst
 
-        A stop gets the bar's worst price. A market order that came just after the open gets as much of the way there as
-        a random walk covers in that time, and so does a limit that takes liquidity, up to the limit.
-        """
-        worst = bar.values[1 if order.request.side == "buy" else 2] if hit.worst is None else hit.worst
+        # A stop gets the bar's worst price.
         if hit.phase != "open" and order.request.order_type == "stop":
             tick = self.instrument.at(at).tick_size
             return float(abs(self._slipped(order, exact(worst), tick) - self._slipped(order, self.reached(hit), tick)))
         if hit.phase != "open" or order.active_at <= bar.starts_at or hit.liquidity == "maker":
             return 0.0
-        move = abs(worst - hit.price) * sqrt((order.active_at - bar.starts_at) / (bar.occurred_at - bar.starts_at))
+
+        # A market order that came just after the open gets as much of the way there as a random walk covers in that
+        # time. So does a limit order that takes liquidity, up to its limit.
+        elapsed_share = (order.active_at - bar.starts_at) / (bar.occurred_at - bar.starts_at)
+        move = abs(worst - hit.price) * sqrt(elapsed_share)
         return move if order.triggered else min(move, abs(order.level - hit.price))
 
     def _slipped(self, order: Working, price: Decimal, tick: Decimal | None) -> Decimal:
+        """Return a market price after slippage, rounded to a tick against the order."""
         request = order.request
         if price <= ZERO:
             return self._below_zero(order, price, price_step(price, tick))
@@ -153,6 +163,8 @@ class Costs:
         """Return the price of a fill where the market has reached zero or less. A limit entry pays one tick."""
         if order.request.order_type == "limit":
             return tick
+
+        # Below zero, it is the other side's factor that makes the price worse, and rounding towards zero rounds up.
         buys = order.request.side == "buy"
         price = multiply(price, self.factor["sell" if buys else "buy"])
         ceiling = floor_to_step(price, tick)
@@ -178,12 +190,16 @@ class Costs:
         fee = multiply(notional, self._rate[deal.liquidity])
         if self._per_unit:
             fee = add(fee, multiply(deal.quantity, self._per_unit))
+
+        # The minimum applies once per order, so a fill pays what the order owes by now, less what it has paid.
         if least := self.fees.min_fee:
             before = order.commission if order else None
             whole = add(fee, before or ZERO)
-            fee = subtract(max(whole, least), ZERO if before is None else max(before, least))
+            paid = ZERO if before is None else max(before, least)
+            fee = subtract(max(whole, least), paid)
             if order:
                 order.commission = whole
+
         if tax := self._tax[deal.side]:
             fee = add(fee, multiply(notional, tax))
         if self._half_spread and deal.liquidity == "taker" and not deal.is_quoted:
@@ -203,6 +219,7 @@ class Costs:
         cost = cost_of(wanted)
         if cost <= cash or cost <= ZERO:
             return wanted
+
         lot = self.instrument.lot_size
         quantity = floor_to_step(divide(multiply(wanted, max(cash, ZERO)), cost), lot)
 
@@ -220,9 +237,15 @@ class Costs:
         quoted size that the order would take. A bar without volume sets no limit: unless it is a suspension, which
         fills nothing anyway, its volume is missing.
         """
-        size = moment.values[4 if moment.kind == BAR else 1 if moment.kind == TRADE else 3 if side == "buy" else 2]
+        if moment.kind == BAR:
+            size = moment.values[BAR_VOLUME]
+        elif moment.kind == TRADE:
+            size = moment.values[SIZE]
+        else:
+            size = moment.values[ASK_SIZE if side == "buy" else BID_SIZE]
         if not size and moment.kind == BAR:
             return quantity
+
         limit = subtract(multiply(exact(size), self.share), traded)
         return quantity if quantity <= limit else plain(floor_to_step(max(limit, ZERO), self.instrument.lot_size))
 
@@ -233,20 +256,25 @@ class Costs:
         """
         instrument = self.instrument
         quantity = order.quantity
-        price = None
         if instrument.expiry and order.observed_at >= self.expires_at:
             return f"the contract expired at {instrument.expiry}"
         if quantity <= ZERO or remainder(quantity, instrument.lot_size):
             return f"quantity {quantity} is not a multiple of the lot size {instrument.lot_size}"
+
+        price = None
         if order.order_type != "market" and not order.counts_from_fill:
             name = _PRICE_FIELD[order.order_type]
-            if (price := getattr(order, name)) is None:
+            price = getattr(order, name)
+            if price is None:
                 return f"a {order.order_type} order needs a {name}"
         for name in ("limit_price", "trigger_price", "trigger_distance"):
-            if (level := getattr(order, name)) is None:
+            level = getattr(order, name)
+            if level is None:
                 continue
-            if level <= ZERO or (self._ticks and all(map(remainder, repeat(level), self._ticks))):
+            remainders = map(remainder, repeat(level), self._ticks)  # one tick size that divides it is enough
+            if level <= ZERO or (self._ticks and all(remainders)):
                 return f"{name} {level} is not a multiple of the tick size {instrument.tick_size}"
+
         if instrument.min_notional and not order.reduce_only:
             price = price or exact(tape.read_one(index).last_price)
             notional = multiply(multiply(price, quantity), instrument.multiplier)

@@ -19,7 +19,7 @@ from quorum.market.bars import LATE_BAR_S
 from quorum.market.frame import BAR
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.instrument_orders import Listing
-from quorum.replay.exchange.state import Moment
+from quorum.replay.exchange.state import INTERVAL_NS, Moment
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.execution import OrderFilled
 
@@ -36,44 +36,58 @@ class CrossMargin:
         self._state = clearing.state
         self._listings = listings
 
-    def is_endangered(self, k: int, bar: Moment) -> bool:
+    def is_endangered(self, index: int, bar: Moment) -> bool:
         """Return whether a new bar's extreme would cost a position more than its share of the spare cross margin."""
-        if not self._clearing.is_judged_jointly(k, bar):
+        if not self._clearing.is_judged_jointly(index, bar):
             return False
-        level = self._clearing.danger_levels()[k]
+        level = self._clearing.danger_levels()[index]
         _, high, low = bar.values[:3]
-        return low <= level if self._state.held[k].quantity > ZERO else high >= level
+        return low <= level if self._state.held[index].quantity > ZERO else high >= level
 
-    def await_bars(self, k: int, bar: Moment) -> None:
+    def await_bars(self, index: int, bar: Moment) -> None:
         """Delay the check for liquidation until the bars of all cross-margined positions have arrived."""
-        if (ends_at := self._clearing.tape.read_one(k).last_at) > self._state.unjudged_at:
-            patience = min(LATE_BAR_S * NS_PER_S, int(bar.values[5]) // 2) if bar.observed_at > ends_at else 1
-            self._state.unjudged_at = ends_at
-            self._state.judge_by = bar.observed_at + patience
+        ends_at = self._clearing.tape.read_one(index).last_at
+        if ends_at <= self._state.unjudged_at:
+            return
+
+        # If this bar has come on time, the wait ends with its instant. After a late one, it lasts half a bar at most.
+        is_late = bar.observed_at > ends_at
+        patience = min(LATE_BAR_S * NS_PER_S, int(bar.values[INTERVAL_NS]) // 2) if is_late else 1
+        self._state.unjudged_at = ends_at
+        self._state.judge_by = bar.observed_at + patience
 
     def missing(self) -> list[int]:
         """Return the indexes of the cross-margined instruments whose bars the liquidation check still waits for."""
         seen = self._clearing.tape.read()
         ends_at = self._state.unjudged_at
-        return [k for k in self._clearing.cross() if seen[k].source == BAR and seen[k].last_at < ends_at]
+        return [
+            index for index in self._clearing.cross() if seen[index].source == BAR and seen[index].last_at < ends_at
+        ]
 
     def judge(self, now: int, trade: Callable[[Listing, Moment], list[Event]]) -> list[Event]:
         """Run the delayed liquidation check, match orders against the bars held back for it, and return the events.
 
-        `trade` matches one instrument's orders against a bar. Liquidation comes first, unless an order would fill
-        before the price reaches the liquidation level. The positions that remain after the fills are checked again.
+        `trade` matches one instrument's orders against a bar.
         """
         state = self._state
         listings = self._listings
         breach = self._breach(self._paths())
-        pending = {k: bar for k in self._clearing.contracts if (bar := state.held[k].pending_bar)}
-        escapes = any(listings[k].trades_before(bar, float(breach[k][0])) for k, bar in pending.items() if k in breach)
+        pending = {index: bar for index in self._clearing.contracts if (bar := state.held[index].pending_bar)}
+
+        # Liquidation comes first, unless an order would fill before the price reaches the liquidation level.
+        escapes = False
+        for index, (level, _) in breach.items():
+            if index in pending and not escapes:
+                escapes = listings[index].trades_before(pending[index], float(level))
         events = [] if escapes else self._liquidate(breach, now)
-        for k, bar in pending.items():
-            events += trade(listings[k], replace(bar, observed_at=now))
-            state.held[k].pending_bar = None
+
+        # The orders meet their bars, and the positions that remain after the fills are checked again.
+        for index, bar in pending.items():
+            events += trade(listings[index], replace(bar, observed_at=now))
+            state.held[index].pending_bar = None
         if pending:
             events += self._liquidate(self._breach(self._paths_after(events, breach)), now)
+
         state.unjudged_at = 0
         state.judge_by = NEVER
         return events
@@ -83,10 +97,10 @@ class CrossMargin:
         seen = self._clearing.tape.read()
         ends_at = self._state.unjudged_at
         paths = {}
-        for k in self._clearing.cross():
-            if seen[k].source == BAR and seen[k].last_at == ends_at:
-                prices = [*map(exact, (*seen[k].last_bar, seen[k].last_price))]
-                paths[k] = prices if self._state.held[k].entered_at < ends_at else prices[-1:] * len(prices)
+        for index in self._clearing.cross():
+            if seen[index].source == BAR and seen[index].last_at == ends_at:
+                prices = [*map(exact, (*seen[index].last_bar, seen[index].last_price))]
+                paths[index] = prices if self._state.held[index].entered_at < ends_at else prices[-1:] * len(prices)
         return paths
 
     def _breach(self, paths: Paths) -> Paths:
@@ -95,17 +109,27 @@ class CrossMargin:
         holdings = self._clearing.holdings()
         cushions = []
         for prices in zip(*paths.values(), strict=True):
-            holdings |= {k: holdings[k]._replace(price=price) for k, price in zip(paths, prices, strict=True)}
+            holdings |= {
+                index: holdings[index]._replace(price=price) for index, price in zip(paths, prices, strict=True)
+            }
             cushions.append(cushion(holdings[min(paths)], cash, [*holdings.values()]))
-        if not paths or (least := min(cushions)) > ZERO:
+
+        if not paths:
             return {}
+        least = min(cushions)
+        if least > ZERO:
+            return {}
+
+        # All prices go the same share of the way from their first to their worst, to where the spare margin is zero.
         worst = cushions.index(least)
+        at_start = cushions[0]
+        share = divide(at_start, subtract(at_start, least)) if at_start > ZERO else ZERO
         found = {}
-        share = divide(cushions[0], subtract(cushions[0], least)) if cushions[0] > ZERO else ZERO
-        for k, path in paths.items():
-            tick = price_step(path[0], holdings[k].instrument.tick_size)
-            move = floor_to_step(multiply(share, subtract(path[worst], path[0])), tick)
-            found[k] = [add(path[0], move), path[worst]]
+        for index, path in paths.items():
+            start = path[0]
+            tick = price_step(start, holdings[index].instrument.tick_size)
+            move = floor_to_step(multiply(share, subtract(path[worst], start)), tick)
+            found[index] = [add(start, move), path[worst]]
         return found
 
     def _paths_after(self, answers: list[Event], breach: Paths) -> Paths:
@@ -114,12 +138,18 @@ class CrossMargin:
         ends_at = self._state.unjudged_at
         if not any(type(each) is OrderFilled and each.occurred_at >= ends_at for each in answers):
             return paths
-        older = {k: rest for k, rest in breach.items() if self._state.held[k].entered_at < ends_at}
-        return {k: [*older.get(k, (close, close)), close] for k, (*_, close) in paths.items()}
+        older = {index: rest for index, rest in breach.items() if self._state.held[index].entered_at < ends_at}
+        return {index: [*older.get(index, (close, close)), close] for index, (*_, close) in paths.items()}
 
     def _liquidate(self, breach: Paths, now: int) -> list[Event]:
+        """Close each position in `breach` at its liquidation price, cancel its entries, and return the events."""
         state = self._state
-        for k in self.missing() if breach else ():
-            state.held[k].unpriced_at = state.held[k].unpriced_at or state.unjudged_at
-        fills = {k: self._clearing.liquidate_at(k, price, state.unjudged_at, now) for k, (price, _) in breach.items()}
-        return [event for k, fill in fills.items() for event in self._listings[k].without_entries(fill)]
+        if breach:  # the run warns of a liquidation for which a position's bar was missing
+            for index in self.missing():
+                state.held[index].unpriced_at = state.held[index].unpriced_at or state.unjudged_at
+
+        fills = {
+            index: self._clearing.liquidate_at(index, price, state.unjudged_at, now)
+            for index, (price, _) in breach.items()
+        }
+        return [event for index, fill in fills.items() for event in self._listings[index].without_entries(fill)]

@@ -16,18 +16,23 @@ _PRICES = {BAR: 4, QUOTE: 2, TRADE: 1}
 
 
 def check_fill(order: Working, row: Moment, price: float, slippage_bps: float, tick: float) -> None:
-    """Raise StoppedError if a simulated fill is better than any market price, or worse than slippage and one tick
-    explain.
-    """
+    """Raise StoppedError if a fill is better than any market price, or worse than slippage and one tick explain."""
     request = order.request
     shown = row.values[: _PRICES[row.kind]]
     low = min(shown)
     high = max(shown)
-    sign, best, worst = (1.0, low, high) if request.side == "buy" else (-1.0, -high, -low)  # higher is worse for both
+
+    # A sale's prices are negated, so that higher is worse on both sides.
+    buys = request.side == "buy"
+    sign = 1.0 if buys else -1.0
+    best = low if buys else -high
+    worst = high if buys else -low
     if request.order_type in ("limit", "take_profit"):  # it may get only its own price when the market jumps past that
         worst = max(worst, sign * order.level)
+
+    slippage = abs(worst) * slippage_bps / 10_000
     rounding = tick + abs(price) * FLOAT_ERROR
-    if not best - rounding <= sign * price <= worst + abs(worst) * slippage_bps / 10_000 + rounding:
+    if not best - rounding <= sign * price <= worst + slippage + rounding:
         reason = (
             f"{request.instrument} would fill at {price:g} while it traded from {low:g} to {high:g}, which"
             " the book's costs do not explain; please report this as a bug"

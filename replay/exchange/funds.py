@@ -21,7 +21,7 @@ from quorum.market.frame import BAR
 from quorum.replay.exchange.bar_path import next_bar
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.instrument_orders import Listing
-from quorum.replay.exchange.state import Moment, Working
+from quorum.replay.exchange.state import HIGH, INTERVAL_NS, OPEN, Moment, Working
 from quorum.schemas.base import NS_PER_S, Event
 
 Part = Callable[[Listing, Moment], list[Event]]
@@ -51,13 +51,14 @@ class Funds:
         """Return whether an instrument has a purchase whose size on this row may depend on other instruments."""
         if len(self._with_orders) <= 1 and self._state.fund_by == NEVER:
             return False
-        highest = exact(max(row.values[:2]) if row.kind == BAR else row.values[0])
+
+        first = row.values[OPEN]
+        highest = exact(max(first, row.values[HIGH]) if row.kind == BAR else first)
         for order in listing.held.orders.values():
             if order.request.max_cost is not None:
                 share = multiply(order.request.max_cost, self._clearing.rate(listing.index))
-                is_ample = (
-                    AMPLE * self._value(listing, order, highest) <= share <= self._clearing.spendable(row.starts_at)
-                )
+                notional = self._value(listing, order, highest)
+                is_ample = AMPLE * notional <= share <= self._clearing.spendable(row.starts_at)
                 if not is_ample:
                     return True
         return False
@@ -68,10 +69,12 @@ class Funds:
         if self._state.fund_by != NEVER:
             return []
 
+        # The first bar that is held starts the wait, which lasts half a bar at most.
         ends_at = self._clearing.tape.read_one(listing.index).last_at
-        patience = min(LATE_BAR_S * NS_PER_S, int(bar.values[5]) // 2)
+        patience = min(LATE_BAR_S * NS_PER_S, int(bar.values[INTERVAL_NS]) // 2)
         self._state.fund_by = bar.observed_at + patience
-        others = [self._listings[k] for k in sorted(self._with_orders) if k != listing.index]
+
+        others = [self._listings[index] for index in sorted(self._with_orders) if index != listing.index]
         awaited = [other for other in others if self._has_bar_due(other, ends_at)]
         for other in awaited:
             other.held.is_awaited = True
@@ -79,8 +82,12 @@ class Funds:
         return awaited
 
     def _has_bar_due(self, listing: Listing, by: int) -> bool:
+        """Return whether an instrument trades on bars, and its next one ends by the time `by`."""
         seen = self._clearing.tape.read_one(listing.index)
-        return seen.source == BAR and seen.last_at < by and next_bar(seen, listing.calendar)[1] <= by
+        if seen.source != BAR or seen.last_at >= by:
+            return False
+        _, ends_at = next_bar(seen, listing.calendar)
+        return ends_at <= by
 
     def note_arrival(self, listing: Listing) -> None:
         """Stop waiting for an instrument's bar."""
@@ -116,8 +123,8 @@ class Funds:
 
         # A market order of an instrument without a row here counts at its last price. Covering a short comes first.
         needed = ZERO
-        for k in sorted(self._with_orders.difference(clearing.contracts)):
-            listing = self._listings[k]
+        for index in sorted(self._with_orders.difference(clearing.contracts)):
+            listing = self._listings[index]
             row = rows.get(listing)
             for order in listing.held.orders.values():
                 if order.request.side == "sell":
@@ -133,6 +140,7 @@ class Funds:
             clearing.funded_share = divide(max(cash, ZERO), needed)
 
     def _cost(self, listing: Listing, order: Working, row: Moment | None) -> Decimal:
+        """Return what a purchase would cost on a row, or without a row its notional at the last price."""
         if row:
             return listing.cost_in(order, row)
         return self._value(listing, order, exact(self._clearing.tape.read_one(listing.index).last_price))

@@ -43,7 +43,18 @@ from quorum.replay.exchange.matching import (
     stays_marketable,
     would_lose,
 )
-from quorum.replay.exchange.state import RANGE, VOLUME, Moment, SimulatedLot, Working
+from quorum.replay.exchange.state import (
+    BAR_VOLUME,
+    CLOSE,
+    HIGH,
+    LOW,
+    OPEN,
+    RANGE,
+    VOLUME,
+    Moment,
+    SimulatedLot,
+    Working,
+)
 from quorum.replay.exchange.trailing import depends_on_path, trailed
 from quorum.replay.exchange.watch import UNBOUNDED
 from quorum.schemas.base import Event, derived_id
@@ -72,9 +83,7 @@ Ending = type[OrderCanceled | OrderRejected]
 
 
 class Listing:
-    """Matches one instrument's open orders against each bar or tick at the simulated exchange, and
-    tracks its position.
-    """
+    """Matches one instrument's open orders against each bar or tick, and tracks its simulated position."""
 
     def __init__(self, index: int, clearing: Clearing) -> None:
         """Continue from the state of `clearing`."""
@@ -102,20 +111,28 @@ class Listing:
     def refusal(self, order: OrderRequested) -> str:
         """Return why the venue rejects an order, or an empty string if it accepts it."""
         held = self.held
-        orders = self.held.orders
+        orders = held.orders
         if reason := self._costs.refusal(order, self._clearing.tape, self.index):
             return reason
-        if order.replaces and (not (old := orders.get(order.replaces)) or (old.triggered and not old.has_waited)):
-            return NOT_RESTING
-        is_flat = held.quantity <= ZERO if order.side == "sell" else held.quantity >= ZERO
-        if order.protects and (is_flat if order.exit_kind else order.protects not in held.lots):
+
+        # A triggered order cannot be replaced, unless a rule of the market has kept it from filling.
+        if order.replaces:
+            old = orders.get(order.replaces)
+            if not old or (old.triggered and not old.has_waited):
+                return NOT_RESTING
+
+        # An order that closes a position may arrive before that position, as long as it can still be opened.
+        reduces_nothing = held.quantity <= ZERO if order.side == "sell" else held.quantity >= ZERO
+        protects_nothing = reduces_nothing if order.exit_kind else order.protects not in held.lots
+        if order.protects and protects_nothing:
             entry = orders.get(order.protects)
             may_fill = entry and entry.request.role == "entry"
             has_arrived = order.exit_kind or order.protects in self._clearing.state.known
             return "the entry that it protects holds no position" if has_arrived and not may_fill else ""
-        if order.reduce_only and is_flat:
+        if order.reduce_only and reduces_nothing:
             may_open = any(not other.reducing and other.request.side != order.side for other in orders.values())
             return "" if may_open else "no position to reduce"
+
         may_short = self._instrument.shortable or order.reduce_only
         if not may_short and order.side == "sell" and order.quantity > held.quantity:
             return f"not shortable: sells {order.quantity}, holds {max(held.quantity, ZERO)}"
@@ -125,20 +142,29 @@ class Listing:
         """Add an order that arrives at `active_at`, and return it."""
         held = self.held
         state = self._clearing.state
-        reducing = request.reduce_only or (request.side == "sell" and not self._instrument.shortable)
-        is_dormant = request.protects != "" and request.protects not in held.lots
-        is_market = request.order_type == "market"
-        ends_at = request.expires_at + 1 if request.expires_at else NEVER
-        told_at = active_at + self._latency_ns
-        order = held.orders[request.id] = Working(
-            request, state.accepted, active_at, ends_at, request.quantity, reducing, is_market, is_dormant, told_at
+        order = Working(
+            request=request,
+            arrival=state.accepted,
+            active_at=active_at,
+            ends_at=request.expires_at + 1 if request.expires_at else NEVER,
+            open=request.quantity,
+            reducing=request.reduce_only or (request.side == "sell" and not self._instrument.shortable),
+            triggered=request.order_type == "market",
+            is_dormant=request.protects != "" and request.protects not in held.lots,
+            told_at=active_at + self._latency_ns,
         )
+        held.orders[request.id] = order
         state.accepted += 1
+
         if request.auction:  # on bars, one for the close then arrives in the day's last bar, and meets its close
             order.active_at = max(active_at, request.place_from)
-        if request.replaces and (old := held.orders.get(request.replaces)):  # the book cannot know that it was hit
+
+        # The book cannot know that the order which it replaces was triggered, so the new one inherits that.
+        old = held.orders.get(request.replaces) if request.replaces else None
+        if old:
             order.triggered = old.triggered
             order.has_waited = old.has_waited
+
         order.informed_at = request.observed_at if request.on_news else self._clearing.tape.priced_at()
         self._set_level(order, active_at)
         if request.expires_at:
@@ -162,13 +188,15 @@ class Listing:
         """Restate the position and the orders after a corporate action, and cancel those that cannot go on."""
         held = self.held
         at = action.observed_at
-        events = list[Event]()
         self._clearing.record_action(self.index, action)
         if action.action == "delisting":
             return [self.end(order, at, at, DELISTED) for order in [*held.orders.values()]]
+
         seen = self._clearing.tape.read_one(self.index)
         seen.last_price *= action.factor
         seen.previous_close *= action.factor
+
+        events = list[Event]()
         if action.action == "split":
             held.bought = new_lots(held.bought, action)
             held.lots = {
@@ -182,6 +210,7 @@ class Listing:
         return events
 
     def _restate(self, order: Working, split: CorporateActionApplied) -> None:
+        """Adjust an order's quantities and prices for a split."""
         old = order.request
         new, filled = restated(old, subtract(old.quantity, order.open), split)
         order.request = new
@@ -197,21 +226,29 @@ class Listing:
         Each order fills at most once.
         """
         events: list[Event] = []
-        opening = Stretch("open", moment.values[0], moment.values[0])
         self._traded = self._traded_at_open(moment)
         self.held.traded_at_open = {}
+
+        # A tick has only an open. A contract follows the rest of a bar even without orders, as it may be liquidated.
+        opening = Stretch("open", moment.values[OPEN], moment.values[OPEN])
         met, arriving, ended = self._meeting(moment, opening, events)
         waiting = self._open(met, moment, opening, events)
         if moment.kind == BAR and (waiting or self._is_contract):
+            # A bar does not time its extremes, so a limit order or stop entry that ends inside it meets only the open.
             waiting = [each for each in waiting if moment.last_at < each.ends_at or not is_offer(each)]
             self._pass_inside(waiting, moment, events)
         if moment.kind == BAR and (arriving or self._is_contract):
             arriving = self._close(waiting, arriving, moment, events)
+
+        # The orders that are left come to rest, unless they have been marketable throughout.
         for order in waiting + arriving:
             if not order.is_dormant:
-                order.may_take = order.is_taking = order.is_taking and stays_marketable(order, moment)
+                order.is_taking = order.is_taking and stays_marketable(order, moment)
+                order.may_take = order.is_taking
             if order.awaits_row and order.cancel_reason is None and is_offer(order):
                 self.await_row(order)
+
+        # The cancels and expiries that have waited for this row take effect, unless it has filled their orders.
         for order in ended:
             if order.request.id in self.held.orders:
                 self._note_withdrawn(order, moment.starts_at, moment.occurred_at)
@@ -219,19 +256,19 @@ class Listing:
         return events
 
     def pass_open(self, bar: Moment) -> list[Event]:
-        """Fill market orders at a bar's open, and return the resulting events. Call `pass_row` once it has closed.
-
-        What is left of a triggered stop is a market order too. If one of these orders reduces the position, the stops
-        and targets meet the open with it, because one that the open reaches may have been there first.
-        """
-        events: list[Event] = []
+        """Fill market orders at a bar's open, and return the resulting events. Call `pass_row` once it has closed."""
         self._traded = self._traded_at_open(bar)
         self.held.traded_at_open = self._traded
         self.held.opened_at = bar.starts_at
+
+        # What is left of a triggered stop is a market order too. If one of these orders reduces the position, the stops
+        # and take-profits meet the open with it, because one that the open reaches may have been there first.
         met = self._meeting_open(bar)
         has_exit = any(each.triggered and each.reducing for each in met)
         orders = [each for each in met if each.triggered or (has_exit and not is_offer(each))]
-        self._open(orders, bar, Stretch("open", bar.values[0], bar.values[0]), events)
+
+        events: list[Event] = []
+        self._open(orders, bar, Stretch("open", bar.values[OPEN], bar.values[OPEN]), events)
         return events
 
     def _traded_at_open(self, bar: Moment) -> dict[Side, Decimal]:
@@ -241,14 +278,19 @@ class Listing:
     def fill_at_last_close(self, order: Working) -> list[Event]:
         """Fill a market order at the close of a bar that has only just ended, whatever its volume."""
         seen = self._clearing.tape.read_one(self.index)
+        delay_ns = order.request.observed_at - seen.last_at
+        has_just_ended = seen.source == BAR and delay_ns < opening_ns(seen.last_at, seen.next_at)
+        if not has_just_ended:
+            return []
+
+        # The last bar is rebuilt with unlimited volume, as if all of it happened when the order arrives.
         at = order.active_at
+        values = [*seen.last_bar, seen.last_price, inf, float(seen.next_at - seen.last_at)]
+        bar = Moment(BAR, values, at, at, at, at, is_coarse=False, may_gap=False)
+
         events = list[Event]()
-        if seen.source == BAR and order.request.observed_at - seen.last_at < opening_ns(seen.last_at, seen.next_at):
-            values = [*seen.last_bar, seen.last_price, inf, float(seen.next_at - seen.last_at)]
-            self._traded = {}
-            bar = Moment(BAR, values, at, at, at, at, is_coarse=False, may_gap=False)
-            hit = Hit(seen.last_price, "close")
-            self._trade(order, hit, bar, (at, at + self._latency_ns), events, ignores_volume=True)
+        self._traded = {}
+        self._trade(order, Hit(seen.last_price, "close"), bar, (at, at + self._latency_ns), events, ignores_volume=True)
         return events
 
     def end_on_time(self, order: Working) -> list[Event]:
@@ -256,7 +298,8 @@ class Listing:
 
         Return an empty list, and keep the order, if the coming bar may show that it filled first.
         """
-        if is_offer(order) and (seen := self._clearing.tape.read_one(self.index)).source == BAR:
+        seen = self._clearing.tape.read_one(self.index) if is_offer(order) else None
+        if seen and seen.source == BAR:
             if order.cancel_reason is None:
                 self.await_row(order)  # when it arrived, the bar of its expiry was not known
             if order.awaits_row:
@@ -274,20 +317,24 @@ class Listing:
         """Add to `avoided_loss` what entry orders that ended in this bar would have lost by its close, if filled."""
         withdrawn = self.held.withdrawn
         self.held.withdrawn = ()
-        for order in withdrawn if bar.kind == BAR else ():
-            first, high, low, close = bar.values[:4]
-            legs = Stretch("open", first, first), Stretch("inside", first, low), Stretch("inside", first, high)
-            hits = [hit for leg in legs if (hit := match(order, bar, leg))]
+        if bar.kind != BAR:
+            return
+
+        first, high, low, close = bar.values[:4]
+        stretches = Stretch("open", first, first), Stretch("inside", first, low), Stretch("inside", first, high)
+        for order in withdrawn:
+            hits = [hit for stretch in stretches if (hit := match(order, bar, stretch))]
             if hits and bar.starts_at < order.ends_at:
-                loss = hits[0].price - close if order.request.side == "buy" else close - hits[0].price
+                price = hits[0].price
+                loss = price - close if order.request.side == "buy" else close - price
                 self.held.avoided_loss += self._in_money(order.open, max(loss, 0.0))
 
     def trades_before(self, bar: Moment, price: float) -> bool:
         """Return whether any open order would fill at a bar's open, or as the price moves from there to `price`."""
-        first = bar.values[0]
+        first = bar.values[OPEN]
         waiting = self._meeting_open(bar)
-        legs = Stretch("open", first, first), Stretch("inside", first, price)
-        return price != first and any(first_hit(waiting, bar, leg, {}) for leg in legs)
+        stretches = Stretch("open", first, first), Stretch("inside", first, price)
+        return price != first and any(first_hit(waiting, bar, stretch, {}) for stretch in stretches)
 
     def _meeting_open(self, bar: Moment) -> list[Working]:
         """Return the orders that a bar's open may fill."""
@@ -308,7 +355,9 @@ class Listing:
                 ended.append(order)
             if not _is_active(order, moment, from_open=is_waiting):
                 continue
-            if order.request.post_only and (hit := match(order, moment, opening)) and hit.liquidity == "taker":
+
+            post_only_hit = match(order, moment, opening) if order.request.post_only else None
+            if post_only_hit and post_only_hit.liquidity == "taker":
                 events.append(self.end(order, order.active_at, moment.observed_at, WOULD_TAKE, OrderRejected))
             elif is_waiting:
                 waiting.append(order)
@@ -317,13 +366,18 @@ class Listing:
         return waiting, arriving, ended
 
     def _open(self, orders: list[Working], moment: Moment, opening: Stretch, events: list[Event]) -> list[Working]:
-        """Trade at a row's first price, and return the orders left. Those that came just after it take their turn."""
+        """Trade at a row's first price, and return the orders left."""
         waiting: list[Working] = []
         late: list[Working] = []
-        at = moment.starts_at
         for order in orders:
-            (late if order.active_at > at else waiting).append(order)
-        for order in sorted(late, key=attrgetter("active_at")) if late else ():
+            if order.active_at > moment.starts_at:
+                late.append(order)
+            else:
+                waiting.append(order)
+
+        # An order that came just after the open joins once all earlier ones have traded, unless they have ended it.
+        at = moment.starts_at
+        for order in sorted(late, key=attrgetter("active_at")):
             if order.active_at > at:
                 self._follow(waiting, moment, opening, events)
                 at = order.active_at
@@ -336,7 +390,7 @@ class Listing:
         self, waiting: list[Working], arriving: list[Working], bar: Moment, events: list[Event]
     ) -> list[Working]:
         """Trade the orders that have arrived inside a bar at its close, and return those left."""
-        closing = Stretch("close", bar.values[3], bar.values[3])
+        closing = Stretch("close", bar.values[CLOSE], bar.values[CLOSE])
         arriving = [each for each in arriving if each.request.id in self.held.orders]
         self._follow(arriving, bar, closing, events)
         if self._is_contract:
@@ -344,18 +398,23 @@ class Listing:
         return arriving
 
     def _pass_inside(self, waiting: list[Working], bar: Moment, events: list[Event]) -> None:
-        """Trade between a bar's open and its close. Afterwards, it is up to the book to move the stops that trail."""
-        self._trail(waiting, bar.values[0])
+        """Trade between a bar's open and its close. Append to `events`."""
+        self._trail(waiting, bar.values[OPEN])
+
+        # If the way decides whether a trailing stop is hit, the likelier way counts, and otherwise the worse one.
         is_guess = any(depends_on_path(order, lot, bar) for order, lot in self._trailing(waiting))
         self.held.guessed_trails += is_guess
-        self._follow_way(waiting, bar, shorter_way(bar) if is_guess else self._worse_way(waiting, bar), events)
+        way = shorter_way(bar) if is_guess else self._worse_way(waiting, bar)
+        self._follow_way(waiting, bar, way, events)
+
+        # The trailing stops return to their stated levels. After the bar, it is up to the book to move them.
         for order, _ in self._trailing(waiting):
             self._set_level(order, bar.occurred_at)
 
     def _follow_way(self, waiting: list[Working], bar: Moment, way: Iterable[Stretch], events: list[Event]) -> None:
-        for leg in way:
-            self._trail(waiting, leg.start)
-            self._follow(waiting, bar, leg, events)
+        for stretch in way:
+            self._trail(waiting, stretch.start)
+            self._follow(waiting, bar, stretch, events)
 
     def _trail(self, orders: list[Working], price: float) -> None:
         for order, lot in self._trailing(orders):
@@ -363,72 +422,91 @@ class Listing:
 
     def _trailing(self, orders: list[Working]) -> list[tuple[Working, SimulatedLot]]:
         """Return the stops that follow ticks, each with the lot that it protects."""
-        return [(x, lot) for x in orders if x.request.trails and (lot := self.held.lots.get(x.request.protects))]
+        lots = self.held.lots
+        return [(order, lot) for order in orders if order.request.trails and (lot := lots.get(order.request.protects))]
 
     def _worse_way(self, orders: list[Working], bar: Moment) -> Iterable[Stretch]:
         """Return the way through a bar that leaves the book with less; nothing if no way can change anything."""
         first, high, low = bar.values[:3]
-        falls = first_hit(orders, bar, Stretch("inside", first, low), {})
-        rises = first_hit(orders, bar, Stretch("inside", first, high), {})
-        if not (falls or rises or (self._is_contract and self.held.quantity)):
+        hit_below = first_hit(orders, bar, Stretch("inside", first, low), {})
+        hit_above = first_hit(orders, bar, Stretch("inside", first, high), {})
+        may_be_liquidated = self._is_contract and self.held.quantity
+        if not (hit_below or hit_above or may_be_liquidated):
             return ()
-        both = ways(bar)[:: -1 if self.held.quantity < ZERO else 1]  # of two equal ways, the one against the position
-        may_grow = self._is_contract or any(order.is_dormant or order.request.is_stop_entry for order in orders)
-        if bool(falls) + bool(rises) + may_grow < len(both):
-            return both[0]
-        return min(both, key=lambda way: self._try_way(orders, bar, way))
+
+        # Of two equal ways, the one that starts against the position counts.
+        low_first, high_first = ways(bar)
+        against = high_first if self.held.quantity < ZERO else low_first
+        in_favor = low_first if self.held.quantity < ZERO else high_first
+
+        # The way matters only if two things can happen: a hit on each side, or a hit together with a liquidation or
+        # with an order that depends on another.
+        may_cascade = self._is_contract or any(order.is_dormant or order.request.is_stop_entry for order in orders)
+        way_matters = (hit_below and hit_above) or (may_cascade and (hit_below or hit_above))
+        if not way_matters:
+            return against
+        return min(against, in_favor, key=lambda way: self._try_way(orders, bar, way))
 
     def _try_way(self, orders: list[Working], bar: Moment, way: Iterable[Stretch]) -> Decimal:
         """Follow a way with a copy of the state, and return the position's value at the close less what it spent."""
         state = self._clearing.state
         kept = self.held, self._traded, state.net_outflow, state.foreign_cash, state.late_proceeds
+
         trial = replace(self.held, orders={key: replace(order) for key, order in self.held.orders.items()})
         trial.lots = dict(trial.lots)
         self.held = trial
         state.held[self.index] = trial
         self._traded = dict(self._traded)
+
         waiting = [trial.orders[order.request.id] for order in orders]
         events: list[Event] = []
         self._follow_way(waiting, bar, way, events)
-        unit = multiply(exact(bar.values[3]), self._instrument.multiplier)
+        unit = multiply(exact(bar.values[CLOSE]), self._instrument.multiplier)
         spent = total(spent_on(each, self._instrument.multiplier) for each in events if type(each) is OrderFilled)
         value = subtract(multiply(trial.quantity, unit), spent)
+
         self.held, self._traded, state.net_outflow, state.foreign_cash, state.late_proceeds = kept
         state.held[self.index] = self.held
         return value
 
-    def _follow(self, waiting: list[Working], moment: Moment, leg: Stretch, events: list[Event]) -> None:
-        """Trade the orders that a leg reaches, nearest first, and take them from `waiting`. Append to `events`.
-
-        A stop entry fills beyond its trigger. The prices in between came before its position, so they count for all
-        orders but its own stop and take-profit.
-        """
+    def _follow(self, waiting: list[Working], moment: Moment, stretch: Stretch, events: list[Event]) -> None:
+        """Trade the orders that a stretch reaches, nearest first, and take them from `waiting`. Append to `events`."""
         entered: dict[str, float] = {}
-        while waiting and (found := first_hit(waiting, moment, leg, entered)):
+        while waiting and (found := first_hit(waiting, moment, stretch, entered)):
             order, hit = found
+
+            # A liquidation on the way to the order's price comes first, and may end the order.
             if self._is_contract:
-                reached = leg.end if leg.start == leg.end else float(self._costs.reached(hit))
-                events += self._liquidate(waiting, moment, Stretch(leg.phase, leg.start, reached))
+                reached = stretch.end if stretch.start == stretch.end else float(self._costs.reached(hit))
+                events += self._liquidate(waiting, moment, Stretch(stretch.phase, stretch.start, reached))
                 if order.request.id not in self.held.orders:
                     continue
+
             if not self._comes_to_rest(order, hit, moment):
                 waiting.remove(order)
                 self._reach(order, hit, moment, events)
+                # A stop entry fills beyond its trigger. The prices in between came before its position, so they count
+                # for all orders but its own stop and take-profit.
                 if hit.worst is not None and order.request.role == "entry":
                     entered[order.request.id] = float(self._costs.reached(hit))
-            if leg.phase == "inside":
-                leg = Stretch(leg.phase, hit.price, leg.end)
-            elif leg.phase == "close" and hit.liquidity == "maker":
-                own = [each for each in waiting if each.request.protects == order.request.id]
-                waiting[:] = [each for each in waiting if each not in own]
-                self._follow(own, moment, beyond(moment, hit.price), events)
-            waiting[:] = [each for each in waiting if each.request.id in self.held.orders]  # it may have ended others
-        if self._is_contract:
-            events += self._liquidate(waiting, moment, leg)
 
-    def _liquidate(self, waiting: list[Working], moment: Moment, leg: Stretch, *, is_last: bool = False) -> list[Event]:
-        """Liquidate the position if a leg goes that far, and take the entries that end with it from `waiting`."""
-        if events := self._clearing.liquidate(self.index, moment, leg, is_last=is_last):
+            if stretch.phase == "inside":
+                stretch = Stretch(stretch.phase, hit.price, stretch.end)
+            elif stretch.phase == "close" and hit.liquidity == "maker":
+                # A limit that arrived inside the bar may have filled before the extreme, so its stop must meet that.
+                protective = [each for each in waiting if each.request.protects == order.request.id]
+                waiting[:] = [each for each in waiting if each not in protective]
+                self._follow(protective, moment, beyond(moment, hit.price), events)
+            waiting[:] = [each for each in waiting if each.request.id in self.held.orders]  # it may have ended others
+
+        if self._is_contract:
+            events += self._liquidate(waiting, moment, stretch)
+
+    def _liquidate(
+        self, waiting: list[Working], moment: Moment, stretch: Stretch, *, is_last: bool = False
+    ) -> list[Event]:
+        """Liquidate the position if a stretch goes that far, and take the entries that end with it from `waiting`."""
+        if events := self._clearing.liquidate(self.index, moment, stretch, is_last=is_last):
             events = self.without_entries(events[0])
             waiting[:] = [each for each in waiting if each.request.id in self.held.orders]
         return events
@@ -447,45 +525,55 @@ class Listing:
     # One order
 
     def _is_opposed(self, request: OrderRequested) -> bool:
+        """Return whether an order is a stop entry against the position that is still held."""
         held = self.held.quantity
         return request.is_stop_entry and (held < ZERO if request.side == "buy" else held > ZERO)
 
     def _comes_to_rest(self, order: Working, hit: Hit, moment: Moment) -> bool:
         """Turn a stop entry with a limit into a limit order. Return whether it has to be matched anew."""
         request = order.request
-        limit = order.request.limit_price
+        limit = request.limit_price
         if limit is None or not request.is_stop_entry or self._is_opposed(request):
             return False
+
         order.request = replace(request, order_type="limit", trigger_price=None)
         order.level = float(limit)
         if moment.kind != BAR:
             order.active_at = moment.occurred_at
+
+        # It fills at once only if the price beyond its trigger is still within its limit.
         price = self._costs.reached(hit)
-        order.may_take = order.is_taking = price <= limit if request.side == "buy" else price >= limit
+        order.is_taking = price <= limit if request.side == "buy" else price >= limit
+        order.may_take = order.is_taking
         return not order.may_take
 
     def _reach(self, order: Working, hit: Hit, moment: Moment, events: list[Event]) -> None:
-        """Trigger and fill an order that the price has reached.
-
-        A hit on the way to a bar's close is reported like one at its open, so the book learns of it before it sees that
-        close. Otherwise marks and breakers would value a position at a price that it never had.
-        """
+        """Trigger and fill an order that the price has reached. Append to `events`."""
         request = order.request
         was_taking = order.is_taking
         is_limit = request.order_type == "limit"
         takes = is_limit and (was_taking or hit.liquidity == "taker")
-        order.may_take = order.is_taking = takes and stays_marketable(order, moment)
-        if was_taking and moment.is_coarse:
+        order.is_taking = takes and stays_marketable(order, moment)
+        order.may_take = order.is_taking
+        if was_taking and moment.is_coarse:  # if there are quotes, it takes only from them
             return
+
+        # A hit on the way to a bar's close is reported like one at its open, so the book learns of it before it sees
+        # that close. Otherwise marks and breakers would value a position at a price that it never had.
         at = max(moment.starts_at, order.active_at) if hit.phase == "open" else moment.occurred_at
         sent_at = at if hit.phase == "close" else moment.starts_at
         observed_at = max(at, sent_at + self._latency_ns, moment.observed_at, self.held.known_at)
-        if request.protects and (entry := self.held.orders.get(request.protects)) and moment.last_at < entry.ends_at:
+
+        # A stop or take-profit cancels the unfilled rest of its entry.
+        entry = self.held.orders.get(request.protects) if request.protects else None
+        if entry and moment.last_at < entry.ends_at:
             events.append(self.end(entry, at, observed_at, STOPPED))
         if self._is_opposed(request):
             events.append(self.end(order, at, observed_at, OPPOSED))
             return
-        if triggers := not (is_limit or order.triggered):
+
+        triggers = not (is_limit or order.triggered)
+        if triggers:
             order.triggered = True
             if moment.kind != BAR:  # a tick that is older than the trigger shows prices that are gone
                 order.active_at = at
@@ -508,27 +596,36 @@ class Listing:
         request = order.request
         at, observed_at = times
         price = self._costs.price(order, hit, moment, at)
+
+        # What the position, the order's own limits or the cash do not allow is canceled.
         allowed, reason = self._allowed(order, hit, moment, price)
-        may_wait = self._has_rules or (moment.kind == BAR and not moment.values[4])
         quantity = self._paid_for(order, hit, moment, price, allowed)
         if quantity < allowed and not self._clearing.is_selling:  # otherwise the rest waits for that sale
             allowed = quantity
             reason = NO_CASH
-        quantity = self._permitted(order, hit, moment, quantity) if may_wait and quantity else quantity
+
+        # What the market's rules or its volume do not allow stays open. A bar without volume may be a suspension.
+        is_bar = moment.kind == BAR
+        may_wait = self._has_rules or (is_bar and not moment.values[BAR_VOLUME])
+        if may_wait and quantity:
+            quantity = self._permitted(order, hit, moment, quantity)
         if quantity and self._costs.share and not ignores_volume:
             quantity = self._take_volume(quantity, request.side, moment)
-        elif moment.kind == BAR and 0 < moment.values[4] < 10 * float(quantity) and self._instrument.has_volume:
-            self.held.outsized += 1
+        elif is_bar and 0 < moment.values[BAR_VOLUME] < 10 * float(quantity) and self._instrument.has_volume:
+            self.held.outsized += 1  # the run warns of fills of more than a tenth of their bar's volume
             self.held.first_at = {"outsized": moment.last_at} | self.held.first_at
+
         if quantity:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
             deal = FillTerms(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
             fill = self._fill(order, hit, deal, price, at, observed_at)
             if not self._instrument.same_day_sale and request.side == "buy":
                 self._note_purchase(quantity, self._day_of(hit, moment))
-            events += self._with_cancels(request, fill, moment) if moment.kind == BAR else (fill,)
-            if hit.worst is not None or order.active_at > moment.starts_at:
+            events += self._with_cancels(request, fill, moment) if is_bar else (fill,)
+            is_estimate = hit.worst is not None or order.active_at > moment.starts_at
+            if is_estimate:
                 self.held.doubt += self._in_money(quantity, self._costs.doubt(order, hit, moment, at))
+
         if not order.open:
             del self.held.orders[request.id]
         elif quantity == allowed and not order.is_dormant:
@@ -543,6 +640,7 @@ class Listing:
         cost_of = partial(self._costs.cost, order, price=price, hit=hit, row=moment)
         at = moment.starts_at if hit.phase == "open" else moment.occurred_at
         cash = divide(clearing.spendable(at), clearing.rate(self.index) or ONE)
+
         if clearing.funded_share < ONE:
             cash = min(cash, multiply(cost_of(wanted), clearing.funded_share))
         if self._fills_at_once and hit.phase == "close":  # the purchases that follow it have not arrived yet
@@ -551,17 +649,16 @@ class Listing:
 
     def cost_in(self, order: Working, row: Moment) -> Decimal:
         """Return what a purchase would cost if a row reaches it and cash were no limit, in the book's currency."""
-        first = row.values[0]
+        first = row.values[OPEN]
         from_open = meets_open(order, row.starts_at, row.occurred_at)
-        legs = [Stretch("open", first, first)] if from_open else []
-        if row.kind == BAR:
-            _, high, low, close = row.values[:4]
-            legs += (
-                [Stretch("inside", first, low), Stretch("inside", first, high)]
-                if from_open
-                else [Stretch("close", close, close)]
-            )
-        hit = next(filter(None, (match(order, row, leg) for leg in legs)), None)
+        stretches = [Stretch("open", first, first)] if from_open else []
+        if row.kind == BAR and from_open:
+            stretches += [Stretch("inside", first, row.values[LOW]), Stretch("inside", first, row.values[HIGH])]
+        elif row.kind == BAR:
+            stretches += [Stretch("close", row.values[CLOSE], row.values[CLOSE])]
+
+        hits = (match(order, row, stretch) for stretch in stretches)
+        hit = next(filter(None, hits), None)
         if hit is None or not _is_active(order, row, from_open=from_open):
             return ZERO
 
@@ -575,8 +672,8 @@ class Listing:
         held = self.held
         side = order.request.side
         seen = self._clearing.tape.read_one(self.index)
-        bits = seen.bars_have
-        history = EarlierData(seen.previous_close, bool(bits & VOLUME), bool(bits & RANGE))
+        history = EarlierData(seen.previous_close, bool(seen.bars_have & VOLUME), bool(seen.bars_have & RANGE))
+
         obstacle: Obstacle
         if is_suspended(self._instrument, moment, history):
             most = ZERO
@@ -589,6 +686,8 @@ class Listing:
             obstacle = "same_day_sale"
         else:
             return wanted
+
+        # The run's warnings count each order once, by its first obstacle.
         if most < wanted and not order.has_waited:
             order.has_waited = True
             held.waits = held.waits | {obstacle: held.waits.get(obstacle, 0) + 1}
@@ -615,12 +714,12 @@ class Listing:
     def _with_cancels(self, request: OrderRequested, fill: Event, bar: Moment) -> list[Event]:
         """Return a fill, and cancel the resting entries that the book cancels as soon as it learns of that fill.
 
-        On ticks that takes two latencies. On bars it would take until the close, and they could trade meanwhile. The
-        cancels precede a closing fill, so that the book sends no exit for what they might have bought.
+        On ticks that takes two latencies. On bars it would take until the close, and they could trade meanwhile.
         """
         has_closed = not self.held.quantity and (request.protects or request.exit_kind == "limit_exit")
         if not (has_closed or request.is_stop_entry):
             return [fill]
+
         cancels = [
             self.end(other, fill.occurred_at, fill.observed_at, CLOSED if has_closed else OPPOSED)
             for other in [*self.held.orders.values()]
@@ -628,6 +727,8 @@ class Listing:
             if other.request.is_stop_entry or (has_closed and other.request.order_type == "limit")
             if meets_open(other, bar.starts_at, bar.occurred_at) and fill.occurred_at < other.ends_at
         ]
+
+        # The cancels precede a closing fill, so that the book sends no exit for what they might have bought.
         return [*cancels, fill] if has_closed else [fill, *cancels]
 
     def _in_money(self, quantity: Decimal, per_unit: float) -> float:
@@ -637,26 +738,32 @@ class Listing:
         """Return how much of an order the position and its own limits allow, and why the rest, if any, is canceled."""
         request = order.request
         instrument = self._instrument
-        left = self.held.quantity if request.side == "sell" else self.held.quantity.copy_negate()
+        closable = self.held.quantity if request.side == "sell" else self.held.quantity.copy_negate()
+
         if not order.reducing:
             if price < ZERO:
                 return ZERO, BELOW_ZERO
             if self._is_contract and self._clearing.lacks_margin(self.index, order.open, price):
                 return ZERO, NO_MARGIN
-            for guard in self.held.orders.values():
-                is_own = guard.request.protects == request.id and guard.level
-                if is_own and would_lose(order, guard, hit, moment, float(price)):
+            for protective in self.held.orders.values():
+                is_own = protective.request.protects == request.id and protective.level
+                if is_own and would_lose(order, protective, hit, moment, float(price)):
                     return ZERO, PASSED
             if request.max_notional is None:
                 return order.open, ""
-            most = floor_to_step(
-                divide(request.max_notional, multiply(price, instrument.multiplier)), instrument.lot_size
-            )
-            unfilled = subtract(order.open, request.quantity)
-            left = add(most, min(unfilled, left))  # less the position, or what the order has filled
-        elif request.protects:
+
+            # The position on the order's side counts against `max_notional`, or what the order has filled if that is
+            # more. Both are negative here.
+            unit = multiply(price, instrument.multiplier)
+            max_position = floor_to_step(divide(request.max_notional, unit), instrument.lot_size)
+            minus_filled = subtract(order.open, request.quantity)
+            left = add(max_position, min(minus_filled, closable))
+        elif request.protects:  # a stop or take-profit closes only what is left of its own entry
             lot = self.held.lots.get(request.protects)
-            left = min(left, lot.quantity) if lot else ZERO
+            left = min(closable, lot.quantity) if lot else ZERO
+        else:
+            left = closable
+
         if order.open < left:
             allowed = order.open
         elif left > ZERO:
@@ -666,7 +773,7 @@ class Listing:
         return allowed, NOTHING_TO_CLOSE if order.reducing else AT_LIMIT
 
     def _fill(self, order: Working, hit: Hit, deal: FillTerms, price: Decimal, at: int, observed_at: int) -> Event:
-        """Book a fill and return its event. The fill of an entry activates the orders that protect it."""
+        """Book a fill and return its event."""
         request = order.request
         price = plain(price)
         quantity = deal.quantity
@@ -674,6 +781,7 @@ class Listing:
         order.open = ZERO if quantity == order.open else plain(subtract(order.open, quantity))
         if observed_at > order.told_at:  # noqa: PLR1730 # `max` costs five times as much
             order.told_at = observed_at
+
         fill = OrderFilled(
             id=derived_id(request.id, "exchange", order.answers),
             key=request.instrument,
@@ -692,16 +800,19 @@ class Listing:
             rate=self._clearing.rate_of_fill(self.index, price, at),
         )
         order.answers += 1
+
         self._clearing.record(self.index, fill, deal.notional, request.protects)
         if request.side == "sell" and hit.phase != "open" and not self._is_contract:
             self._clearing.note_late_proceeds(self.index, fill)
+
+        # Once an entry holds something, its stop and its take-profit are active.
         if request.id in self.held.lots:
-            for guard in self.held.orders.values():
-                if guard.is_dormant and guard.request.protects == request.id:
-                    guard.is_dormant = False
-                    guard.active_at = max(guard.active_at, at)
-                    if not guard.level:
-                        self._set_level(guard, at)
+            for protective in self.held.orders.values():
+                if protective.is_dormant and protective.request.protects == request.id:
+                    protective.is_dormant = False
+                    protective.active_at = max(protective.active_at, at)
+                    if not protective.level:
+                        self._set_level(protective, at)
         return fill
 
     def expire(self, order: Working, known_at: int = 0) -> Event:
@@ -726,9 +837,7 @@ def _is_active(order: Working, moment: Moment, *, from_open: bool) -> bool:
 def ending(
     kind: Ending, request: OrderRequested, number: int, book: str, times: tuple[int, int], reason: str | None
 ) -> Event:
-    """Build an order's final event, its `number`-th: a cancel or a rejection (`kind`), or an expiry if there is no
-    reason.
-    """
+    """Build an order's `number`-th and final event: a cancel or a rejection (`kind`), or without a reason an expiry."""
     id = derived_id(request.id, "exchange", number)
     key = request.instrument
     order = request.id

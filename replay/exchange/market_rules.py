@@ -14,7 +14,18 @@ from quorum.ledger.money import exact, remainder
 from quorum.ledger.order_states import SIGN
 from quorum.market.calendar import Calendar
 from quorum.market.frame import BAR, QUOTE, TRADE
-from quorum.replay.exchange.state import Moment
+from quorum.replay.exchange.state import (
+    ASK,
+    ASK_SIZE,
+    BAR_VOLUME,
+    BID,
+    BID_SIZE,
+    CLOSE,
+    INTERVAL_NS,
+    PRICE,
+    SIZE,
+    Moment,
+)
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.execution import Side
@@ -24,13 +35,15 @@ UNKNOWN_TICK = 0.0025
 """How far rounding may move a limit if the tick is unknown, as a share of the price: half a cent at 2 yuan."""
 NEAR_LIMIT = 0.9
 """Share of the smallest limit from which a day at one price is locked. A dividend that is not booked hides the rest."""
-_SIZE_AND_PRICE_COLUMNS = {BAR: ((4, 3),), TRADE: ((1, 0),), QUOTE: ((2, 0), (3, 1))}
+_SIZE_AND_PRICE_COLUMNS = {
+    BAR: ((BAR_VOLUME, CLOSE),),
+    TRADE: ((SIZE, PRICE),),
+    QUOTE: ((BID_SIZE, BID), (ASK_SIZE, ASK)),
+}
 
 
 class EarlierData(NamedTuple):
-    """The facts from an instrument's earlier data, such as its previous close, that reveal suspensions and price
-    limits.
-    """
+    """The facts from an instrument's earlier data that reveal suspensions and price limits."""
 
     previous_close: float
     """Last price of the previous trading day, adjusted for corporate actions since; 0 if unknown."""
@@ -70,20 +83,25 @@ def is_locked(instrument: Instrument, row: Moment, history: EarlierData, side: S
     """
     if row.kind == BAR:
         _, high, low, price = row.values[:4]
-        if high != low and not (at_close and price == (high if side == "buy" else low)):
+        extreme = high if side == "buy" else low
+        may_be_locked = high == low or (at_close and price == extreme)
+        if not may_be_locked:
             return False
-        is_whole_day = high == low and row.values[5] >= NS_PER_DAY and history.has_range
+        is_whole_day = high == low and row.values[INTERVAL_NS] >= NS_PER_DAY and history.has_range
     else:
-        price = row.values[1 if row.kind == QUOTE and side == "sell" else 0]
+        column = ASK if side == "sell" else BID
+        price = row.values[column if row.kind == QUOTE else PRICE]
         is_whole_day = False
+
     before = history.previous_close
     move = SIGN[side] * (price - before)
     if before <= 0.0 or move <= 0.0:
         return False
-    limits = [before * pct / 100 for pct in instrument.price_limits_pct]
-    tick = instrument.at(row.last_at).tick_size
+
     # Exchanges round a limit by less than one tick. A price between two ticks is adjusted.
+    tick = instrument.at(row.last_at).tick_size
     rounding = 0.999 * float(tick) if tick and not remainder(exact(price), tick) else UNKNOWN_TICK * before
+    limits = [before * pct / 100 for pct in instrument.price_limits_pct]
     return any(abs(move - limit) < rounding or (is_whole_day and move >= NEAR_LIMIT * limit) for limit in limits)
 
 
@@ -106,5 +124,5 @@ def trading_day(row: Moment, offset_ns: int, *, at_open: bool) -> int:
     Trading days change `offset_ns` after midnight UTC. In a bar of several days, a fill `at_open` belongs to the first
     day, and any other fill to the last.
     """
-    is_later = not at_open and row.kind == BAR and row.values[5] > NS_PER_DAY
+    is_later = not at_open and row.kind == BAR and row.values[INTERVAL_NS] > NS_PER_DAY
     return ((row.last_at if is_later else row.starts_at) - offset_ns) // NS_PER_DAY

@@ -16,7 +16,7 @@ from quorum.ledger.triggers import waits_above
 from quorum.market.calendar import Calendar
 from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.bar_path import Phase, Stretch, next_bar
-from quorum.replay.exchange.state import Moment, Working
+from quorum.replay.exchange.state import ASK, BID, HIGH, LOW, PRICE, Moment, Working
 from quorum.replay.exchange.tape import Tape
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import OrderType
@@ -25,6 +25,9 @@ Liquidity = Literal["maker", "taker"]
 Prices = tuple[float, float, float, float]
 """The fields of `watch.Bounds`, as a plain tuple, which is faster to build."""
 _RANKS: dict[OrderType, int] = {"limit": 0, "stop": 1, "take_profit": 2}
+_WORST_FOR_BUY = {BAR: HIGH, TRADE: PRICE, QUOTE: ASK}
+_WORST_FOR_SALE = {BAR: LOW, TRADE: PRICE, QUOTE: BID}
+"""Column of the worst price that each kind of row offers."""
 OPENING_SHARE = 0.1
 """Part of a bar for which its open stands."""
 LONGEST_OPENING_NS = NS_PER_MIN
@@ -71,40 +74,43 @@ def awaits_row(order: Working, tape: Tape, index: int, calendar: Calendar | None
     """Return whether an order's cancel or expiry must wait for the next bar, which may show that it filled first.
 
     `index` is the instrument's, and `working` are its open orders.
-
-    A bar fills a market order at its open, or at its close if the order missed the open. An order that arrives and ends
-    inside the same bar has therefore not filled, and neither has one that ends with the last bar seen.
-
-    The end of a limit order or a stop entry waits for an open after a break, which may gap through it. A cancel also
-    waits for an open at which the order may take, and for a bar that has ended. Otherwise a loss on one instrument
-    could undo a fill on another, whose bar of the same time is read later. An order that expires with a bar, as a whole
-    second ends, waits for that bar however late it is known.
-
-    A stop or take-profit that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so
-    a low beyond both would otherwise trigger neither.
     """
-    is_guard = not (order.triggered or is_offer(order))
-    successors = [new for new in working if new.request.replaces == order.request.id] if is_guard else []
-    if is_guard and (order.is_dormant or not successors):
+    # A stop or take-profit waits only if it is being replaced.
+    is_protective = not (order.triggered or is_offer(order))
+    successors = [new for new in working if new.request.replaces == order.request.id] if is_protective else []
+    if is_protective and (order.is_dormant or not successors):
         return False
+
+    # The next bar cannot fill an order that is never active, or that ends before it starts.
     seen = tape.read_one(index)
-    last_at, next_at = next_bar(seen, calendar)
-    if seen.source != BAR or order.ends_at <= order.active_at or order.ends_at <= last_at:
+    starts_at, ends_at = next_bar(seen, calendar)
+    if seen.source != BAR or order.ends_at <= order.active_at or order.ends_at <= starts_at:
         return False
-    outlasts_bar = order.ends_at >= next_at
+    outlasts_bar = order.ends_at >= ends_at
+
+    # The end of a limit order or a stop entry waits for an open after a break, which may gap through it. A cancel also
+    # waits for an open at which the order may take, and for a bar that has ended. Otherwise a loss on one instrument
+    # could undo a fill on another, whose bar of the same time is read later. An order that expires with a bar, as a
+    # whole second ends, waits for that bar however late it is known.
     if is_offer(order):
         is_canceled = order.cancel_reason is not None
-        has_break = last_at > seen.last_at
+        has_break = starts_at > seen.last_at
         may_fill = has_break or (is_canceled and order.may_take and not order.request.post_only)
         ends_with_bar = outlasts_bar and (is_canceled or not order.ends_at % NS_PER_S)
-        return ends_with_bar or (may_fill and meets_open(order, last_at, next_at))
-    if is_guard:
-        return not all(meets_open(new, last_at, next_at) for new in successors)
-    return outlasts_bar or meets_open(order, last_at, next_at)
+        return ends_with_bar or (may_fill and meets_open(order, starts_at, ends_at))
+
+    # A stop or take-profit that is replaced inside a bar counts for that whole bar. Its successor sees only the close,
+    # so a low beyond both would otherwise trigger neither.
+    if is_protective:
+        return not all(meets_open(new, starts_at, ends_at) for new in successors)
+
+    # A bar fills a market order at its open, or at its close if the order missed the open. One that arrives and ends
+    # inside the same bar has therefore not filled.
+    return outlasts_bar or meets_open(order, starts_at, ends_at)
 
 
 def first_hit(
-    orders: Iterable[Working], moment: Moment, leg: Stretch, entered: Mapping[str, float]
+    orders: Iterable[Working], moment: Moment, stretch: Stretch, entered: Mapping[str, float]
 ) -> tuple[Working, Hit] | None:
     """Return the order that one stretch of a bar's price path reaches first, and where; None if it reaches none.
 
@@ -112,85 +118,102 @@ def first_hit(
     jumps to a stop has passed the limit of its entry. Where it moves, it touches a trigger before it goes through a
     limit at the same price. A stop entry follows the other triggers, so it can reverse a position at its stop.
 
-    `entered` has the prices at which entries have filled on this leg, by id. Their stops and take-profits start there.
+    `entered` has the prices at which entries have filled on this stretch, by id. Their protective orders start there.
     """
     first = None
-    least = (inf, False, 0)
+    first_turn = (inf, False, 0)
     for order in orders:
         if order.is_dormant:
             continue
-        own = Stretch(leg.phase, entered[entry], leg.end) if (entry := order.request.protects) in entered else leg
-        if hit := match(order, moment, own):
-            if order.triggered:
-                rank = 0
-            elif order.request.is_stop_entry:
-                rank = len(_RANKS)
-            else:
-                rank = _RANKS[order.request.order_type]
-            if not rank and leg.phase != "inside":
-                return order, hit
-            turn = abs(hit.price - leg.start) if leg.phase == "inside" else 0.0, not rank, rank
-            if turn < least:
-                first = (order, hit)
-                least = turn
+        entry = order.request.protects
+        own = Stretch(stretch.phase, entered[entry], stretch.end) if entry in entered else stretch
+        hit = match(order, moment, own)
+        if not hit:
+            continue
+
+        if order.triggered:
+            rank = 0
+        elif order.request.is_stop_entry:
+            rank = len(_RANKS)
+        else:
+            rank = _RANKS[order.request.order_type]
+        is_market_or_limit = not rank
+        if is_market_or_limit and stretch.phase != "inside":
+            return order, hit
+
+        distance = abs(hit.price - stretch.start) if stretch.phase == "inside" else 0.0
+        turn = distance, is_market_or_limit, rank
+        if turn < first_turn:
+            first = (order, hit)
+            first_turn = turn
     return first
 
 
-def match(order: Working, moment: Moment, leg: Stretch) -> Hit | None:
-    """Return where an active order fills on one stretch of a bar's price path, or None if it does not.
-
-    A stop trades when its trigger is touched, or at the first price if that is beyond it. So does a take-profit, but
-    one that has arrived inside a bar waits for the next. A limit order takes what is on offer until it rests. After
-    that, it trades once the price goes through the limit.
-    """
+def match(order: Working, moment: Moment, stretch: Stretch) -> Hit | None:
+    """Return where an active order fills on one stretch of a bar's price path, or None if it does not."""
     buys = order.request.side == "buy"
-    phase = leg.phase
-    start = leg.start
-    end = leg.end
-    if buys and moment.kind == QUOTE:
-        start = end = moment.values[1]
+    phase = stretch.phase
+    start = stretch.start
+    end = stretch.end
+    if buys and moment.kind == QUOTE:  # a quote's stretch has the bid
+        start = moment.values[ASK]
+        end = start
     if order.triggered:
         return Hit(start, phase)
+
+    # The excess is how much worse for the order a price is than its level. A stop waits for a worse price, and any
+    # other order for a better one.
     level = order.level
     order_type = order.request.order_type
-    first, last = (start - level, end - level) if buys else (level - start, level - end)  # how much worse than level
-    is_short_of_level = (first < 0.0 and last < 0.0) if order_type == "stop" else (first > 0.0 and last > 0.0)
+    start_excess = start - level if buys else level - start
+    end_excess = end - level if buys else level - end
+    stays_better = start_excess < 0.0 and end_excess < 0.0
+    stays_worse = start_excess > 0.0 and end_excess > 0.0
+    is_short_of_level = stays_better if order_type == "stop" else stays_worse
     if is_short_of_level:
         return None
+
+    # A stop trades when its trigger is touched, or at the first price if that is beyond it.
     if order_type == "stop":
-        worst = end if last > first else None  # also if another order has just traded at this trigger
-        return Hit(start if first >= 0.0 else level, phase, "taker", worst, moment.occurred_at - moment.starts_at)
-    gap_price = start if first <= 0.0 and moment.may_gap else level
+        price = start if start_excess >= 0.0 else level
+        worst = end if end_excess > start_excess else None  # also if another order has just traded at this trigger
+        return Hit(price, phase, "taker", worst, moment.occurred_at - moment.starts_at)
+
+    # So does a take-profit, if the market may have jumped. One that has arrived inside a bar waits for the next.
+    gap_price = start if start_excess <= 0.0 and moment.may_gap else level
     if order_type == "take_profit":
-        is_passed = first <= 0.0 and order.may_take and order.request.exit_kind  # it was moved behind the market
-        return None if phase == "close" else Hit(start if is_passed else gap_price, phase)
+        is_passed = start_excess <= 0.0 and order.may_take and order.request.exit_kind  # it was moved behind the market
+        price = start if is_passed else gap_price
+        return None if phase == "close" else Hit(price, phase)
+
+    # A limit order takes what is on offer until it rests. After that, it trades once the price goes through the limit.
     if phase == "close":
-        is_marketable = moment.values[1] < level if buys else moment.values[2] > level  # throughout the bar
+        is_marketable = moment.values[HIGH] < level if buys else moment.values[LOW] > level  # throughout the bar
     else:
-        is_marketable = phase == "open" and (first < 0.0 or moment.kind == QUOTE)
+        is_marketable = phase == "open" and (start_excess < 0.0 or moment.kind == QUOTE)
     if order.may_take and is_marketable:
         return Hit(end, phase)
     resting_price = gap_price if phase == "open" else level
-    return Hit(resting_price, phase, "maker") if last < 0.0 else None
+    return Hit(resting_price, phase, "maker") if end_excess < 0.0 else None
 
 
 def stays_marketable(order: Working, moment: Moment) -> bool:
-    """Return whether a limit order could fill throughout a bar or tick, because no price there is worse
-    than its limit.
-    """
+    """Return whether a limit order could fill throughout a bar or tick: no price there is worse than its limit."""
     if order.request.side == "buy":
-        return moment.values[0 if moment.kind == TRADE else 1] <= order.level  # the price, or the high or the ask
-    return moment.values[2 if moment.kind == BAR else 0] >= order.level  # the low, or the price or the bid
+        return moment.values[_WORST_FOR_BUY[moment.kind]] <= order.level
+    return moment.values[_WORST_FOR_SALE[moment.kind]] >= order.level
 
 
-def would_lose(entry: Working, guard: Working, hit: Hit, moment: Moment, price: float) -> bool:
-    """Return whether an entry at `price` would already be at or beyond `guard`, its own stop or take-profit order."""
-    is_stop = guard.request.order_type == "stop"
+def would_lose(entry: Working, protective: Working, hit: Hit, moment: Moment, price: float) -> bool:
+    """Return whether an entry at `price` would already be at or beyond `protective`, its own stop or take-profit."""
+    is_stop = protective.request.order_type == "stop"
     if is_stop and hit.liquidity == "maker":  # a resting order has traded before the price moves on
         price = entry.level
-    elif is_stop:  # the price for the opposite side: after a buy, the one at which one could sell
-        price = moment.values[0 if entry.request.side == "buy" else 1] if moment.kind == QUOTE else hit.price
-    return price >= guard.level if waits_above(guard.request) else price <= guard.level
+    elif is_stop and moment.kind == QUOTE:  # after a buy, what counts is the price at which one could sell
+        price = moment.values[BID if entry.request.side == "buy" else ASK]
+    elif is_stop:
+        price = hit.price
+    return price >= protective.level if waits_above(protective.request) else price <= protective.level
 
 
 def tightened(bounds: Prices, order: Working) -> Prices:
@@ -201,6 +224,8 @@ def tightened(bounds: Prices, order: Working) -> Prices:
     buys = order.request.side == "buy"
     if order_type == "limit":  # touching a limit does not fill it
         level = nextafter(level, -inf if buys else inf)
+
+    # A stop buys above the market and sells below it. Limit orders and take-profits do the opposite.
     if order_type == "stop" and buys:
         return (buy_below, sell_below, level, sell_above) if level < buy_above else bounds
     if order_type == "stop":

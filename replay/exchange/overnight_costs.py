@@ -40,10 +40,10 @@ def is_night_after(event: Event, end: int) -> bool:
 
 
 class _Cost(NamedTuple):
-    """What the `k`-th instrument's position, or a balance, costs in a year."""
+    """What an instrument's position, or a balance, costs in a year."""
 
     reason: Overnight
-    k: int
+    instrument_index: int
     currency: str
     yearly: Decimal
     compounds_pct: float = 0.0
@@ -87,71 +87,90 @@ class Carry:
     def charge(self) -> list[Event]:
         """Book the borrowing fees, swaps and interest of the night that is due, and return those payments."""
         at = self._state.carry_at
-        holding = self._clearing.holding
-        owed = [
-            x for k, own in enumerate(self._state.held) if own.quantity for x in self._position_costs(k, holding(k))
-        ]
-        owed += [x for currency, balance in self._balances().items() for x in self._interest_on(currency, balance)]
+        owed = []
+        for index, account in enumerate(self._state.held):
+            if account.quantity:
+                owed += self._position_costs(index, self._clearing.holding(index))
+        for currency, balance in self._balances().items():
+            owed += self._interest_on(currency, balance)
         self.begin_day(at)
-        return [x for number, each in enumerate(owed) for x in self._pay(each, at - len(owed) + number, at)]
 
-    def with_corrections(self, k: int, held: MarkedPosition, answers: list[Event], row: Moment) -> list[Event]:
+        # Each payment occurs in a nanosecond of its own, and the last one at midnight.
+        payments: list[Event] = []
+        for number, cost in enumerate(owed):
+            payments += self._pay(cost, at - len(owed) + number, at)
+        return payments
+
+    def with_corrections(self, index: int, held: MarkedPosition, answers: list[Event], row: Moment) -> list[Event]:
         """Return a bar's order reports, with the overnight charges that its fills owe or get back."""
         state = self._state
-        paid_until = self._state.carry_at - NS_PER_DAY
-        fills = [each for each in answers if type(each) is OrderFilled]
+        paid_until = state.carry_at - NS_PER_DAY
         today = paid_until // NS_PER_DAY
+        fills = [each for each in answers if type(each) is OrderFilled]
         if all(traded_at(fill, row) // NS_PER_DAY >= today for fill in fills):
             return answers
-        changes = pairwise(self._stages(k, held, fills))
+
+        # Each fill owes the difference that it makes to each cost, for the nights that were booked since it traded.
+        changes = pairwise(self._stages(index, held, fills))
 
         def payments(fill: OrderFilled) -> list[Event]:
             old, new = next(changes)
             nights = today - traded_at(fill, row) // NS_PER_DAY
             paid = list[Event]()
             for item, cost in {each.item: each for each in (*old, *new)}.items():
-                then, now = (total(x.over(nights) for x in costs if x.item == item) for costs in (old, new))
+                without_fill = total(each.over(nights) for each in old if each.item == item)
+                with_fill = total(each.over(nights) for each in new if each.item == item)
+                owed = cost._replace(yearly=subtract(with_fill, without_fill))
                 state.corrected_at = max(state.corrected_at + 1, paid_until)
-                owed = cost._replace(yearly=subtract(now, then))
                 paid += self._pay(owed, min(state.corrected_at, fill.observed_at), fill.observed_at, fill.id)
             return paid
 
         return with_payments(answers, held.quantity, payments)
 
-    def _stages(self, k: int, held: MarkedPosition, fills: list[OrderFilled]) -> list[list[_Cost]]:
+    def _stages(self, index: int, held: MarkedPosition, fills: list[OrderFilled]) -> list[list[_Cost]]:
         """Return the costs of a night before these newest fills, and after each of them."""
         rates = self._clearing.rates
         position = BookedPosition(quantity=held.quantity, cost=held.cost)
-        currency = rates.currency(k)
+        currency = rates.currency(index)
+
+        # The fills are booked again on a copy. A stage is the position, and what it adds to the cash that bears
+        # interest.
         cash = dict.fromkeys((rates.home, currency), ZERO)
-        stages = [(held, cash | {currency: self._unmoved(k, position)})]
+        stages = [(held, cash | {currency: self._unmoved(index, position)})]
         for fill in fills:
             change = change_by(fill)
-            before = rates.financed(k, position)
+            before = rates.financed(index, position)
             notional = held._replace(quantity=change, price=fill.price).value
             change_position(position, change, notional)
-            financed = subtract(rates.financed(k, position), before)
+            financed = subtract(rates.financed(index, position), before)
+
             at_home, abroad = self._clearing.debits(currency, add(notional, fill.fee), financed, fill.rate)
             cash[rates.home] = subtract(cash[rates.home], at_home)
             cash[currency] = subtract(cash[currency], abroad)
-            bearing = cash | {currency: add(cash[currency], self._unmoved(k, position))}
+            bearing = cash | {currency: add(cash[currency], self._unmoved(index, position))}
             stages.append((held._replace(quantity=position.quantity), bearing))
+
+        # The real balances include all these fills. What is left without the last stage is the same in every stage.
         now = self._balances() if self._interest else cash
-        other = {name: subtract(now[name], amount) for name, amount in stages[-1][1].items()}
+        _, last_bearing = stages[-1]
+        other = {name: subtract(now[name], amount) for name, amount in last_bearing.items()}
         return [
-            self._position_costs(k, each)
+            self._position_costs(index, each)
             + [cost for name in other for cost in self._interest_on(name, add(other[name], bearing[name]))]
             for each, bearing in stages
         ]
 
-    def _position_costs(self, k: int, held: MarkedPosition) -> list[_Cost]:
-        fees = self._fees[k]
-        currency = self._clearing.rates.currency(k)
+    def _position_costs(self, index: int, held: MarkedPosition) -> list[_Cost]:
+        """Return the yearly swap of a position, and its borrowing fee if it is a short in a spot instrument."""
+        fees = self._fees[index]
+        currency = self._clearing.rates.currency(index)
         is_short = held.quantity < ZERO
         rates: dict[Overnight, float] = {"swap": -(fees.swap_short_pct if is_short else fees.swap_long_pct)}
         if is_short and held.instrument.kind == "spot":
             rates["borrowing"] = fees.borrow_pct
-        return [_Cost(why, k, currency, percent_of(magnitude(held.value), exact(pct))) for why, pct in rates.items()]
+        return [
+            _Cost(why, index, currency, percent_of(magnitude(held.value), exact(pct))) for why, pct in rates.items()
+        ]
 
     def _interest_on(self, currency: str, balance: Decimal) -> list[_Cost]:
         if not (interest := self._interest.get(money_of(currency))):
@@ -163,15 +182,15 @@ class Carry:
         """Return the cash that bears interest, by currency."""
         rates = self._clearing.rates
         cash = {currency: self._clearing.balance(currency) for currency in (rates.home, *rates.legs)}
-        for k, own in enumerate(self._state.held):
-            if own.quantity and (cost := self._unmoved(k, own)):
-                cash[rates.currency(k)] = add(cash[rates.currency(k)], cost)
+        for index, account in enumerate(self._state.held):
+            if account.quantity and (cost := self._unmoved(index, account)):
+                cash[rates.currency(index)] = add(cash[rates.currency(index)], cost)
         return cash
 
-    def _unmoved(self, k: int, position: BookedPosition) -> Decimal:
+    def _unmoved(self, index: int, position: BookedPosition) -> Decimal:
         """Return a position's cost if no cash has moved for it, or if that cash is the lender's collateral; else 0."""
-        is_spot = self._book.instruments[k].kind == "spot"
-        return ZERO if position.quantity >= ZERO and is_spot and not self._fees[k].has_swaps else position.cost
+        is_spot = self._book.instruments[index].kind == "spot"
+        return ZERO if position.quantity >= ZERO and is_spot and not self._fees[index].has_swaps else position.cost
 
     def _pay(self, cost: _Cost, at: int, known_at: int, fill: str = "") -> Iterator[FundingPaid]:
         """Pay a night of a cost, unless that is nothing. `at` must rise: a book tells old payments from new by it."""
@@ -179,7 +198,7 @@ class Carry:
             self._clearing.pay(cost.currency, amount)
             book = self._book
             currency = cost.currency if cost.reason == "interest" else ""
-            key = book.instruments[cost.k].id
+            key = book.instruments[cost.instrument_index].id
             yield FundingPaid(
                 id=derived_id(f"{cost.reason}/{currency or key}{fill}", f"{book.name}/exchange", known_at),
                 key=key,

@@ -53,7 +53,7 @@ class SimulatedExchange:
         self._book = book
         self._latency_ns = book.venue.latency_ms * NS_PER_MS
         self._costs = [costs(book.venue, instrument) for instrument in book.instruments]
-        self._with_limits = [k for k, each in enumerate(book.instruments) if each.price_limits_pct]
+        self._with_limits = [index for index, each in enumerate(book.instruments) if each.price_limits_pct]
         self._start(empty_state([instrument.id for instrument in book.instruments]))
 
     def _start(self, state: ExchangeState) -> None:
@@ -61,17 +61,22 @@ class SimulatedExchange:
         count = len(state.instruments)
         self._clearing = Clearing(self._book, self._costs, state)
         self._state = state
-        self._known = state.known = OrderedDict(state.known)  # a plain dict is slow to remove its oldest key
-        self._tape, self._listings = self._clearing.tape, [Listing(k, self._clearing) for k in range(count)]
+        self._known = OrderedDict(state.known)  # a plain dict is slow to remove its oldest key
+        state.known = self._known
+
+        self._tape = self._clearing.tape
+        self._listings = [Listing(index, self._clearing) for index in range(count)]
         self._by_name = dict(zip(state.instruments, self._listings, strict=True))
-        self._carry, self._cross = Carry(self._clearing), CrossMargin(self._clearing, self._listings)
+        self._carry = Carry(self._clearing)
+        self._cross = CrossMargin(self._clearing, self._listings)
         self._with_orders: set[int] = set()
         self._funds = Funds(self._clearing, self._listings, self._with_orders, self._pass)
+
         never = np.full(count, NEVER, np.int64)
         self.watch = Watch(never, np.full((count, 4), UNBOUNDED), never.copy(), [(NEVER, NEVER, -inf, inf)] * count)
         """Times and prices from which a row may affect a working order."""
         self._dues: list[tuple[int, int]] = []
-        """Heap of the listings' `due` and index. An outdated entry is dropped when it comes to the top."""
+        """Heap of the listings' `due` and index. An outdated item is dropped when it comes to the top."""
         self.due = state.carry_at
         """Time by which `on_time` must be called; NEVER if nothing happens by itself."""
         self._start_watching()
@@ -89,7 +94,7 @@ class SimulatedExchange:
         While it is 0, the caller may hold market data back. It also counts a pending start of overnight charges,
         and an entry that ended inside a bar.
         """
-        orders = sum(len(self._state.held[k].orders) or 1 for k in self._with_orders)
+        orders = sum(len(self._state.held[index].orders) or 1 for index in self._with_orders)
         return orders + len(self._clearing.watched) + self._carry.awaits_row
 
     @property
@@ -102,7 +107,7 @@ class SimulatedExchange:
         if self._carry.is_on:
             return frozenset(self._state.instruments)
         asked = self._with_orders.union(self._clearing.watched, self._clearing.rates.converted_by, self._with_limits)
-        return frozenset(self._state.instruments[k] for k in asked)
+        return frozenset(self._state.instruments[index] for index in asked)
 
     @property
     def doubt(self) -> float:
@@ -139,13 +144,16 @@ class SimulatedExchange:
         """Recompute when and at which prices an instrument's orders need attention. Called whenever they change."""
         index = listing.index
         orders = listing.held.orders
-        wake_at = 0 if self._carry.awaits_row else NEVER
+        needs_row = listing.held.withdrawn or listing.held.is_awaited
+        wake_at = 0 if needs_row or self._carry.awaits_row else NEVER
+
+        # A contract that is held has a time of settlement, and prices from which it may be liquidated.
         due, bounds = self._clearing.watched.get(index, _UNWATCHED)
         if due < wake_at:  # only its last bar may still change the price of its settlement
             expires_at = self._clearing.costs[index].expires_at
             wake_at = 0 if due > expires_at + 1 else expires_at
-        if needs_row := listing.held.withdrawn or listing.held.is_awaited:
-            wake_at = 0
+
+        # A resting order needs only the rows that reach its price. Any other needs every row, once it is active.
         trails_at = NEVER
         for order in orders.values():
             if order.ends_at < due and not order.awaits_row:
@@ -153,19 +161,26 @@ class SimulatedExchange:
             if order.is_dormant:
                 continue
             trails_at = min(trails_at, order.active_at) if order.request.trails else trails_at
-            if not (order.triggered or order.may_take or order.awaits_row):
+            is_resting = not (order.triggered or order.may_take or order.awaits_row)
+            if is_resting:
                 bounds = tightened(bounds, order)
             elif order.active_at < wake_at:
                 wake_at = order.active_at
-        (self._with_orders.add if orders or needs_row else self._with_orders.discard)(index)
-        self.watch.wake_at[index] = wake_at
-        self.watch.trails_at[index] = trails_at
+
+        if orders or needs_row:
+            self._with_orders.add(index)
+        else:
+            self._with_orders.discard(index)
+
         buy_below, sell_below, buy_above, sell_above = bounds
         below = max(buy_below, sell_below)
         above = min(buy_above, sell_above)
+        self.watch.wake_at[index] = wake_at
+        self.watch.trails_at[index] = trails_at
         self.watch.limits[index] = wake_at, min(wake_at, trails_at), below, above
         if bounds != listing.bounds:
-            listing.bounds = self.watch.bounds[index] = bounds
+            listing.bounds = bounds
+            self.watch.bounds[index] = bounds
         if due != listing.due:
             self._schedule(listing, due)
 
@@ -175,16 +190,25 @@ class SimulatedExchange:
         dues = self._dues
         if due != NEVER:
             heappush(dues, (due, listing.index))
-        while dues and dues[0][0] != self._listings[dues[0][1]].due:
+
+        # Outdated items are dropped until the top of the heap is valid.
+        while dues:
+            first_due, index = dues[0]
+            if first_due == self._listings[index].due:
+                break
             heappop(dues)
         self._look_ahead()
 
     def _look_ahead(self) -> None:
-        ends_at = self._dues[0][0] + self._latency_ns if self._dues else NEVER
-        self.due = min(ends_at, self._state.carry_at, self._state.judge_by, self._state.fund_by)
+        """Set `due` to the earliest time at which anything happens by itself."""
+        known_at = NEVER
+        if self._dues:
+            ends_at, _ = self._dues[0]
+            known_at = ends_at + self._latency_ns
+        self.due = min(known_at, self._state.carry_at, self._state.judge_by, self._state.fund_by)
 
     def _review(self) -> None:
-        """Recompute the same for perpetuals and futures that are or were held, when the margin may have changed."""
+        """Refresh the perpetuals and futures that are or were held. Called whenever the margin may have changed."""
         before = self._clearing.watched
         self._clearing.review()
         for index in before | self._clearing.watched:
@@ -205,15 +229,21 @@ class SimulatedExchange:
         return earlier + self._accept(order, listing)
 
     def _accept(self, order: OrderRequested, listing: Listing | None) -> list[Event]:
+        """Accept a new order, or reject it or let it expire, and return the events."""
         self._known[order.id] = None
         if len(self._known) > REMEMBERED_ORDERS:
             self._known.popitem(last=False)
+
+        # A late order ends without a reason, which makes it an expiry. An empty reason means that it is accepted.
         active_at = order.observed_at + self._latency_ns
+        known_at = active_at + self._latency_ns
         is_late = 0 < order.place_by < order.observed_at or 0 < order.expires_at < active_at
         reason = None if is_late else self._refusal(order, listing)
         if reason != "" or listing is None:
-            return [ending(OrderRejected, order, 0, self._book.name, (active_at, active_at + self._latency_ns), reason)]
-        if listing.accept(order, active_at).is_dormant and not order.expires_at:  # it waits for no price and no time
+            return [ending(OrderRejected, order, 0, self._book.name, (active_at, known_at), reason)]
+
+        working = listing.accept(order, active_at)
+        if working.is_dormant and not order.expires_at:  # it waits for no price and no time
             self._with_orders.add(listing.index)
         else:
             self._refresh(listing)
@@ -221,13 +251,14 @@ class SimulatedExchange:
             id=derived_id(order.id, "exchange", 0),
             key=order.instrument,
             occurred_at=active_at,
-            observed_at=active_at + self._latency_ns,
+            observed_at=known_at,
             book=self._book.name,
             cause=order.id,
             order=order.id,
         )
+
         if self._book.execution.at == "same_close" and order.order_type == "market" and not order.auction:
-            fills = listing.fill_at_last_close(listing.held.orders[order.id])
+            fills = listing.fill_at_last_close(working)
             self._review()
             self._refresh(listing)
             return [accepted, *fills]
@@ -240,8 +271,11 @@ class SimulatedExchange:
     def cancel(self, request: CancelRequested) -> list[Event]:
         """Send a cancel to the venue. `on_time` or the next row confirms it, unless the order fills first."""
         listing = self._by_name.get(request.instrument)
-        events = self._catch_up(listing, request.observed_at) if listing else []
-        if listing and (order := listing.held.orders.get(request.order)):
+        if listing is None:
+            return []
+
+        events = self._catch_up(listing, request.observed_at)
+        if order := listing.held.orders.get(request.order):
             self._end_by(listing, order, request.observed_at, request.reason)
         return events
 
@@ -251,21 +285,26 @@ class SimulatedExchange:
 
     def hasten_cancels(self, sent_at: int) -> None:
         """Backdate the pending cancels of entry orders, as if they had been sent no later than `sent_at`, in ns."""
-        for listing in [self._listings[k] for k in sorted(self._with_orders)]:
+        for listing in [self._listings[index] for index in sorted(self._with_orders)]:
             for order in listing.held.orders.values():
                 if order.request.role == "entry" and order.cancel_reason is not None:
                     self._end_by(listing, order, sent_at, order.cancel_reason)
 
     def _end_by(self, listing: Listing, order: Working, sent_at: int, reason: str) -> None:
-        if (arrives_at := sent_at + self._latency_ns) < order.ends_at:
-            order.ends_at = arrives_at
-            order.cancel_reason = reason
-            awaited_row = order.awaits_row
-            listing.await_row(order)
-            if awaited_row or order.awaits_row:
-                self._refresh(listing)
-            elif arrives_at < listing.due:
-                self._schedule(listing, arrives_at)
+        """Have an order end when a cancel that is sent at `sent_at` arrives, unless it ends by then anyway."""
+        arrives_at = sent_at + self._latency_ns
+        if arrives_at >= order.ends_at:
+            return
+        order.ends_at = arrives_at
+        order.cancel_reason = reason
+
+        # A cancel that waits for a row changes which rows matter. Any other needs only a timer.
+        awaited_row = order.awaits_row
+        listing.await_row(order)
+        if awaited_row or order.awaits_row:
+            self._refresh(listing)
+        elif arrives_at < listing.due:
+            self._schedule(listing, arrives_at)
 
     # Market data
 
@@ -286,12 +325,14 @@ class SimulatedExchange:
         events = self._catch_up(listing, now)
         if listing.held.is_awaited and frame.kind.item(row) == BAR:
             self._funds.note_arrival(listing)
+
         events += self._match(frame, row)
         if self.holds_bars and not self._funds.awaited:
             events += self.release_bars(now)
         return events
 
     def _match(self, frame: Frame, row: int) -> list[Event]:
+        """Record a row, match its instrument's orders and margin against it, and return the events."""
         index = frame.instrument.item(row)
         if self._carry.awaits_row:
             self._carry.begin_day(frame.observed_at.item(row))
@@ -299,6 +340,8 @@ class SimulatedExchange:
         if index not in self._with_orders and index not in self._clearing.watched:
             self._tape.add(frame, row, row + 1)
             return []
+
+        # A bar that still waits for the check of the cross margin goes before this row, and so does an expiry.
         listing = self._listings[index]
         clearing = self._clearing
         events = self._judge(frame.observed_at.item(row)) if listing.held.pending_bar else []
@@ -307,6 +350,8 @@ class SimulatedExchange:
         if moment and expires_at and _is_too_late(moment, expires_at):
             events = events + self._settle(listing, moment.observed_at)
             moment = None
+
+        # If a liquidation may come first, the orders wait. That is measured from the prices before this row.
         waits = moment and clearing.watched and listing.held.orders and self._cross.is_endangered(index, moment)
         self._tape.add(frame, row, row + 1)
         if moment is None:
@@ -317,8 +362,11 @@ class SimulatedExchange:
             events += self._pass_or_hold(listing, moment)
         if not clearing.contracts:
             return events
+
         if moment.occurred_at == expires_at:  # the settlement follows its price
             listing.held.known_at = max(listing.held.known_at, moment.observed_at)
+
+        # Positions that share their margin are checked together, once the last of their bars is in.
         if clearing.is_judged_jointly(index, moment):
             self._cross.await_bars(index, moment)
         if self._state.unjudged_at and not self._cross.missing():
@@ -332,6 +380,7 @@ class SimulatedExchange:
             return self._pass(listing, moment)
         if moment.kind != BAR:
             return self._funds.fill({listing: moment}, Listing.pass_row)
+
         for awaited in self._funds.hold(listing, moment):
             self._refresh(awaited)
         self._look_ahead()
@@ -346,6 +395,7 @@ class SimulatedExchange:
         """Stop waiting for other instruments' bars, and return the fills and cancels of the bars that were held."""
         if not self.holds_bars:
             return []
+
         missing = sorted(self._funds.awaited)
         events = self._funds.release(now)
         for index in missing:
@@ -366,7 +416,10 @@ class SimulatedExchange:
             if not listing.held.orders or listing.held.pending_bar or frame.kind.item(row) != BAR:
                 continue
             bar = moment_of(frame, row, self._tape.read_one(index), listing.calendar)
-            if bar and bar.starts_at <= until and not 0 < self._clearing.costs[index].expires_at <= bar.occurred_at:
+            if bar is None or bar.starts_at > until:
+                continue
+            expires_by_close = 0 < self._clearing.costs[index].expires_at <= bar.occurred_at
+            if not expires_by_close:
                 bars[listing] = replace(bar, observed_at=max(now, bar.starts_at))
 
         # Sales come first, because they pay for the purchases.
@@ -388,18 +441,23 @@ class SimulatedExchange:
         self, listing: Listing, moment: Moment, part: Callable[[Listing, Moment], list[Event]] = Listing.pass_row
     ) -> list[Event]:
         """Return the fills and cancels of a row or of a `part` of it, with their payments."""
-        if (instrument := self._book.instruments[listing.index]).volume == "notional":
+        instrument = self._book.instruments[listing.index]
+        if instrument.volume == "notional":
             moment = in_units(instrument, moment)
-        before = listing.held.quantity
-        cost = listing.held.cost
+
+        quantity_before = listing.held.quantity
+        cost_before = listing.held.cost
         events = part(listing, moment)
         if listing.held.withdrawn:
             listing.count_avoided(moment)
+
+        # The nights and funding rates inside a bar were charged on the old position, so its fills correct them.
         if events and self._carry.is_on:
-            carried = MarkedPosition(instrument, before, cost, exact(moment.price_before))
+            carried = MarkedPosition(instrument, quantity_before, cost_before, exact(moment.price_before))
             events = self._carry.with_corrections(listing.index, carried, events, moment)
         if self._clearing.contracts:
-            events = self._clearing.with_funding(listing.index, before, events, moment)
+            events = self._clearing.with_funding(listing.index, quantity_before, events, moment)
+
         self._refresh(listing)
         return events
 
@@ -422,9 +480,12 @@ class SimulatedExchange:
 
     def on_time(self, now: int) -> list[Event]:
         """Return the cancels and expiries that are known by `now`, in order of time, then payments and settlements."""
-        due = {k: self._listings[k] for at, k in self._dues if at + self._latency_ns <= now}
+        due = {index: self._listings[index] for at, index in self._dues if at + self._latency_ns <= now}
+
+        # A bar that is held back may fill an order, so it is matched before that order ends.
         is_released = self._state.fund_by <= now or any(listing.held.unfunded_bar for listing in due.values())
         events = self.release_bars(now) if is_released else []
+
         ended = [
             (order.ends_at, order.arrival, order, listing)
             for listing in due.values()
@@ -432,6 +493,7 @@ class SimulatedExchange:
             if order.ends_at + self._latency_ns <= now and not order.awaits_row
         ]
         events += [event for _, _, order, listing in sorted(ended) for event in listing.end_on_time(order)]
+
         while self._state.carry_at <= now:
             events += self._carry.charge()
             self._look_ahead()
@@ -439,16 +501,25 @@ class SimulatedExchange:
             events += self._judge(now)
         if self._clearing.watched:
             self._review()
-            for index in [k for k, (at, _) in self._clearing.watched.items() if at + self._latency_ns <= now]:
+            expired = [index for index, (at, _) in self._clearing.watched.items() if at + self._latency_ns <= now]
+            for index in expired:
                 events += self._settle(self._listings[index], now)
+
         for listing in due.values():
             self._refresh(listing)
         return events
 
     def _settle(self, listing: Listing, now: int) -> list[Event]:
         """Close the position in a future that has expired, and end its orders."""
-        events = [self._clearing.settle(listing.index, now)] if listing.held.quantity else []
-        at, known_at = (events[0].occurred_at, events[0].observed_at) if events else (now, now)
+        events = []
+        at = now
+        known_at = now
+        if listing.held.quantity:
+            settlement = self._clearing.settle(listing.index, now)
+            events.append(settlement)
+            at = settlement.occurred_at
+            known_at = settlement.observed_at
+
         events += [listing.end(order, at, known_at, None) for order in [*listing.held.orders.values()]]
         self._review()
         self._refresh(listing)

@@ -23,6 +23,13 @@ VOLUME = 1
 RANGE = 2
 """Bits of `Seen.bars_have`."""
 
+OPEN, HIGH, LOW, CLOSE, BAR_VOLUME, INTERVAL_NS = range(6)
+"""Columns of a bar's values. `OPEN` is also the first price of a tick: a trade's price, or a quote's bid."""
+PRICE, SIZE = range(2)
+"""Columns of a trade's values."""
+BID, ASK, BID_SIZE, ASK_SIZE = range(4)
+"""Columns of a quote's values."""
+
 
 class Moment(msgspec.Struct, frozen=True, gc=False):
     """A bar, trade or quote with its timing: its prices occurred from `starts_at` to `last_at`, and were known at
@@ -149,11 +156,13 @@ class InstrumentAccount(BookedPosition, kw_only=True):
         if not self.quantity or change.copy_negate() == self.quantity:  # most fills open or close the whole position
             self.lots = {} if self.quantity else {entry: SimulatedLot(price, change.copy_abs())}
             return
+
         lots = self.lots
         size = change.copy_abs()
         held = self.quantity.copy_abs()
         closed = min(size, held) if (change > ZERO) != (self.quantity > ZERO) else ZERO
         opened = subtract(size, closed)
+
         if closed == held:
             lots.clear()
         while closed and lots:
@@ -162,12 +171,15 @@ class InstrumentAccount(BookedPosition, kw_only=True):
             if quantity > closed:
                 lots[name] = SimulatedLot(first_price, subtract(quantity, closed))
                 break
+
+            # The whole lot is closed, so its stop and take-profit have nothing left to protect.
             closed = subtract(closed, lots.pop(name).quantity)
-            for guard in self.orders.values():
-                if guard.request.protects == name:
-                    guard.is_dormant = True
-                    guard.triggered = False
-                    guard.awaits_row = False
+            for protective in self.orders.values():
+                if protective.request.protects == name:
+                    protective.is_dormant = True
+                    protective.triggered = False
+                    protective.awaits_row = False
+
         if opened:
             first_price, quantity = lots.get(entry) or (price, ZERO)
             lots[entry] = SimulatedLot(first_price, add(quantity, opened))
@@ -250,6 +262,7 @@ class ExchangeState(msgspec.Struct):
                 f"the simulated exchange has positions or orders in {', '.join(lost)}, which the book does not trade: "
                 "add them to `instruments` again with `closing: true` until they are closed"
             )
+
         fresh = empty_state(instruments)
         reindex = Reindex(self.instruments, instruments)
         held = reindex.items(self.held, fresh.held)

@@ -13,7 +13,7 @@ import numpy as np
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.frame import BAR, QUOTE, TRADE, Frame, Ints
-from quorum.replay.exchange.state import RANGE, VOLUME, Seen
+from quorum.replay.exchange.state import ASK, BID, INTERVAL_NS, PRICE, RANGE, VOLUME, Seen
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 
 QUOTE_TIMEOUT_NS = NS_PER_MIN
@@ -36,7 +36,9 @@ class Tape:
         self._day_offsets = day_offsets
         self._frame = Frame.of_events([], ())
         self._index: _Index | None = None
-        self._lo = self._hi = 0
+        self._lo = 0
+        self._hi = 0
+        """The rows [_lo, _hi) of `_frame` are buffered."""
         self._read_to: dict[int, int] = {}
         """First unread row of the instruments that have been read beyond `_lo`."""
 
@@ -56,23 +58,26 @@ class Tape:
         lo = self._lo
         hi = self._hi
         if lo < hi:
-            for row in self._index.needed(lo, hi) if self._index else range(lo, hi):
-                i = self._frame.instrument.item(row)
-                if row >= self._read_to.get(i, lo):
-                    self._see(i, row)
+            rows = self._index.needed(lo, hi) if self._index else range(lo, hi)
+            for row in rows:
+                instrument = self._frame.instrument.item(row)
+                if row >= self._read_to.get(instrument, lo):
+                    self._see(instrument, row)
             self._lo = hi
             self._read_to = {}
         return self._seen
 
-    def read_one(self, i: int) -> Seen:
-        """Return the summary of instrument `i`'s market data so far, such as its last price."""
+    def read_one(self, instrument: int) -> Seen:
+        """Return the summary of one instrument's market data so far, such as its last price."""
         if self._index is None:
-            return self.read()[i]
-        if (lo := self._read_to.get(i, self._lo)) < self._hi:
-            for row in self._index.needed_of(i, lo, self._hi):
-                self._see(i, row)
-            self._read_to[i] = self._hi
-        return self._seen[i]
+            return self.read()[instrument]
+
+        lo = self._read_to.get(instrument, self._lo)
+        if lo < self._hi:
+            for row in self._index.needed_of(instrument, lo, self._hi):
+                self._see(instrument, row)
+            self._read_to[instrument] = self._hi
+        return self._seen[instrument]
 
     def priced_at(self) -> int:
         """Return the time of the newest last price of any instrument."""
@@ -80,13 +85,14 @@ class Tape:
             return self._frame.occurred_at.item(self._hi - 1)
         return _newest_at(self.read())
 
-    def _see(self, i: int, row: int) -> None:
-        """Apply a row of instrument `i`. `_Index` must know of every field that is set here."""
+    def _see(self, instrument: int, row: int) -> None:
+        """Apply a row of an instrument. `_Index` must know of every field that is set here."""
         frame = self._frame
-        seen = self._seen[i]
+        seen = self._seen[instrument]
         kind = frame.kind.item(row)
         at = frame.occurred_at.item(row)
         values = frame.values[row].tolist()
+
         if kind == BAR:
             _, high, low, price, volume, interval_ns = values
             starts_at = frame.number.item(row)
@@ -97,16 +103,23 @@ class Tape:
         else:
             starts_at = at
             length_ns = 0
-            price = values[0] if kind == TRADE else 0.5 * (values[0] + values[1])
+            price = values[PRICE] if kind == TRADE else 0.5 * (values[BID] + values[ASK])
             seen.bars_have = 0
+
+        # Trades take over from quotes only once they have gone on for a while without one.
         if kind != TRADE or not is_quoted(seen, at):
             seen.source = kind
             seen.unquoted_since = 0
         elif not seen.unquoted_since:
             seen.unquoted_since = at
-        if (offset := self._day_offsets[i]) != NEVER and (starts_at >= seen.next_day_at or length_ns >= NS_PER_DAY):
+
+        # Only an instrument with price limits needs the previous day's close.
+        offset = self._day_offsets[instrument]
+        begins_day = starts_at >= seen.next_day_at or length_ns >= NS_PER_DAY
+        if offset != NEVER and begins_day:
             seen.previous_close = seen.last_price
             seen.next_day_at = starts_at - (starts_at - offset) % NS_PER_DAY + NS_PER_DAY
+
         if at > seen.last_at:
             seen.earlier_price = seen.last_price
         seen.last_price = price
@@ -149,9 +162,11 @@ class _Index:
         at = frame.occurred_at[lo:]
         may_be_covered = series.may_be_covered(seen)
         is_essential = series.is_first | may_be_covered | series.borders_day(seen, day_offsets)
+
         self._instrument = frame.instrument
         self._overwritten_by = np.zeros(len(frame), np.int64)
         self._overwritten_by[series.rows] = np.where(is_essential, NEVER, series.overwritten_by())
+
         self.is_newest = np.zeros(len(frame), np.bool_)
         """Whether a row is sure to have the newest price of all instruments so far."""
         self.is_newest[lo:] = (at == np.maximum.accumulate(at)) & (at >= _newest_at(seen))
@@ -162,12 +177,12 @@ class _Index:
         (offsets,) = (self._overwritten_by[lo:hi] >= hi).nonzero()
         return [lo + each for each in offsets.tolist()]
 
-    def needed_of(self, i: int, lo: int, hi: int) -> list[int]:
-        """Return the same for the rows of instrument `i`."""
+    def needed_of(self, instrument: int, lo: int, hi: int) -> list[int]:
+        """Return those of the `needed` rows that belong to one instrument."""
         if hi - lo <= MAX_LOOPED_ROWS:
             rows = enumerate(self._overwritten_by[lo:hi].tolist(), lo)
-            return [row for row, by in rows if by >= hi and self._instrument.item(row) == i]
-        (offsets,) = ((self._overwritten_by[lo:hi] >= hi) & (self._instrument[lo:hi] == i)).nonzero()
+            return [row for row, by in rows if by >= hi and self._instrument.item(row) == instrument]
+        (offsets,) = ((self._overwritten_by[lo:hi] >= hi) & (self._instrument[lo:hi] == instrument)).nonzero()
         return [lo + each for each in offsets.tolist()]
 
 
@@ -175,12 +190,13 @@ class _Series:
     """A frame's rows from `lo` on, sorted by instrument. The methods return one value per row, in that order."""
 
     def __init__(self, frame: Frame, lo: int) -> None:
-        self.rows = rows = lo + np.argsort(frame.instrument[lo:], kind="stable")
+        rows = lo + np.argsort(frame.instrument[lo:], kind="stable")
+        self.rows = rows
         self._frame = frame
         self._instrument = frame.instrument[rows]
         self._kind = frame.kind[rows]
         self._at = frame.occurred_at[rows]
-        self._length_ns = frame.values[:, 5][rows]
+        self._length_ns = frame.values[:, INTERVAL_NS][rows]
         self.is_first = np.diff(self._instrument, prepend=-1) != 0
         self._base = self._instrument * len(frame)
         """Added to `rows`, it makes them ascend across instruments."""
@@ -190,9 +206,9 @@ class _Series:
         is_bar = self._kind == BAR
         is_mixed = np.zeros(len(seen), np.bool_)
         for first in np.flatnonzero(self.is_first & is_bar).tolist():
-            i = self._instrument.item(first)
+            instrument = self._instrument.item(first)
             opened_at = self._frame.number.item(self.rows[first])
-            is_mixed[i] = is_covered(seen[i], opened_at, int(self._length_ns[first]))
+            is_mixed[instrument] = is_covered(seen[instrument], opened_at, int(self._length_ns[first]))
         is_mixed[self._instrument[self._changes(is_bar) | self._changes(self._length_ns)]] = True
         return is_mixed[self._instrument]
 
@@ -200,12 +216,14 @@ class _Series:
         """Mark the rows that may be the first or the last of a trading day, where the previous close is needed."""
         if min(day_offsets) == NEVER:
             return np.zeros_like(self.is_first)
+
         offset = np.array(day_offsets)[self._instrument]
         starts_at = np.where(self._kind == BAR, self._frame.number[self.rows], self._at)
         begins = self._changes((starts_at - offset) // NS_PER_DAY) | (self._length_ns >= NS_PER_DAY)
         next_day_at = np.array([each.next_day_at for each in seen])
         begins |= self._changes(starts_at >= next_day_at[self._instrument])  # it may stem from another calendar
         begins &= offset != NEVER
+
         borders: np.ndarray = begins | _following(begins)
         return borders
 
@@ -225,8 +243,10 @@ class _Series:
         advances = (at > _preceding(at)) & ~self.is_first
         next_advance = np.where(advances, self._next(advances), 0)
         np.maximum(by, np.maximum(next_advance, _following(next_advance)), out=by)
+
         # `source` and `unquoted_since` come from the last quote, and the first and the newest trade since.
         keep(is_quote | (is_trade & (_preceding(is_quote) | (at > _following(at)))), until=is_quote)
+
         # `bars_have` needs one row for each flag.
         _, high, low, _, volume, _ = frame.values.T
         for has_flag in (is_bar & (volume > 0.0)[rows], is_bar & (high > low)[rows]):

@@ -6,7 +6,7 @@ distance, every path gives the same result.
 
 from __future__ import annotations
 
-from quorum.replay.exchange.state import Moment, SimulatedLot, Working
+from quorum.replay.exchange.state import HIGH, LOW, OPEN, Moment, SimulatedLot, Working
 
 
 def trailed(order: Working, lot: SimulatedLot, price: float) -> float:
@@ -24,9 +24,10 @@ def trailed(order: Working, lot: SimulatedLot, price: float) -> float:
 def depends_on_path(order: Working, lot: SimulatedLot, bar: Moment) -> bool:
     """Return whether a trailing stop would be hit inside a bar if the bar's best price came before its worst."""
     side = _side(order)
-    best, worst = bar.values[1:3][::side]
+    best = bar.values[HIGH if side > 0 else LOW]
+    worst = bar.values[LOW if side > 0 else HIGH]
     level = trailed(order, lot, best)
-    return level != trailed(order, lot, bar.values[0]) and side * worst <= side * level
+    return level != trailed(order, lot, bar.values[OPEN]) and side * worst <= side * level
 
 
 def _side(stop: Working) -> int:

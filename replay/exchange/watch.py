@@ -55,19 +55,24 @@ def first_touch(watch: Watch, frame: Frame, lo: int, hi: int) -> int:
     while lo < hi:
         rows = slice(lo, min(lo + count, hi))
         kind = frame.kind[rows]
-        k = frame.instrument[rows]
+        instrument = frame.instrument[rows]
         first, second, third = frame.values[rows, :3].T
         is_bar = kind == BAR
+
+        # The first value is a bid, a trade's price or an open. Only a quote has another price for a buy.
         ask = np.where(kind == QUOTE, second, first)
-        buy_below, sell_below, buy_above, sell_above = watch.bounds.take(k, axis=0).T
-        touches = frame.occurred_at[rows] - is_bar >= watch.wake_at.take(k)
+        buy_below, sell_below, buy_above, sell_above = watch.bounds.take(instrument, axis=0).T
+        last_at = frame.occurred_at[rows] - is_bar  # a bar's last price comes just before its end
+        touches = last_at >= watch.wake_at.take(instrument)
         touches |= (ask <= buy_below) | (first <= sell_below) | (ask >= buy_above) | (first >= sell_above)
         if is_bar.any():  # so far, only its open was compared
             low = third
             high = second
-            touches |= is_bar & (frame.occurred_at[rows] > watch.trails_at.take(k))
+            touches |= is_bar & (frame.occurred_at[rows] > watch.trails_at.take(instrument))
             touches |= is_bar & ((low <= buy_below) | (low <= sell_below) | (high >= buy_above) | (high >= sell_above))
-        if touches[row := int(touches.argmax())]:
+
+        row = int(touches.argmax())
+        if touches[row]:
             return lo + row
         lo = rows.stop
         count = 4 * count

@@ -33,7 +33,7 @@ CLEAR_JUMP = Decimal("1.15")
 """Smallest factor between two prices that tells new shares from old ones."""
 
 
-def awaits_split(state: ExecutorState, inst: TradedInstrument, placed: Placed, seen: Sighting) -> bool:
+def awaits_split(state: ExecutorState, instrument: TradedInstrument, placed: Placed, seen: Sighting) -> bool:
     """Return whether to delay booking a stop's fill, because it looks like post-split shares and no split is known yet.
 
     After a downtime the data feed may be behind, so an old fill far from its trigger waits a minute for news of a
@@ -41,57 +41,70 @@ def awaits_split(state: ExecutorState, inst: TradedInstrument, placed: Placed, s
     """
     trade = seen.trade
     trigger = placed.placement.trigger_price
-    is_stop = inst.has_shares and placed.order.role == "stop" and placed.placement.id in inst.live
-    if not (is_stop and trigger) or inst.releases or state.is_read_only:
+    is_stop = instrument.has_shares and placed.order.role == "stop" and placed.placement.id in instrument.live
+    if not (is_stop and trigger) or instrument.releases or state.is_read_only:
         return False
+
+    # New shares show as a fill that is larger than the order, or far from its trigger.
     has_grown = max(trade.quantity, placed.reported) > placed.placement.quantity
     if not has_grown and max(trade.price, trigger) < CLEAR_JUMP * min(trade.price, trigger):
         return False
-    if split := next((each for each, _ in inst.actions.values() if each.action == "split"), None):
+
+    split = next((each for each, _ in instrument.actions.values() if each.action == "split"), None)
+    if split:
         return has_grown or _is_new_price(trade.price, split)
-    return trade.at + RECONCILE_NS < seen.at and state.now < seen.at + RECONCILE_NS
+    is_old = trade.at + RECONCILE_NS < seen.at
+    return is_old and state.now < seen.at + RECONCILE_NS
 
 
-def _is_at_rest(state: ExecutorState, inst: TradedInstrument) -> bool:
+def _is_at_rest(state: ExecutorState, instrument: TradedInstrument) -> bool:
     """Return whether nothing can trade any more, and all trades in old shares are booked."""
-    if inst.is_stale or any(each.status != "ending" or inst.unlisted(each) for each in inst.live.values()):
+    live = instrument.live.values()
+    if instrument.is_stale or any(each.status != "ending" or instrument.unlisted(each) for each in live):
         return False
-    ended = {number: each for each in inst.live.values() for number in each.venue_orders}
-    waiting = [(ended.get(seen.trade.venue_order), seen) for seen in inst.unbooked.values()]
+
+    # Only trades in new shares may be left, since they are booked after the split.
+    ended = {number: each for each in live for number in each.venue_orders}
+    waiting = [(ended.get(seen.trade.venue_order), seen) for seen in instrument.unbooked.values()]
     if not waiting:
-        return not inst.live
-    return all(placed and awaits_split(state, inst, placed, seen) for placed, seen in waiting)
+        return not instrument.live
+    return all(placed and awaits_split(state, instrument, placed, seen) for placed, seen in waiting)
 
 
-def tasks(inst: TradedInstrument) -> list[VenueCall]:
+def tasks(instrument: TradedInstrument) -> list[VenueCall]:
     """Return the venue calls needed before a split or a delisting is applied: cancel open orders, and read a quote."""
-    quote = VenueCall(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + WATCH_NS)
-    return [*(VenueCall(Rank.CANCEL, placed) for placed in inst.live.values()), quote]
+    quote = VenueCall(Rank.POLL, ReadQuote(instrument.market.instrument), instrument.quoted_at + WATCH_NS)
+    return [*(VenueCall(Rank.CANCEL, placed) for placed in instrument.live.values()), quote]
 
 
-def settle(state: ExecutorState, inst: TradedInstrument) -> None:
-    """Apply the oldest pending split or delisting, once no old order can fill and the venue quotes
-    post-split prices.
-    """
-    action, last = next(iter(inst.actions.values()))
+def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
+    """Apply the oldest pending split or delisting, once no old order can fill and the venue quotes the new shares."""
+    action, last_arrival = next(iter(instrument.actions.values()))
     is_split = action.action == "split"
-    if inst.releases:  # an operator's write-off is the way out, so it waits for no quote
-        is_ready = not (inst.live and inst.is_reachable)
+    if instrument.releases:  # an operator's write-off is the way out, so it waits for no quote
+        is_ready = not (instrument.live and instrument.is_reachable)
     else:
-        is_ready = _is_at_rest(state, inst) and (not is_split or _quotes_new_shares(inst, action))
-    if inst.is_listed and (inst.position or inst.orders) and not is_ready:
+        is_ready = _is_at_rest(state, instrument) and (not is_split or _quotes_new_shares(instrument, action))
+    if instrument.is_listed and (instrument.position or instrument.orders) and not is_ready:
         return
-    if inst.position != action.held:
-        text = f"the book applied a {action.action} to {action.held}, but the position is now {plain(inst.position)}"
+
+    if instrument.position != action.held:
+        text = (
+            f"the book applied a {action.action} to {action.held}, but the position is now {plain(instrument.position)}"
+        )
         advice = "Close it at the venue, and take it out of the book with `quorum control write-off`."
         report(state, VenueMismatch("position", action.key, text, advice))
-    for order in list(inst.orders.values()):
-        is_old_entry = order.role == "entry" and order.arrival <= last
+
+    # A delisting ends all orders. A split ends only the earlier entries of which less than a lot is left.
+    for order in list(instrument.orders.values()):
+        is_old_entry = order.role == "entry" and order.arrival <= last_arrival
         if not is_split or (is_old_entry and in_new_shares(order.left, action) < action.lot_size):
             end(state, order, OrderCanceled, NO_LOT_LEFT if is_split else DELISTED)
-    for placed in [each for each in inst.live.values() if each.status == "ending"]:
+    for placed in [each for each in instrument.live.values() if each.status == "ending"]:
         signal(state, placed, "trades_add_up")  # they are booked next, like any late trade of an ended order
-    change = plain(in_new_shares(inst.other, action) - inst.other if is_split else action.held)
+
+    # Applying this event restates the book's position and orders too; see `log.py`.
+    change = plain(in_new_shares(instrument.other, action) - instrument.other if is_split else action.held)
     write(
         state,
         OtherHoldingChanged,
@@ -101,20 +114,22 @@ def settle(state: ExecutorState, inst: TradedInstrument) -> None:
         quantity=change,
         reason="action",
     )
-    inst.first_bid = None
-    inst.is_confirmed = False
+
+    # What the venue has said so far is out of date, so a new reconciliation starts at once.
+    instrument.first_bid = None
+    instrument.is_confirmed = False
     state.round = []
     state.reconcile_at = 0
-    inst.doubt()
+    instrument.doubt()
 
 
-def _quotes_new_shares(inst: TradedInstrument, split: CorporateActionApplied) -> bool:
+def _quotes_new_shares(instrument: TradedInstrument, split: CorporateActionApplied) -> bool:
     """Return whether the bid is nearer to the new price than to the old one, or has moved since the split."""
-    if inst.quote is None or inst.quoted_at <= split.observed_at:
+    if instrument.quote is None or instrument.quoted_at <= split.observed_at:
         return False
-    bid = inst.quote.bid
-    inst.first_bid = inst.first_bid or bid
-    return bid != inst.first_bid or _is_new_price(bid, split)
+    bid = instrument.quote.bid
+    instrument.first_bid = instrument.first_bid or bid
+    return bid != instrument.first_bid or _is_new_price(bid, split)
 
 
 def _is_new_price(price: Decimal, split: CorporateActionApplied) -> bool:

@@ -35,34 +35,44 @@ def _cutoff(order: RequestedOrder) -> int:
     return request.auction_at - CUTOFF_NS[request.auction] if request.auction else 0
 
 
-def is_due(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> bool:
+def is_due(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether an order may be sent now: its earliest send time has come, or it can join its auction."""
-    return order.request.place_from <= state.now or may_join(state, inst, order)
+    return order.request.place_from <= state.now or may_join(state, instrument, order)
 
 
-def may_join(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> bool:
+def may_join(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether to send an order to its opening or closing auction now. Each order gets only one attempt."""
     request = order.request
     left_ns = _cutoff(order) - state.now
-    has_auctions = inst.market.has_auctions and state.account.uses_auctions
+    has_auctions = instrument.market.has_auctions and state.account.uses_auctions
     if left_ns < 2 * SEND_WITHIN_NS or not has_auctions or state.is_stopping:
         return False
-    if order.skips_auction or order.placements > order.unplaced or 0 < request.expires_at <= request.auction_at:
+
+    was_tried = order.placements > order.unplaced
+    expires_first = 0 < request.expires_at <= request.auction_at
+    if order.skips_auction or was_tried or expires_first:
         return False
+
+    # An exit joins late, because its stop must be canceled for it.
     is_early = order.role == "exit" and left_ns > EXIT_LEAD_NS
-    return not (is_early or request.post_only or request.is_stop_entry or _is_in_the_way(inst, order))
+    return not (is_early or request.post_only or request.is_stop_entry or _is_in_the_way(instrument, order))
 
 
-def _is_in_the_way(inst: TradedInstrument, order: RequestedOrder) -> bool:
-    """Return whether an order in the auction would hold up a stop, a target or the other half of a reversal."""
+def _is_in_the_way(instrument: TradedInstrument, order: RequestedOrder) -> bool:
+    """Return whether an order in the auction would hold up a stop, a take-profit or the other half of a reversal."""
     side = order.request.side
-    others = [each for each in inst.orders.values() if each is not order and each.is_wanted]
-    guards = [each for each in others if each.role in PROTECTIVE and each.lot not in inst.orders and inst.position]
+    others = [each for each in instrument.orders.values() if each is not order and each.is_wanted]
+    protective = [
+        each for each in others if each.role in PROTECTIVE and each.lot not in instrument.orders and instrument.position
+    ]
     if order.role == "entry":
-        return inst.position * SIGN[side] < 0 or (inst.market.is_one_sided and bool(guards))
+        is_opposed = instrument.position * SIGN[side] < 0
+        return is_opposed or (instrument.market.is_one_sided and bool(protective))
+
+    # A reversal's entry must wait for its exit, and what a partial exit leaves must keep its stop.
     is_reversal = any(each.role == "entry" and each.request.side == side for each in others)
-    leaves_some = order.left < inst.closable(side)
-    return is_reversal or any(each.is_triggered or (leaves_some and each.role == "stop") for each in guards)
+    leaves_some = order.left < instrument.closable(side)
+    return is_reversal or any(each.is_triggered or (leaves_some and each.role == "stop") for each in protective)
 
 
 def is_binding(state: ExecutorState, placed: Placed) -> bool:
@@ -70,26 +80,27 @@ def is_binding(state: ExecutorState, placed: Placed) -> bool:
     return placed.is_in_auction and _cutoff(placed.order) <= state.now < placed.order.request.auction_at
 
 
-def cancels(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueCall]:
+def cancels(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
     """Yield cancels for auction orders that block another order, or are still open well after their auction."""
-    for placed in (each for each in inst.live.values() if each.is_in_auction):
-        if state.now >= placed.order.request.auction_at + OVERDUE_NS or _is_in_the_way(inst, placed.order):
+    for placed in (each for each in instrument.live.values() if each.is_in_auction):
+        if state.now >= placed.order.request.auction_at + OVERDUE_NS or _is_in_the_way(instrument, placed.order):
             yield VenueCall(Rank.CANCEL, placed)
 
 
-def settle(state: ExecutorState, inst: TradedInstrument) -> None:
+def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Expire unsent on-close orders once the close has passed, since a broker would queue them overnight.
 
     An exit that has missed the open expires too. Also report auction orders whose cancel came after the cut-off time.
     """
-    for order in [each for each in inst.orders.values() if _has_missed_its_time(state, each)]:
+    for order in [each for each in instrument.orders.values() if _has_missed_its_time(state, each)]:
         end(state, order, OrderExpired)
-    for order in [each for each in inst.orders.values() if each.request.auction]:
+
+    for order in [each for each in instrument.orders.values() if each.request.auction]:
         request = order.request
-        placements = inst.placed(order)
+        placements = instrument.placed(order)
         if request.auction == "close" and state.now >= request.auction_at and not placements:
             end(state, order, OrderExpired)
-        elif not (order.is_wanted or order.is_reported_binding) and any(is_binding(state, p) for p in placements):
+        elif not (order.is_wanted or order.is_reported_binding) and any(is_binding(state, each) for each in placements):
             order.is_reported_binding = True
             text = f"the {order.role} at the {request.auction} is past the venue's cut-off, and cannot be canceled"
             advice = "Expect it to fill. Keep the book and its executor running, so that they follow it up."

@@ -28,18 +28,16 @@ def available(state: ExecutorState, side: Side) -> Decimal:
 
 
 def must_be_read(state: ExecutorState, side: Side, cost: Decimal) -> bool:
-    """Return whether to fetch the broker's buying power again before an entry, because it is both tight and out of
-    date.
-    """
+    """Return whether to read the broker's buying power again before an entry, because it is tight and out of date."""
     return available(state, side) < AMPLE * cost and state.now - state.buying_power_at >= POLL_NS
 
 
 def will_grow(state: ExecutorState) -> bool:
-    """Return whether buying power is about to rise, because an exit is due or an order in flight will release its
-    reserve.
-    """
-    return any(
-        any(order.is_market_exit and order.request.place_from <= state.now for order in inst.orders.values())
-        or any(placed.is_immediate for placed in inst.live.values())
-        for inst in state.instruments.values()
-    )
+    """Return whether buying power is about to rise: an exit is due, or an order in flight will free its reserve."""
+    for instrument in state.instruments.values():
+        has_due_exit = any(
+            order.is_market_exit and order.request.place_from <= state.now for order in instrument.orders.values()
+        )
+        if has_due_exit or any(placed.is_immediate for placed in instrument.live.values()):
+            return True
+    return False

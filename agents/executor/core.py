@@ -85,12 +85,10 @@ def blank(
 ) -> ExecutorState:
     """Return the executor's initial state, with no orders or positions."""
     known = {market.instrument: market for market in listed}
-    states = {
-        each.id: TradedInstrument(
-            known.get(each.id) or markets.delisted(each), other=account.other_holdings.get(each.id, ZERO)
-        )
-        for each in instruments
-    }
+    states = {}
+    for each in instruments:
+        market = known.get(each.id) or markets.delisted(each)
+        states[each.id] = TradedInstrument(market, other=account.other_holdings.get(each.id, ZERO))
     return ExecutorState(book, account, states)
 
 
@@ -114,13 +112,14 @@ def replayed(
 
 
 def resumed(state: ExecutorState) -> ExecutorState:
-    """Mark a state that was rebuilt from the log, so that the venue is checked for orders sent but not logged before a
-    crash.
-    """
-    for inst in state.instruments.values():
-        inst.inherited = {*inst.lots, *(order.lot for order in inst.orders.values() if order.placements)}
-        for placed in inst.live.values():
-            placed.is_repeated = True
+    """Prepare a state that was rebuilt from the log, so that the venue is checked for orders that the log lacks."""
+    for instrument in state.instruments.values():
+        instrument.inherited = {
+            *instrument.lots,
+            *(order.lot for order in instrument.orders.values() if order.placements),
+        }
+        for placed in instrument.live.values():
+            placed.is_repeated = True  # the log does not say whether it was sent twice
     unlogged.suspect(state)
     return state
 
@@ -133,13 +132,14 @@ def step(state: ExecutorState, given: m.Input) -> tuple[ExecutorState, list[Even
     commands: list[m.Command] = []
     with localcontext(CONTEXT):
         if isinstance(given, m.Tick):
-            state.now = state.asked_at = given.now
+            state.now = given.now
+            state.asked_at = given.now
             for key in given.pushed:
                 trades.on_push(state.instruments[key])
             commands = _on_tick(state)
         elif isinstance(given, m.VenueAnswer):
             state.now = given.now
-            state.turn = state.turn + 1
+            state.turn += 1
             _on_answer(state, given)
         elif isinstance(given, m.BookPause):
             state.paused_at = max(state.paused_at, given.at)
@@ -147,192 +147,237 @@ def step(state: ExecutorState, given: m.Input) -> tuple[ExecutorState, list[Even
             state.killed_at = max(state.killed_at, given.at)
         else:
             log.take(state, given)
+
     events = state.outbox
     state.outbox = []
     return state, events, commands
 
 
 def unsafe_to_leave(state: ExecutorState) -> list[str]:
-    """Return the instruments that make a shutdown unsafe: a stop is missing, or an open entry could fill
-    without one.
-    """
-    listed = ((key, inst) for key, inst in state.instruments.items() if inst.is_listed)
-    return [key for key, inst in listed if entries.exposed(inst) or protection.lacks_stop(inst)]
+    """Return the instruments that make a shutdown unsafe: a stop is missing, or an entry could fill without one."""
+    listed = ((key, instrument) for key, instrument in state.instruments.items() if instrument.is_listed)
+    return [key for key, instrument in listed if entries.exposed(instrument) or protection.lacks_stop(instrument)]
 
 
 # Ticks
 
 
 def _on_tick(state: ExecutorState) -> list[m.Command]:
+    """Bring the state up to date, list the possible calls to the venue, and return the most urgent that is due."""
     if not state.started_at:
-        state.started_at = state.markets_read_at = state.now
+        state.started_at = state.now
+        state.markets_read_at = state.now
     log.turn_day(state, state.now)
+
+    # A reconciliation is a round of reads, of which only the next one is a candidate.
     state.reconcile_at = min(state.reconcile_at, inventory.due_at(state))
     if not state.round and state.now >= state.reconcile_at:
-        state.round, state.round_at = reconcile.reads(state), state.now
+        state.round = reconcile.reads(state)
+        state.round_at = state.now
     tasks = [VenueCall(Rank.POLL, read, state.reconcile_at) for read in state.round[:1]]
     tasks.append(markets.task(state))
+
     for order in list(state.strays.values()):
         log.end(state, order, OrderRejected, "the executor's book file does not list this instrument")
-    for inst in state.instruments.values():
-        if inst.unbooked:  # a trade may have waited long enough
-            trades.book_trades(state, inst)
-        if (inst.orders or inst.live or inst.releases or inst.actions) and not state.is_read_only:
-            tasks += _duties(state, inst)
-        if inst.is_listed:
-            unlogged.follow_up(state, inst)
-            tasks += _questions(state, inst)
+
+    # Each instrument adds the orders that it wants placed or canceled, and the reads that it needs.
+    for instrument in state.instruments.values():
+        if instrument.unbooked:  # a trade may have waited long enough
+            trades.book_trades(state, instrument)
+        has_work = instrument.orders or instrument.live or instrument.releases or instrument.actions
+        if has_work and not state.is_read_only:
+            tasks += _duties(state, instrument)
+        if instrument.is_listed:
+            unlogged.follow_up(state, instrument)
+            tasks += _questions(state, instrument)
     tasks += entries.lookups(state)
+
+    # Under a rate limit, calls queue behind a more urgent one for a limited time.
     in_turn = _in_turn(state, tasks)
-    ready = [task for task in (in_turn if state.now < state.queue_until else tasks) if _is_ready(state, task)]
+    candidates = in_turn if state.now < state.queue_until else tasks
+    ready = [task for task in candidates if _is_ready(state, task)]
     if not ready or state.now < state.pause.until:
         return []
+
     first = min(ready, key=lambda task: _urgency(state, task))
     state.has_jumped_queue = first not in in_turn
     return [_command(state, first)]
 
 
 def _command(state: ExecutorState, task: VenueCall) -> m.Command:
+    """Return the command that carries out the chosen task. A new order or a cancel is recorded in the log first."""
     what = task.what
-    if isinstance(what, list):
+    if isinstance(what, list):  # of orders to place
         return _place(state, what)
-    if isinstance(what, Placed):
-        return _amend(state, what, task.instead) if task.instead and _may_amend(state, what) else _cancel(state, what)
-    if isinstance(what, m.Cancel):
+    if isinstance(what, Placed):  # an order to cancel
+        if task.instead and _may_amend(state, what):
+            return _amend(state, what, task.instead)
+        return _cancel(state, what)
+
+    # Any other task is a command already.
+    if isinstance(what, m.Cancel):  # of an order that the log lacks
         reconcile.record_cancel(state, what)
-    for placement in what.placements if isinstance(what, m.Place) else ():
-        state.instruments[placement.instrument].live[placement.id].is_repeated = True
+    elif isinstance(what, m.Place):  # a request that may be lost is sent again
+        for placement in what.placements:
+            state.instruments[placement.instrument].live[placement.id].is_repeated = True
     return what
 
 
-def _duties(state: ExecutorState, inst: TradedInstrument) -> Iterable[VenueCall]:
-    if inst.is_listed and unlogged.is_catching_up(state, inst):
+def _duties(state: ExecutorState, instrument: TradedInstrument) -> Iterable[VenueCall]:
+    """Update an instrument's orders, and return the calls that place, change or cancel them at the venue."""
+    if instrument.is_listed and unlogged.is_catching_up(state, instrument):
         return ()
-    share_count.review(state, inst)
-    if state.cut_off_at:
-        return unlogged.tasks(state, inst)
-    _settle(state, inst)
-    return [*_lapsed(state, inst), *_changes(state, inst)]
+    share_count.review(state, instrument)
+    if state.cut_off_at:  # the log cannot be written, so only protection matters
+        return unlogged.tasks(state, instrument)
+
+    _settle(state, instrument)
+    return [*_lapsed(state, instrument), *_changes(state, instrument)]
 
 
-def _lapsed(state: ExecutorState, inst: TradedInstrument) -> list[VenueCall]:
+def _lapsed(state: ExecutorState, instrument: TradedInstrument) -> list[VenueCall]:
     """Return the cancels of the day orders that stand in for immediate-or-cancel orders."""
-    if inst.market.has_ioc:
+    if instrument.market.has_ioc:
         return []
-    return [VenueCall(Rank.CANCEL, placed) for placed in inst.live.values() if placed.lapses_at <= state.now]
+    return [VenueCall(Rank.CANCEL, placed) for placed in instrument.live.values() if placed.lapses_at <= state.now]
 
 
-def _settle(state: ExecutorState, inst: TradedInstrument) -> None:
+def _settle(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Write what follows from the state and the time. No order ends while one of its placements may still trade."""
-    if inst.actions:
-        actions.settle(state, inst)
+    # A pending split, delisting or write-off holds up everything else in the instrument.
+    if instrument.actions:
+        actions.settle(state, instrument)
         return
-    if inst.releases:
-        markets.release(state, inst)
+    if instrument.releases:
+        markets.release(state, instrument)
         return
-    protection.keep_stops(inst)
-    protection.obey_halts(state, inst)
-    for order in list(inst.orders.values()):
-        if _is_over(state, order) and not inst.placed(order):
+
+    # Decide which orders are to be canceled, and end those that have nothing left at the venue.
+    protection.keep_stops(instrument)
+    protection.obey_halts(state, instrument)
+    for order in list(instrument.orders.values()):
+        if _is_over(state, order) and not instrument.placed(order):
             log.end(state, order, OrderCanceled if order.cancel_reason else OrderExpired, order.cancel_reason)
-    auctions.settle(state, inst)
-    if share_count.must_wait(state, inst):
-        share_count.settle(state, inst)
+
+    auctions.settle(state, instrument)
+    if share_count.must_wait(state, instrument):
+        share_count.settle(state, instrument)
     else:
-        protection.settle(state, inst)
-    entries.settle(state, inst)
+        protection.settle(state, instrument)
+    entries.settle(state, instrument)
 
 
 def _is_over(state: ExecutorState, order: RequestedOrder) -> bool:
     return not order.is_wanted or 0 < order.request.expires_at <= state.now
 
 
-def _changes(state: ExecutorState, inst: TradedInstrument) -> list[VenueCall]:
+def _changes(state: ExecutorState, instrument: TradedInstrument) -> list[VenueCall]:
     """Return what to place and to cancel. An entry waits until nothing else in its instrument needs doing."""
-    if not (inst.opened_at and inst.is_listed):
+    if not (instrument.opened_at and instrument.is_listed):
         return []
-    if inst.actions:
-        return actions.tasks(inst)
-    if inst.releases:
-        return [VenueCall(Rank.CANCEL, placed) for placed in inst.live.values()]
-    if share_count.must_wait(state, inst):
-        return share_count.tasks(state, inst)
-    tasks = [VenueCall(Rank.CANCEL, cancel) for cancel in reconcile.cancels_for_kill(state, inst)]
-    tasks += [
-        VenueCall(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)
-    ]
-    tasks += auctions.cancels(state, inst)
-    tasks += protection.tasks(state, inst)
+
+    # A split, a delisting, a write-off or a doubt about the number of shares suspends normal trading.
+    if instrument.actions:
+        return actions.tasks(instrument)
+    if instrument.releases:
+        return [VenueCall(Rank.CANCEL, placed) for placed in instrument.live.values()]
+    if share_count.must_wait(state, instrument):
+        return share_count.tasks(state, instrument)
+
+    tasks = [VenueCall(Rank.CANCEL, cancel) for cancel in reconcile.cancels_for_kill(state, instrument)]
+    live = instrument.live.values()
+    unwanted = (placed for placed in live if placed.status == "canceling" or _is_over(state, placed.order))
+    tasks += [VenueCall(Rank.CANCEL, placed) for placed in unwanted]
+    tasks += auctions.cancels(state, instrument)
+    tasks += protection.tasks(state, instrument)
     if all(task.rank is Rank.POLL for task in tasks) and not state.is_stopping:
-        tasks += entries.tasks(state, inst)
-    if inst.market.is_one_sided and state.now > inst.listed_at + WATCH_NS:
-        look = m.ReadOrders(inst.market.instrument)
-        return [task._replace(what=look) if _needs_look(state, look, task) else task for task in tasks]
+        tasks += entries.tasks(state, instrument)
+
+    # In a one-sided market, an order of the account's owner can block ours, so an old list of orders is read again.
+    if instrument.market.is_one_sided and state.now > instrument.listed_at + WATCH_NS:
+        read = m.ReadOrders(instrument.market.instrument)
+        return [task._replace(what=read) if _needs_open_orders(state, read, task) else task for task in tasks]
     return tasks
 
 
-def _needs_look(state: ExecutorState, look: m.ReadOrders, task: VenueCall) -> bool:
+def _needs_open_orders(state: ExecutorState, read: m.ReadOrders, task: VenueCall) -> bool:
     """Return whether a task depends on the owner's open orders. Only an entry waits for a list that fails."""
     what = task.what
-    has_failed = _endpoint(state, look) in state.backoffs
+    has_failed = _endpoint(state, read) in state.backoffs
     if isinstance(what, list):
-        return what[0].order.role == "entry" or (what[0].order.retry_at > 0 and not has_failed)
-    return isinstance(what, Placed) and (what.order.role, what.status) == ("stop", "open") and not has_failed
+        order = what[0].order
+        return order.role == "entry" or (order.retry_at > 0 and not has_failed)
+
+    cancels_stop = isinstance(what, Placed) and what.order.role == "stop" and what.status == "open"
+    return cancels_stop and not has_failed
 
 
-def _questions(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueCall]:
-    yield from (
-        VenueCall(Rank.PROTECT, each, unlogged.sought_from(state, inst)) for each in unlogged.lookups(state, inst)
-    )
-    for placed in inst.live.values():
+def _questions(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
+    """Yield the reads that keep an instrument's orders and trades up to date."""
+    key = instrument.market.instrument
+
+    # Orders whose outcome is unknown are looked up.
+    for lookup in unlogged.lookups(state, instrument):
+        yield VenueCall(Rank.PROTECT, lookup, unlogged.sought_from(state, instrument))
+    for placed in instrument.live.values():
         if placed.find_at <= state.now:
             yield VenueCall(Rank.CLARIFY, m.Find(placed.placement), placed.find_at)
-    for placed in trades.to_identify(state, inst):
+
+    # A trade that matches no known order is booked only once it is clear whose it is.
+    for placed in trades.to_identify(state, instrument):
         yield VenueCall(Rank.CLARIFY, m.Find(placed.placement))
-    for venue_order in trades.to_attribute(state, inst):
-        yield VenueCall(Rank.CLARIFY, m.Identify(inst.market.instrument, venue_order))
-    for count in trades.to_count(state, inst):
+    for venue_order in trades.to_attribute(state, instrument):
+        yield VenueCall(Rank.CLARIFY, m.Identify(key, venue_order))
+    for count in trades.to_count(state, instrument):
         yield VenueCall(Rank.CLARIFY, count)
-    if inst.orders and inst.blocker:
-        yield VenueCall(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.listed_at + WATCH_NS)
-    elif (inst.live or inst.forgotten) and inst.orders_at <= state.now:
-        yield VenueCall(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.orders_at)
-    if inst.opened_at and inst.trades_at <= state.now and (inst.is_stale or inst.live or inst.position):
-        read = m.ReadTrades(inst.market.instrument, inst.trades_until - OVERLAP_NS)
-        yield VenueCall(Rank.POLL if inst.is_steady and not inst.is_pushed else Rank.CLARIFY, read, inst.trades_at)
+
+    # Open orders are polled more often while one of the owner's blocks ours.
+    if instrument.orders and instrument.blocker:
+        yield VenueCall(Rank.POLL, m.ReadOrders(key), instrument.listed_at + WATCH_NS)
+    elif (instrument.live or instrument.forgotten) and instrument.orders_at <= state.now:
+        yield VenueCall(Rank.POLL, m.ReadOrders(key), instrument.orders_at)
+
+    # Trades are more urgent if the position is in doubt, or the venue has announced one.
+    may_have_traded = instrument.is_stale or instrument.live or instrument.position
+    if instrument.opened_at and instrument.trades_at <= state.now and may_have_traded:
+        rank = Rank.POLL if instrument.is_steady and not instrument.is_pushed else Rank.CLARIFY
+        yield VenueCall(rank, m.ReadTrades(key, instrument.trades_until - OVERLAP_NS), instrument.trades_at)
 
 
 def _in_turn(state: ExecutorState, tasks: list[VenueCall]) -> list[VenueCall]:
-    """Leave out the reads and entries that would use up a rate limit for which a more urgent call is waiting.
-
-    Those that have not been put off themselves wait only briefly: the limit may not apply to them. In an instrument
-    that has not met it, the reads on which a stop or an exit depends do not wait at all.
-    """
+    """Leave out the reads and entries that would use up a rate limit for which a more urgent call is waiting."""
     if state.now >= state.throttled_until:
         return tasks
+
+    # The head of the queue is the most urgent call that the venue has put off.
     waiting = [((task.rank, task.due), _backoff(state, task).put_off_at) for task in tasks if task.due <= state.now]
     head, since = min(((place, at) for place, at in waiting if at), default=((Rank.RETRY, 0), 0))
     limited = {task.instrument for task in tasks if _backoff(state, task).put_off_at}
-    return [
-        task
-        for task in tasks
-        if task.rank <= Rank.RECHECK
-        or (task.rank, task.due) <= head
-        or isinstance(task.what, m.ReadQuote)
-        or (state.now > max(since, task.due) + _queue_ns(state) and not _backoff(state, task).put_off_at)
-        or (task.rank is Rank.CLARIFY and task.instrument not in limited)
-    ]
+
+    in_turn = []
+    for task in tasks:
+        is_urgent = task.rank <= Rank.RECHECK or (task.rank, task.due) <= head
+        has_own_limit = isinstance(task.what, m.ReadQuote)
+        # A call that has not been put off itself waits only briefly: the limit may not apply to it.
+        has_waited = state.now > max(since, task.due) + _queue_ns(state) and not _backoff(state, task).put_off_at
+        # In an instrument that has not met the limit, the reads on which a stop or an exit depends do not wait at all.
+        is_exempt = task.rank is Rank.CLARIFY and task.instrument not in limited
+        if is_urgent or has_own_limit or has_waited or is_exempt:
+            in_turn.append(task)
+    return in_turn
 
 
 def _awaits_lookup(state: ExecutorState, placed: Placed) -> bool:
     """Return whether repeating a cancel that the venue has served would only take the turn of its lookup."""
     name = placed.placement.id
-    inst = state.instruments[placed.placement.instrument]
-    is_served = placed.cancels >= (protection.MAX_CANCELS if inst.is_guarded else 1)  # so many let an exit go ahead
-    return is_served and (m.Cancel, name) not in state.backoffs and 0 < state.times_put_off(m.Find, name) < URGENT_TRIES
+    instrument = state.instruments[placed.placement.instrument]
+    enough_cancels = protection.MAX_CANCELS if instrument.is_guarded else 1  # so many let an exit go ahead
+    is_served = placed.cancels >= enough_cancels and (m.Cancel, name) not in state.backoffs
+    return is_served and 0 < state.times_put_off(m.Find, name) < URGENT_TRIES
 
 
 def _is_ready(state: ExecutorState, task: VenueCall) -> bool:
+    """Return whether a task's call may be made now."""
     what = task.what
     if isinstance(what, Placed):  # one that is unconfirmed is looked up first: a cancel could overtake it
         must_wait = _awaits_lookup(state, what) or auctions.is_binding(state, what)
@@ -347,6 +392,7 @@ def _urgency(state: ExecutorState, task: VenueCall) -> tuple[Rank, int]:
 
 
 def _backoff(state: ExecutorState, task: VenueCall) -> CallBackoff:
+    """Return the recent failures of a task's call, or a blank backoff if it has none."""
     what = m.Cancel(task.what.placement, "") if isinstance(task.what, Placed) else task.what
     endpoint = (m.Place, what[0].order.request.id) if isinstance(what, list) else _endpoint(state, what)
     return state.backoffs.get(endpoint) or CallBackoff()
@@ -354,24 +400,33 @@ def _backoff(state: ExecutorState, task: VenueCall) -> CallBackoff:
 
 def _place(state: ExecutorState, drafts: list[PlannedOrder]) -> m.Place:
     """Record placements, each under a client order id that the venue has never taken."""
-    names = [sealed(state.book, derived_id(d.order.request.id, "placement", d.order.placements)) for d in drafts]
     order = drafts[0].order
-    inst = state.instruments[order.request.instrument]
-    is_alone = all(each.order.lot == order.lot and each.status != "sent" for each in inst.live.values())
-    is_repeatable = drafts[0].order_type == "stop" and inst.may_repeat_stop and is_alone and not order.unplaced
+    instrument = state.instruments[order.request.instrument]
+    names = [
+        sealed(state.book, derived_id(draft.order.request.id, "placement", draft.order.placements)) for draft in drafts
+    ]
+
+    # The adapter need not wait long for the answer to a stop if a second one could do no harm.
+    is_alone = all(each.order.lot == order.lot and each.status != "sent" for each in instrument.live.values())
+    is_repeatable = drafts[0].order_type == "stop" and instrument.may_repeat_stop and is_alone and not order.unplaced
+
+    # Without the log, a stop takes the next id of a numbered series, by which it can be found later.
     if state.cut_off_at:
-        series = unlogged.own_series(state, inst, order)
+        series = unlogged.own_series(state, instrument, order)
         names = [order.unlogged_id(state.book, series)]
         order.unsought = [series]
+
+    # The two legs of an OCO order are each other's partners.
     for draft, name, partner in zip(drafts, names, reversed(names), strict=True):
         send_by = min(state.now + SEND_WITHIN_NS, draft.order.place_by)
         log.start(state, draft, name, send_by, "" if partner == name else partner)
-    return m.Place(tuple(replace(inst.live[name].placement, is_repeatable=is_repeatable) for name in names))
+    return m.Place(tuple(replace(instrument.live[name].placement, is_repeatable=is_repeatable) for name in names))
 
 
 def _cancel(state: ExecutorState, placed: Placed) -> m.Cancel:
     """Record a cancel, so that an executor that has been replaced cannot start one. It ends both legs of an OCO."""
-    for leg in (placed, state.instruments[placed.placement.instrument].live.get(placed.partner)):
+    partner = state.instruments[placed.placement.instrument].live.get(placed.partner)
+    for leg in (placed, partner):
         if leg:
             log.signal(state, leg, "cancel")
             leg.find_at = 0
@@ -396,114 +451,138 @@ def _amend(state: ExecutorState, placed: Placed, new: Amendment) -> m.Amend:
 
 
 def _on_answer(state: ExecutorState, answer: m.VenueAnswer) -> None:
+    """Apply the venue's answer to the last command, or the failure of that call."""
     command = answer.command
     result = answer.result
     if isinstance(result, Quote) and min(result.bid, result.ask) <= 0:  # an empty order book is no price
         result = m.VenueFailure()
+
     _pace(state, command, result)
     if isinstance(command, m.Cancel | m.Amend):
         reports.on_asked(state, command)
-    is_of_round = bool(state.round) and _endpoint(state, state.round[0]) == _endpoint(state, command)
+
+    is_reconciling = bool(state.round) and _endpoint(state, state.round[0]) == _endpoint(state, command)
     if isinstance(result, m.VenueFailure):
         if result.unreadable:
             _on_unreadable(state, command, result)
         if isinstance(command, m.Place | m.ReadQuote):  # markets take seconds to download, so a stop goes first
             state.recheck_markets(max(RECONCILE_NS, state.now + WATCH_NS - state.markets_read_at))
-        if is_of_round:
+        if is_reconciling:
             reconcile.on_failure(state)
         return
+
     _learn(state, answer)
-    if is_of_round:
+    if is_reconciling:
         reconcile.on_read(state, result)
-    for inst in state.instruments.values():
-        trades.book_trades(state, inst)
+    for instrument in state.instruments.values():
+        trades.book_trades(state, instrument)
 
 
 def _on_unreadable(state: ExecutorState, command: m.Command, failure: m.VenueFailure) -> None:
     """Rule out entries, and go on protecting the position. Such an answer never proves that something is absent."""
     markets.on_unreadable(state, m.instrument_of(command), failure.unreadable)
+
     match command:
-        case m.ReadTrades(instrument):
-            trades.on_incomplete(state, state.instruments[instrument], failure.trades)
-        case m.ReadOrders(instrument):
-            for placed in state.instruments[instrument].live.values():
+        case m.ReadTrades(key):
+            trades.on_incomplete(state, state.instruments[key], failure.trades)
+        case m.ReadOrders(key):  # lookups stand in for the list
+            for placed in state.instruments[key].live.values():
                 placed.find_at = min(placed.find_at, placed.found_at + POLL_NS)
         case m.Place((first, *_)) if first.order_type == "stop":
-            inst = state.instruments[first.instrument]
-            placed = inst.live[first.id]
+            instrument = state.instruments[first.instrument]
+            placed = instrument.live[first.id]
             is_move = placed.order.request.replaces and not placed.order.is_accepted  # it falls back on the old stop
-            placed.seems_refused = inst.may_repeat_stop and not (placed.is_repeated or is_move)
+            placed.seems_refused = instrument.may_repeat_stop and not (placed.is_repeated or is_move)
 
 
 def _learn(state: ExecutorState, answer: m.VenueAnswer) -> None:  # noqa: C901 # one case per command
+    """Hand the result of a call that the venue has answered to the module that deals with it."""
     result = answer.result
     match answer.command:
         case m.Place(placements):
             reports.on_placed(state, placements, result)
         case m.Find(placement):
             unlogged.on_found(state, placement, result)
-        case m.Identify(instrument, venue_order):
-            reports.on_identified(state, state.instruments[instrument], venue_order, result)
+        case m.Identify(key, venue_order):
+            reports.on_identified(state, state.instruments[key], venue_order, result)
         case m.ReadMarkets():
             markets.on_markets(state, result)
-        case m.ReadOrders(instrument):
-            unlogged.on_open_orders(state, state.instruments[instrument], result)
-        case m.ReadTrades(instrument):
-            trades.on_trades(state, state.instruments[instrument], result)
-        case m.ReadFunding(instrument):
-            trades.on_funding(state, state.instruments[instrument], result)
+        case m.ReadOrders(key):
+            unlogged.on_open_orders(state, state.instruments[key], result)
+        case m.ReadTrades(key):
+            trades.on_trades(state, state.instruments[key], result)
+        case m.ReadFunding(key):
+            trades.on_funding(state, state.instruments[key], result)
         case m.ReadHoldings():
             state.buying_power_at = state.now
             state.buying_power = result.buying_power
-            for key, inst in state.instruments.items():
-                inst.held = result.positions.get(key, ZERO)
-                inst.held_turn = state.turn
-                share_count.on_holdings(state, inst)
-        case m.ReadQuote(instrument):
-            inst = state.instruments[instrument]
-            inst.quote = result
-            inst.quoted_at = state.now
-            inst.last_price = result.bid
+            for key, instrument in state.instruments.items():
+                instrument.held = result.positions.get(key, ZERO)
+                instrument.held_turn = state.turn
+                share_count.on_holdings(state, instrument)
+        case m.ReadQuote(key):
+            instrument = state.instruments[key]
+            instrument.quote = result
+            instrument.quoted_at = state.now
+            instrument.last_price = result.bid
 
 
 def _pace(state: ExecutorState, command: m.Command, result: object) -> None:
     """Back off after a failure or a rate limit, and bring the next reconciliation forward."""
-    now = state.now
-    endpoint = _endpoint(state, command)
     if isinstance(result, m.VenueFailure | Refusal):
-        state.reconcile_at = min(state.reconcile_at, now + POLL_NS)
+        state.reconcile_at = min(state.reconcile_at, state.now + POLL_NS)
         if isinstance(result, m.VenueFailure) or result.kind in ("busy", "late"):
-            state.backoffs = {key: each for key, each in state.backoffs.items() if each.until > now - OVERLAP_NS}
-            asked_s = result.retry_after_s if isinstance(result, Refusal) else 0
-            waits = [(state.backoffs.setdefault(endpoint, CallBackoff()), 2)]
-            has_waited = isinstance(command, m.Place) and isinstance(
-                result, m.VenueFailure
-            )  # a timeout is pause enough
-            since = state.asked_at if has_waited else now
-            is_urgent = any(protection.lacks_stop(inst) for inst in state.instruments.values() if inst.is_listed)
-            is_close = isinstance(command, m.Place) and _first_leg(state, command).is_close
-            stop_goes_first = is_urgent and is_close and not (asked_s or state.pause.failures)
-            if not (stop_goes_first if isinstance(result, Refusal) else state.is_known_to_fail(command)):
-                waits.append((state.pause, 1))
-            for backoff, factor in waits:
-                backoff.failures += 1
-                longest_s = URGENT_PAUSE_S if is_urgent and backoff.failures < URGENT_TRIES else LONGEST_PAUSE_S
-                wait_s = backoff_s(backoff.failures, factor * FIRST_PAUSE_S, factor * longest_s, asked_s=asked_s)
-                backoff.until = since + int(wait_s * NS_PER_S)
-            if not isinstance(command, m.ReadQuote | m.ReadMarkets):  # public calls have their own limit
-                _queue(state, state.backoffs[endpoint], result)
+            _back_off(state, command, result)
             return
+
+    # Any other answer, even a refusal, shows that the venue serves calls.
     state.pause.failures = 0
-    state.backoffs.pop(endpoint, None)
+    state.backoffs.pop(_endpoint(state, command), None)
+
+
+def _back_off(state: ExecutorState, command: m.Command, result: m.VenueFailure | Refusal) -> None:
+    """Delay the repeat of a call that has failed or been put off. In most cases, pause all other calls too."""
+    state.backoffs = {key: each for key, each in state.backoffs.items() if each.until > state.now - OVERLAP_NS}
+    own_backoff = state.backoffs.setdefault(_endpoint(state, command), CallBackoff())
+    asked_s = result.retry_after_s if isinstance(result, Refusal) else 0
+    is_urgent = any(
+        protection.lacks_stop(instrument) for instrument in state.instruments.values() if instrument.is_listed
+    )
+
+    # Other calls go on if a missing stop can follow a refused close at once, or if the instrument is known to fail.
+    if isinstance(result, Refusal):
+        is_close = isinstance(command, m.Place) and _first_leg(state, command).is_close
+        others_go_on = is_urgent and is_close and not (asked_s or state.pause.failures)
+    else:
+        others_go_on = state.is_known_to_fail(command)
+    waits = [(own_backoff, 2)]
+    if not others_go_on:
+        waits.append((state.pause, 1))
+
+    # An order's timeout is pause enough, so its wait counts from when it was sent.
+    has_waited = isinstance(command, m.Place) and isinstance(result, m.VenueFailure)
+    since = state.asked_at if has_waited else state.now
+    for backoff, factor in waits:
+        backoff.failures += 1
+        longest_s = URGENT_PAUSE_S if is_urgent and backoff.failures < URGENT_TRIES else LONGEST_PAUSE_S
+        wait_s = backoff_s(backoff.failures, factor * FIRST_PAUSE_S, factor * longest_s, asked_s=asked_s)
+        backoff.until = since + int(wait_s * NS_PER_S)
+
+    if not isinstance(command, m.ReadQuote | m.ReadMarkets):  # public calls have their own limit
+        _queue(state, own_backoff, result)
 
 
 def _queue(state: ExecutorState, backoff: CallBackoff, result: m.VenueFailure | Refusal) -> None:
     """Have calls queue when one is first put off, and again whenever one that goes ahead of it fares no better."""
     is_put_off = result.is_throttled if isinstance(result, m.VenueFailure) else result.kind == "busy"
-    backoff.put_off_at = (backoff.put_off_at or state.now) if is_put_off else 0
-    if is_put_off and isinstance(result, m.VenueFailure):
+    if not is_put_off:
+        backoff.put_off_at = 0
+        return
+
+    backoff.put_off_at = backoff.put_off_at or state.now
+    if isinstance(result, m.VenueFailure):
         state.throttled_until = state.now + RECONCILE_NS
-    if is_put_off and (backoff.failures == 1 or state.has_jumped_queue):
+    if backoff.failures == 1 or state.has_jumped_queue:
         state.queue_until = state.now + _queue_ns(state)
 
 

@@ -61,176 +61,211 @@ AWAITS_SALE = "the orders that would free the buying power for it have not fille
 BESIDE_OWNER = "the account's owner has an open order here, for which the venue could refuse the stop and the exit"
 
 
-def settle(state: ExecutorState, inst: TradedInstrument) -> None:
-    """Update the status of an instrument's entry orders, without calling the venue.
-
-    An entry is marked for canceling if its stop or take-profit has triggered. One with no order open at the venue is
-    ended if it is finished, too late or not allowed. A waiting stop entry is accepted, and its trigger is checked.
-    """
-    for order in [each for each in inst.orders.values() if each.role == "entry"]:
-        for other in inst.orders.values():
+def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
+    """Update the status of an instrument's entry orders, without calling the venue."""
+    for order in [each for each in instrument.orders.values() if each.role == "entry"]:
+        # An entry must not go on filling once its own stop or take-profit closes the position.
+        for other in instrument.orders.values():
             if other.is_triggered and other.lot == order.lot:
                 order.cancel_reason = order.cancel_reason or f"its {role_name(other.role)} has triggered"
-        if inst.placed(order):
-            order.cancel_reason = order.cancel_reason or _why_withdrawn(state, inst, order)
+
+        # While its order at the venue may still trade, an entry can only be marked for canceling.
+        if instrument.placed(order):
+            order.cancel_reason = order.cancel_reason or _why_withdrawn(state, instrument, order)
             continue
-        if order.has_reached_venue if order.request.is_stop_entry else order.is_accepted:
+
+        # An entry that has reached the venue is not sent again. A stop entry is accepted earlier, while it waits.
+        was_placed = order.has_reached_venue if order.request.is_stop_entry else order.is_accepted
+        is_late = order.place_by < state.now
+        if was_placed:
             cut = NO_POWER if order.lacks_power else "the rest would exceed max_notional or the balance"
             end(state, order, OrderCanceled, order.last_reason or cut)
-        elif order.place_by < state.now and order.lacks_power and buying_power.will_grow(state):
+        elif is_late and order.lacks_power and buying_power.will_grow(state):
             end(state, order, OrderCanceled, AWAITS_SALE)
-        elif order.place_by < state.now:
+        elif is_late:
             end(state, order, OrderExpired)
-        elif objection := _objection(state, inst, order):
+        elif objection := _objection(state, instrument, order):
             end(state, order, OrderRejected, objection)
         elif order.request.is_stop_entry:
             accept(state, order)
-            inst.watch(order, order.request.trigger_price or ZERO, state.now)
+            instrument.watch(order, order.request.trigger_price or ZERO, state.now)
 
 
-def _why_withdrawn(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> str:
+def _why_withdrawn(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> str:
     """Return why an entry must leave the venue, or an empty string."""
-    if state.now < inst.unreadable_until:  # its fill might go unnoticed
+    if state.now < instrument.unreadable_until:  # its fill might go unnoticed
         return UNREADABLE
-    if state.is_stopping and _stops(inst, order):
+    if state.is_stopping and _stops(instrument, order):
         return "the executor was stopped, and a fill would have had no stop"
-    blocking = in_the_way(inst, stops_wait=stops_wait_for_add(state, inst))
+
+    blocking = in_the_way(instrument, stops_wait=stops_wait_for_add(state, instrument))
     if any(placed.order is order and placed.is_steady for placed in blocking):
-        return BESIDE_OWNER if inst.foreign else "the venue takes no stop or exit while an entry is open"
-    return AGAINST_OWNER if _is_against_owner(inst, order) else ""
+        return BESIDE_OWNER if instrument.foreign else "the venue takes no stop or exit while an entry is open"
+    return AGAINST_OWNER if _is_against_owner(instrument, order) else ""
 
 
-def exposed(inst: TradedInstrument) -> list[Placed]:
+def exposed(instrument: TradedInstrument) -> list[Placed]:
     """Return the open entry orders that would need a stop placed if they filled.
 
     This includes entries with an attached stop, because that does not protect a partial fill.
     """
-    return [placed for placed in inst.live.values() if placed.order.role == "entry" and _stops(inst, placed.order)]
-
-
-def in_the_way(inst: TradedInstrument, *, stops_wait: bool = False) -> list[Placed]:
-    """Return the entry orders to cancel before a stop or an exit, at a venue that forbids open buys and
-    sells at once. While the `stops_wait`, only exits count.
-    """
-    if not inst.market.is_one_sided:
-        return []
-    due = [
-        each.order for each in covers(inst) if (each.order.role == "stop" and not stops_wait) or each.order.is_triggered
+    return [
+        placed
+        for placed in instrument.live.values()
+        if placed.order.role == "entry" and _stops(instrument, placed.order)
     ]
-    due += (o for o in inst.orders.values() if o.is_wanted and (o.is_market_exit or (o.is_limit_exit and o.passed_at)))
-    entries = (placed for placed in inst.live.values() if placed.order.role == "entry")
-    return [each for each in entries if inst.foreign or any(o.request.side != each.placement.side for o in due)]
 
 
-def tasks(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueCall]:
-    """Yield the next venue calls for entries: a quote if stop entries are waiting, and a step for the
-    oldest due entry.
+def in_the_way(instrument: TradedInstrument, *, stops_wait: bool = False) -> list[Placed]:
+    """Return the entries to cancel before a stop or an exit, at a venue that forbids open buys and sells at once.
+
+    While the `stops_wait`, only exits count.
     """
-    unsent = (o for o in inst.orders.values() if o.role == "entry" and o.is_wanted and not inst.placed(o))
-    waiting = [order for order in unsent if auctions.is_due(state, inst, order)]
+    if not instrument.market.is_one_sided:
+        return []
+
+    # These closing orders need to be at the venue now.
+    protective = (cover.order for cover in covers(instrument))
+    due = [order for order in protective if (order.role == "stop" and not stops_wait) or order.is_triggered]
+    for order in instrument.orders.values():
+        is_due_exit = order.is_market_exit or (order.is_limit_exit and order.passed_at)
+        if order.is_wanted and is_due_exit:
+            due.append(order)
+
+    # Beside an order of the account's owner, no entry stays.
+    entries = (placed for placed in instrument.live.values() if placed.order.role == "entry")
+    return [
+        entry
+        for entry in entries
+        if instrument.foreign or any(order.request.side != entry.placement.side for order in due)
+    ]
+
+
+def tasks(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
+    """Yield the next venue calls for entries: a quote if stop entries wait, and a step for the oldest due entry."""
+    wanted = (order for order in instrument.orders.values() if order.role == "entry" and order.is_wanted)
+    waiting = [order for order in wanted if not instrument.placed(order) and auctions.is_due(state, instrument, order)]
     if any(order.request.is_stop_entry for order in waiting):
-        yield VenueCall(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + WATCH_NS)
+        yield VenueCall(Rank.POLL, ReadQuote(instrument.market.instrument), instrument.quoted_at + WATCH_NS)
+
+    # A stop entry is due only while the price is beyond its trigger.
     order = next((each for each in waiting if each.passed_at or not each.request.is_stop_entry), None)
-    if order and not _must_wait(state, inst, order):
-        yield from _send(state, inst, order)
+    if order and not _must_wait(state, instrument, order):
+        yield from _send(state, instrument, order)
 
 
 def lookups(state: ExecutorState) -> Iterator[VenueCall]:
-    """Yield status requests for resting entry orders in turn, so that a fill gets its stop sooner than by regular
-    polling.
-    """
-    watched = (inst for inst in state.instruments.values() if inst.market.lookup_s and inst.is_reachable)
-    resting = [(inst, p) for inst in watched for p in inst.live.values() if p.order.role == "entry" and p.is_steady]
-    for inst, placed in resting:
-        if (every := int(inst.market.lookup_s * len(resting) * NS_PER_S)) >= POLL_NS:
+    """Yield lookups of the resting entries in turn, so that a fill gets its stop sooner than by regular polling."""
+    resting = [
+        (instrument, placed)
+        for instrument in state.instruments.values()
+        if instrument.market.lookup_s and instrument.is_reachable
+        for placed in instrument.live.values()
+        if placed.order.role == "entry" and placed.is_steady
+    ]
+
+    for instrument, placed in resting:
+        # All entries share one rate limit. With too many of them, regular polling is as fast.
+        every_ns = int(instrument.market.lookup_s * len(resting) * NS_PER_S)
+        if every_ns >= POLL_NS:
             continue
-        if inst.market.is_one_sided:  # the list also shows the owner's orders
-            yield VenueCall(Rank.POLL, ReadOrders(inst.market.instrument), inst.listed_at + every)
+        if instrument.market.is_one_sided:  # the list also shows the owner's orders
+            yield VenueCall(Rank.POLL, ReadOrders(instrument.market.instrument), instrument.listed_at + every_ns)
         else:
-            yield VenueCall(Rank.POLL, Find(placed.placement), max(placed.found_at, placed.changed_at) + every)
+            yield VenueCall(Rank.POLL, Find(placed.placement), max(placed.found_at, placed.changed_at) + every_ns)
 
 
-def _send(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> Iterator[VenueCall]:
+def _send(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> Iterator[VenueCall]:
     """Yield the next step for an entry: a quote or the buying power that it needs, or its placement."""
+    # The limit on the day's loss needs a recent price for every open position.
     positions = {key: each for key, each in state.instruments.items() if each.position}
     stale_ns = 2 * max(POLL_NS, len(positions) * WATCH_NS)  # or the first quote is stale again before the last is read
     for key, other in positions.items():
         has_price = other.is_listed and state.backoffs.get((ReadQuote, key), CallBackoff()).failures < MAX_FAILURES
-        if has_price and state.now - other.quoted_at > stale_ns:  # for the day's loss
+        if has_price and state.now - other.quoted_at > stale_ns:
             yield VenueCall(Rank.ENTER, ReadQuote(key), order.arrival)
             return
-    price = inst.price(order.request.side, state.now)
+
+    price = instrument.price(order.request.side, state.now)
     if price is None:
-        yield VenueCall(Rank.ENTER, ReadQuote(inst.market.instrument), order.arrival)
-    elif buying_power.must_be_read(state, order.request.side, order.left * _unit(inst, order, price, MARGIN)):
+        yield VenueCall(Rank.ENTER, ReadQuote(instrument.market.instrument), order.arrival)
+    elif buying_power.must_be_read(state, order.request.side, order.left * _unit(instrument, order, price, MARGIN)):
         yield VenueCall(Rank.ENTER, ReadHoldings(), order.arrival)
     else:
-        yield from _send_at(state, inst, order, price)
+        yield from _send_at(state, instrument, order, price)
 
 
-def _unit(inst: TradedInstrument, order: RequestedOrder, price: Decimal, margin: Decimal) -> Decimal:
+def _unit(instrument: TradedInstrument, order: RequestedOrder, price: Decimal, margin: Decimal) -> Decimal:
     """Return the highest notional that one unit of an entry is expected to have."""
     worst = order.request.limit_price or price * margin
-    return (worst if order.request.side == "buy" else max(worst, price)) * inst.market.multiplier
+    return (worst if order.request.side == "buy" else max(worst, price)) * instrument.market.multiplier
 
 
 def _send_at(
-    state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, price: Decimal
+    state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder, price: Decimal
 ) -> Iterator[VenueCall]:
     """Yield an entry's placement. End it if the price or the position rules it out, unless its time has yet to come."""
     request = order.request
     auction = request.auction if state.now < request.place_from else None
-    unit = _unit(inst, order, price, AUCTION_MARGIN if auction else MARGIN)
-    held = abs(inst.position) + total(placed.left for placed in inst.live.values() if placed.order.role == "entry")
-    cash = min(_spendable(state, inst, order.left, unit), _max_cost(inst, order))
+
+    # The entry is cut to what the cash and its `max_notional` allow.
+    unit = _unit(instrument, order, price, AUCTION_MARGIN if auction else MARGIN)
+    ordered = total(placed.left for placed in instrument.live.values() if placed.order.role == "entry")
+    held = abs(instrument.position) + ordered
+    cash = min(_spendable(state, instrument, order.left, unit), _max_cost(instrument, order))
     room = min(cash / unit, UNLIMITED if request.max_notional is None else request.max_notional / unit - held)
-    quantity = floor_to_step(room, inst.market.lot_size) if room < order.left else order.left
+    quantity = floor_to_step(room, instrument.market.lot_size) if room < order.left else order.left
     power = buying_power.available(state, request.side)
     order.lacks_power = quantity * unit > power
+
+    # An entry that does not fit its auction is not ended. It gets another chance as an ordinary order.
     if auction:
-        obstacle = _passed_level(state, inst, order, price) or _breach(state, inst, order, quantity, unit, held)
+        passed_level = _passed_level(state, instrument, order, price)
+        obstacle = passed_level or _breach(state, instrument, order, quantity, unit, held)
         order.skips_auction = quantity <= ZERO or order.lacks_power or bool(obstacle)
         if not order.skips_auction:
-            limit = request.limit_price or _auction_limit(state, inst, order, quantity, price, held)
+            limit = request.limit_price or _auction_limit(state, instrument, order, quantity, price, held)
             draft = PlannedOrder(order, "limit" if limit else "market", quantity, limit, time_in_force=auction)
             yield VenueCall(Rank.ENTER, [draft], order.arrival)
-    elif request.is_stop_entry and inst.position * SIGN[request.side] < ZERO:
-        if not any(cover.order.passed_at or cover.order.is_triggered for cover in covers(inst)):  # those go first
+    elif request.is_stop_entry and instrument.position * SIGN[request.side] < ZERO:
+        if not any(cover.order.passed_at or cover.order.is_triggered for cover in covers(instrument)):  # those go first
             end(state, order, OrderCanceled, OPPOSED)
-    elif _passed_level(state, inst, order, price):
+    elif _passed_level(state, instrument, order, price):
         end(state, order, OrderCanceled, PASSED)
-    elif quantity <= ZERO or (held and quantity < order.left and _is_too_small(inst, quantity, unit)):
+    elif quantity <= ZERO or (held and quantity < order.left and _is_too_small(instrument, quantity, unit)):
         end(state, order, OrderCanceled, NO_ROOM)
-    elif not (order.lacks_power and buying_power.will_grow(state)):
-        quantity = floor_to_step(power / unit, inst.market.lot_size) if order.lacks_power else quantity
-        if _admit(state, inst, order, quantity, unit, held) and _clear_stops(state, inst, order, price):
-            yield VenueCall(Rank.ENTER, [_draft(inst, order, quantity, price, held, min(cash, power))], order.arrival)
+    elif not (order.lacks_power and buying_power.will_grow(state)):  # otherwise it waits for the buying power
+        quantity = floor_to_step(power / unit, instrument.market.lot_size) if order.lacks_power else quantity
+        if _admit(state, instrument, order, quantity, unit, held) and _clear_stops(state, instrument, order, price):
+            draft = _draft(instrument, order, quantity, price, held, min(cash, power))
+            yield VenueCall(Rank.ENTER, [draft], order.arrival)
 
 
 def _admit(
-    state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, quantity: Decimal, unit: Decimal, held: Decimal
+    state: ExecutorState,
+    instrument: TradedInstrument,
+    order: RequestedOrder,
+    quantity: Decimal,
+    unit: Decimal,
+    held: Decimal,
 ) -> bool:
     """Return whether the account can take an entry of this size. If not, end the entry."""
     if quantity <= ZERO:
-        end(
-            state,
-            order,
-            OrderCanceled,
-            f"{DECLINED}the account's buying power is {to_cent(state.buying_power or ZERO)}",
-        )
-    elif breach := _breach(state, inst, order, quantity, unit, held):
+        power = to_cent(state.buying_power or ZERO)
+        end(state, order, OrderCanceled, f"{DECLINED}the account's buying power is {power}")
+    elif breach := _breach(state, instrument, order, quantity, unit, held):
         end(state, order, OrderRejected, breach)
     return not order.is_ended
 
 
-def _clear_stops(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, price: Decimal) -> bool:
+def _clear_stops(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder, price: Decimal) -> bool:
     """Return whether no stop keeps an entry out of a one-sided market. Otherwise have the stops make way, or end it.
 
     They make way once, and only for an add that can fill at once.
     """
     request = order.request
-    stops = (each for each in inst.live.values() if each.order.role == "stop")
-    if not inst.market.is_one_sided or all(stop.placement.side == request.side for stop in stops):
+    stops = (each for each in instrument.live.values() if each.order.role == "stop")
+    if not instrument.market.is_one_sided or all(stop.placement.side == request.side for stop in stops):
         return True
 
     would_rest = request.limit_price and (price - request.limit_price) * SIGN[request.side] > ZERO
@@ -238,20 +273,20 @@ def _clear_stops(state: ExecutorState, inst: TradedInstrument, order: RequestedO
         end(state, order, OrderCanceled, DECLINED + BESIDE_STOP)
     elif 0 < order.stops_wait_until <= state.now:
         end(state, order, OrderCanceled, STOP_STAYED)
-    elif inst.may_close and not _is_clearing(state):
+    elif instrument.may_close and not _is_clearing(state):
         order.stops_wait_until = state.now + STOPS_WAIT_NS
     return False
 
 
 def _is_clearing(state: ExecutorState) -> bool:
     """Return whether stops are making way for an add that is not sent yet. Instruments take turns at that."""
-    orders = (order for inst in state.instruments.values() for order in inst.orders.values())
+    orders = (order for instrument in state.instruments.values() for order in instrument.orders.values())
     return any(order.is_wanted and not order.placements and state.now < order.stops_wait_until for order in orders)
 
 
 def _auction_limit(
     state: ExecutorState,
-    inst: TradedInstrument,
+    instrument: TradedInstrument,
     order: RequestedOrder,
     quantity: Decimal,
     price: Decimal,
@@ -260,133 +295,166 @@ def _auction_limit(
     """Return the highest price at which a purchase keeps all limits. No order type caps the price of a short sale."""
     if order.request.side == "sell":
         return None
-    position = min(order.request.max_notional or UNLIMITED, state.account.max_position_notional)
-    cost = min(state.account.max_order_notional, buying_power.available(state, "buy"), _max_cost(inst, order))
-    unit = min(position / (held + quantity), cost / quantity)
-    return floor_to_step(min(unit / inst.market.multiplier, price * AUCTION_BAND), inst.market.tick_size)
+
+    max_position = min(order.request.max_notional or UNLIMITED, state.account.max_position_notional)
+    max_cost = min(state.account.max_order_notional, buying_power.available(state, "buy"), _max_cost(instrument, order))
+    max_unit = min(max_position / (held + quantity), max_cost / quantity)
+    max_price = min(max_unit / instrument.market.multiplier, price * AUCTION_BAND)
+    return floor_to_step(max_price, instrument.market.tick_size)
 
 
-def _max_cost(inst: TradedInstrument, order: RequestedOrder) -> Decimal:
+def _max_cost(instrument: TradedInstrument, order: RequestedOrder) -> Decimal:
     """Return what the book lets a purchase cost before its fee. It is infinite if the book may borrow."""
     if order.request.max_cost is None:
         return UNLIMITED
-    return order.request.max_cost / (1 + (inst.market.taker_bps or ZERO) / 10_000)
+    return order.request.max_cost / (1 + (instrument.market.taker_bps or ZERO) / 10_000)
 
 
-def _spendable(state: ExecutorState, inst: TradedInstrument, quantity: Decimal, unit: Decimal) -> Decimal:
+def _spendable(state: ExecutorState, instrument: TradedInstrument, quantity: Decimal, unit: Decimal) -> Decimal:
     """Return what a purchase on spot may cost before its fee, so that the last one of a fully invested book fits.
 
     It is infinite if the balance is unknown, is far too low, or pays for no new position. The venue then decides,
     and its refusal raises an alert.
     """
-    if inst.market.kind != "spot" or state.balance is None:
+    if instrument.market.kind != "spot" or state.balance is None:
         return UNLIMITED
-    size = state.balance + total(each.cost for each in state.instruments.values())
-    buys = (p for each in state.instruments.values() for p in each.live.values() if p.order.role == "entry")
-    locked = total(each.left * (each.placement.limit_price or ZERO) for each in buys)
-    cash = (state.balance - size * BALANCE_TOLERANCE) / (1 + (inst.market.taker_bps or ZERO) / 10_000) - locked
-    lots = floor_to_step(cash / unit, inst.market.lot_size)
-    is_usable = inst.position or (lots > ZERO and not _is_too_small(inst, lots, unit))
-    return cash if is_usable and quantity * unit - cash <= size * MAX_SHORTFALL else UNLIMITED
+
+    # The balance may have drifted a little, the fee comes on top, and open entries lock their cost.
+    account_size = state.balance + total(each.cost for each in state.instruments.values())
+    live = (placed for each in state.instruments.values() for placed in each.live.values())
+    locked = total(each.left * (each.placement.limit_price or ZERO) for each in live if each.order.role == "entry")
+    fee_factor = 1 + (instrument.market.taker_bps or ZERO) / 10_000
+    cash = (state.balance - account_size * BALANCE_TOLERANCE) / fee_factor - locked
+
+    affordable = floor_to_step(cash / unit, instrument.market.lot_size)
+    is_usable = instrument.position or (affordable > ZERO and not _is_too_small(instrument, affordable, unit))
+    return cash if is_usable and quantity * unit - cash <= account_size * MAX_SHORTFALL else UNLIMITED
 
 
-def _is_too_small(inst: TradedInstrument, quantity: Decimal, unit: Decimal) -> bool:
-    return quantity < inst.market.min_quantity or quantity * unit < inst.market.min_notional
+def _is_too_small(instrument: TradedInstrument, quantity: Decimal, unit: Decimal) -> bool:
+    return quantity < instrument.market.min_quantity or quantity * unit < instrument.market.min_notional
 
 
 def _draft(
-    inst: TradedInstrument, order: RequestedOrder, quantity: Decimal, price: Decimal, held: Decimal, cash: Decimal
+    instrument: TradedInstrument, order: RequestedOrder, quantity: Decimal, price: Decimal, held: Decimal, cash: Decimal
 ) -> PlannedOrder:
+    """Return the order to send to the venue for an entry. `cash` is the most that it may cost."""
     request = order.request
-    market = inst.market
+    market = instrument.market
+
+    # A market buy goes out as an immediate-or-cancel limit order, so that the venue enforces `max_notional`.
     if request.limit_price is None and request.side == "buy" and request.max_notional is not None:
-        most = min(request.max_notional / ((held + quantity) * market.multiplier), price * (1 + market.price_band))
-        most = min(most, cash / quantity)  # the venue locks the quantity at its limit
-        return PlannedOrder(order, "limit", quantity, floor_to_step(most, market.tick_size), time_in_force="ioc")
+        limit = min(request.max_notional / ((held + quantity) * market.multiplier), price * (1 + market.price_band))
+        limit = min(limit, cash / quantity)  # the venue locks the quantity at its limit
+        return PlannedOrder(order, "limit", quantity, floor_to_step(limit, market.tick_size), time_in_force="ioc")
+
     draft = PlannedOrder(order, "limit" if request.limit_price else "market", quantity, request.limit_price)
-    return _with_stop(inst, draft._replace(time_in_force="post_only") if request.post_only else draft, price)
+    if request.post_only:
+        draft = draft._replace(time_in_force="post_only")
+    return _with_stop(instrument, draft, price)
 
 
-def _with_stop(inst: TradedInstrument, draft: PlannedOrder, price: Decimal) -> PlannedOrder:
-    """Attach its stop to an entry that will rest. Beside those of partial fills it is one too many, so there must be
-    no other position that it could close. In a one-sided market, it leaves with its entry before those are placed.
-    """
+def _with_stop(instrument: TradedInstrument, draft: PlannedOrder, price: Decimal) -> PlannedOrder:
+    """Return an entry's order with its stop attached, if the order will rest and that is safe. Else return it as is."""
     entry = draft.order
     limit = draft.limit_price
-    tick = inst.market.tick_size
-    is_alone = not inst.position and all(each is entry or each.role != "entry" for each in inst.orders.values())
     will_rest = limit and (price - limit) * SIGN[entry.request.side] > ZERO
-    is_safe = inst.is_guarded or (inst.market.is_one_sided and inst.takes_unlogged_stops)
-    if inst.market.attaches_stops and is_safe and is_alone and limit and will_rest:
-        for stop in _stops(inst, entry)[-1:]:
-            level = to_tick(level_of(stop.request, limit, tick) or ZERO, tick)
-            if level > ZERO and stop.left >= draft.quantity and not has_reached(stop.request, level, limit):
-                return draft._replace(stop=stop, stop_price=level)
+
+    # Beside the stops of partial fills, the attached stop is one too many, so there must be no other position that it
+    # could close. In a one-sided market, it leaves with its entry before those stops are placed.
+    others = (order for order in instrument.orders.values() if order is not entry)
+    is_alone = not instrument.position and all(order.role != "entry" for order in others)
+    is_safe = instrument.is_guarded or (instrument.market.is_one_sided and instrument.takes_unlogged_stops)
+    if not (instrument.market.attaches_stops and is_safe and is_alone and limit and will_rest):
+        return draft
+
+    # The newest stop must cover the whole entry, and must not trigger at the entry's own price.
+    if stops := _stops(instrument, entry):
+        stop = stops[-1]
+        tick = instrument.market.tick_size
+        level = to_tick(level_of(stop.request, limit, tick) or ZERO, tick)
+        if level > ZERO and stop.left >= draft.quantity and not has_reached(stop.request, level, limit):
+            return draft._replace(stop=stop, stop_price=level)
     return draft
 
 
-def _must_wait(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> bool:
+def _must_wait(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether something is unclear, or an earlier exit must free the position or the cash first."""
+    # A recent reconciliation must have found book and venue in agreement, and nothing may be in doubt since.
     if any(each.halts for each in state.differences) or state.now - state.reconciled_at > MAX_UNRECONCILED_NS:
         return True
-    return (
-        not (inst.is_steady and inst.is_reachable)
-        or bool(inst.forgotten)
-        or (inst.has_shares and bool(inst.unexplained))  # beside a position, the change would halt the instrument
-        or (inst.market.is_one_sided and any(placed.order.is_limit_exit for placed in inst.live.values()))
-        or any(
-            other.is_market_exit
-            and (other.arrival < order.arrival or order.request.is_stop_entry)
-            and (
-                each is inst
-                or 0 <= state.now - other.request.place_from < POLL_NS
-                or state.now - other.request.observed_at < POLL_NS
-            )
-            for each in state.instruments.values()
-            for other in each.orders.values()
-        )
-    )
+    if not (instrument.is_steady and instrument.is_reachable) or instrument.forgotten:
+        return True
+    if instrument.has_shares and instrument.unexplained:  # beside a position, the change would halt the instrument
+        return True
+
+    if instrument.market.is_one_sided and any(placed.order.is_limit_exit for placed in instrument.live.values()):
+        return True
+    return _awaits_exit(state, instrument, order)
 
 
-def _is_against_owner(inst: TradedInstrument, entry: RequestedOrder) -> bool:
-    return inst.market.kind != "spot" and inst.other * SIGN[entry.request.side] < ZERO
+def _awaits_exit(state: ExecutorState, instrument: TradedInstrument, entry: RequestedOrder) -> bool:
+    """Return whether a market exit goes before an entry. One in another instrument holds it up only briefly."""
+    for each in state.instruments.values():
+        for order in each.orders.values():
+            request = order.request
+            goes_first = order.is_market_exit and (order.arrival < entry.arrival or entry.request.is_stop_entry)
+            is_recent = 0 <= state.now - request.place_from < POLL_NS or state.now - request.observed_at < POLL_NS
+            if goes_first and (each is instrument or is_recent):
+                return True
+    return False
 
 
-def _passed_level(state: ExecutorState, inst: TradedInstrument, entry: RequestedOrder, price: Decimal) -> str:
-    """Return the role of a stop that would trigger at once, or of a target that the entry would pay; else nothing."""
-    paid = (min if entry.request.side == "buy" else max)(price, entry.request.limit_price or price)
-    for order in inst.orders.values():
+def _is_against_owner(instrument: TradedInstrument, entry: RequestedOrder) -> bool:
+    return instrument.market.kind != "spot" and instrument.other * SIGN[entry.request.side] < ZERO
+
+
+def _passed_level(state: ExecutorState, instrument: TradedInstrument, entry: RequestedOrder, price: Decimal) -> str:
+    """Return the role of an entry's stop or take-profit if the price has already reached it, or an empty string."""
+    limit = entry.request.limit_price or price
+    fill_price = min(price, limit) if entry.request.side == "buy" else max(price, limit)
+
+    # A stop is compared with the quote on its own side, and a take-profit with the price of the entry's fill.
+    for order in instrument.orders.values():
         if order.role in PROTECTIVE and order.lot == entry.lot and order.is_wanted:
-            at = inst.price(order.request.side, state.now) if order.role == "stop" else paid
-            if at and (trigger := order.request.trigger_price) and has_reached(order.request, trigger, at):
+            compared = instrument.price(order.request.side, state.now) if order.role == "stop" else fill_price
+            trigger = order.request.trigger_price
+            if compared and trigger and has_reached(order.request, trigger, compared):
                 return order.role
     return ""
 
 
-def _is_unsellable(inst: TradedInstrument, entry: RequestedOrder, quantity: Decimal, price: Decimal) -> bool:
+def _is_unsellable(instrument: TradedInstrument, entry: RequestedOrder, quantity: Decimal, price: Decimal) -> bool:
     """Return whether the coins would be dust at their stop, which would then lose all of them."""
-    kept = floor_to_step(quantity * KEPT, inst.market.lot_size)
-    for stop in _stops(inst, entry) if inst.market.kind == "spot" else ():
-        trigger = level_of(stop.request, price, inst.market.tick_size) or price
-        if _is_too_small(inst, kept, trigger):
+    if instrument.market.kind != "spot":
+        return False
+
+    kept = floor_to_step(quantity * KEPT, instrument.market.lot_size)
+    for stop in _stops(instrument, entry):
+        trigger = level_of(stop.request, price, instrument.market.tick_size) or price
+        if _is_too_small(instrument, kept, trigger):
             return True
     return False
 
 
-def _stops(inst: TradedInstrument, entry: RequestedOrder) -> list[RequestedOrder]:
-    return [o for o in inst.orders.values() if o.role == "stop" and o.lot == entry.lot and o.is_wanted]
+def _stops(instrument: TradedInstrument, entry: RequestedOrder) -> list[RequestedOrder]:
+    """Return an entry's stop orders that are still wanted, oldest first."""
+    orders = instrument.orders.values()
+    return [order for order in orders if order.role == "stop" and order.lot == entry.lot and order.is_wanted]
 
 
-def _objection(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> str:
+def _objection(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> str:
     """Return why an entry is ruled out at any price, or an empty string."""
     request = order.request
-    market = inst.market
-    if ban := state.entry_ban or _ban(state, inst, order):
+    market = instrument.market
+    if ban := state.entry_ban or _ban(state, instrument, order):
         return ban
+
     if request.order_type in ("stop", "take_profit") and not (request.is_stop_entry and request.trigger_price):
         return "only a stop entry may open a position at a trigger"
     if market.kind == "spot" and request.side == "sell":
         return "a spot account cannot sell short"
+
     if floor_to_step(request.quantity, market.lot_size) != request.quantity:
         return f"the quantity is not a multiple of the venue's lot size {plain(market.lot_size)}"
     if request.limit_price and floor_to_step(request.limit_price, market.tick_size) != request.limit_price:
@@ -394,37 +462,49 @@ def _objection(state: ExecutorState, inst: TradedInstrument, order: RequestedOrd
     return ""
 
 
-def _ban(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> str:
+def _ban(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> str:
     """Return why the venue or the account's owner leaves no room for an entry, or an empty string."""
-    if inst.market.status != "trading":
-        return f"the venue has {inst.market.status} the instrument"
-    if state.now < inst.unreadable_until:
+    if instrument.market.status != "trading":
+        return f"the venue has {instrument.market.status} the instrument"
+    if state.now < instrument.unreadable_until:
         return UNREADABLE
-    is_fresh = state.now <= inst.listed_at + WATCH_NS  # an older list is read again first
-    if inst.market.is_one_sided and inst.foreign and is_fresh:
+
+    is_fresh = state.now <= instrument.listed_at + WATCH_NS  # an older list is read again first
+    if instrument.market.is_one_sided and instrument.foreign and is_fresh:
         return BESIDE_OWNER
+
     for found in state.lasting:
-        if found.halts or found.instrument == inst.market.instrument:
+        if found.halts or found.instrument == instrument.market.instrument:
             return f"book and venue differ: {found.text}"
-    return AGAINST_OWNER if _is_against_owner(inst, order) else inst.entry_ban
+    return AGAINST_OWNER if _is_against_owner(instrument, order) else instrument.entry_ban
 
 
 def _breach(
-    state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, quantity: Decimal, unit: Decimal, held: Decimal
+    state: ExecutorState,
+    instrument: TradedInstrument,
+    order: RequestedOrder,
+    quantity: Decimal,
+    unit: Decimal,
+    held: Decimal,
 ) -> str:
     """Return the limit that an entry would break, or an empty string. `unit` is the notional of one unit."""
     account = state.account
-    market = inst.market
-    if inst.position * SIGN[order.request.side] < ZERO:
+    market = instrument.market
+    if instrument.position * SIGN[order.request.side] < ZERO:
         return "the position on the other side is still open"
-    if any(each.order.role == "entry" and each.placement.side != order.request.side for each in inst.live.values()):
+    open_entries = (placed for placed in instrument.live.values() if placed.order.role == "entry")
+    if any(entry.placement.side != order.request.side for entry in open_entries):
         return "an entry on the other side rests at the venue, which would net the two; use stop entries"
-    if _is_too_small(inst, quantity, unit):
+
+    # The venue's rules must let the position be opened, and be closed again.
+    if _is_too_small(instrument, quantity, unit):
         return f"the venue's minimum is a quantity of {market.min_quantity} and a notional of {market.min_notional}"
     if market.max_quantity and held + quantity > market.max_quantity:
         return f"the position could not be closed: the venue's largest market order is {plain(market.max_quantity)}"
-    if _is_unsellable(inst, order, quantity, unit):
+    if _is_unsellable(instrument, order, quantity, unit):
         return "at its stop, the position would be below the venue's minimum and could not be sold; use larger orders"
+
+    # The account's own limits come last. The day's loss includes open losses, but no open gains.
     open_loss = total(
         max(each.cost - each.position * each.last_price * each.market.multiplier, ZERO)
         for each in state.instruments.values()
@@ -435,6 +515,7 @@ def _breach(
         ("max_orders_per_day", account.max_orders_per_day, Decimal(state.entries_today + (not order.placements))),
         ("max_daily_loss", account.max_daily_loss, open_loss - state.pnl_today),
     )
-    return next(
-        (f"{to_cent(value)} exceeds the account's {name} of {most}" for name, most, value in limits if value > most), ""
+    breaches = (
+        f"{to_cent(value)} exceeds the account's {name} of {most}" for name, most, value in limits if value > most
     )
+    return next(breaches, "")

@@ -15,21 +15,23 @@ def terms_of(order: OrderReport) -> str:
 
 
 def take(state: ExecutorState) -> VenueInventory:
-    """List the positions and open orders that the last reconciliation saw at the venue, as the book's or someone
-    else's.
+    """List the positions and open orders that the last reconciliation saw, as the book's or someone else's.
 
     Anything of doubtful ownership counts as the book's.
     """
     books: list[str] = []
     others: list[str] = []
     in_doubt = {each.instrument for each in state.differences if each.kind == "position"}
-    for key, inst in state.instruments.items():
-        is_in_doubt = key in in_doubt or inst.count == "differs"
-        if inst.held:
-            (books if is_in_doubt or inst.position else others).append(f"{plain(inst.held):f} {key}")
-        for order in inst.listing if inst.is_listed else ():
-            text = f"order {order.venue_order} in {key} to {terms_of(order)}"
-            (books if is_in_doubt or order not in inst.foreign else others).append(text)
+    for key, instrument in state.instruments.items():
+        is_in_doubt = key in in_doubt or instrument.count == "differs"
+        if instrument.held:
+            group = books if is_in_doubt or instrument.position else others
+            group.append(f"{plain(instrument.held):f} {key}")
+
+        if instrument.is_listed:
+            for order in instrument.listing:
+                group = books if is_in_doubt or order not in instrument.foreign else others
+                group.append(f"order {order.venue_order} in {key} to {terms_of(order)}")
     return VenueInventory(state.round_at, tuple(books), tuple(others))
 
 
@@ -39,7 +41,7 @@ def due_at(state: ExecutorState) -> int:
     The check waits until closing is done, since both share a rate limit. Even a clean check is repeated: it counts only
     if it began after the kill by the operator's clock, which may be ahead.
     """
-    is_closing = (inst.position or inst.live for inst in state.instruments.values())
+    is_closing = (instrument.position or instrument.live for instrument in state.instruments.values())
     if state.now > state.killed_at + RECONCILE_NS or any(is_closing):
         return NEVER
     is_confirmed = state.inventory.at >= state.killed_at and not state.inventory.books

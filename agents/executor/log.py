@@ -170,87 +170,106 @@ def report(state: ExecutorState, found: VenueMismatch) -> None:
 
 def take(state: ExecutorState, request: Request) -> None:
     """Add an order request or a cancel request from the topic `orders` to the executor's state."""
-    inst = state.instruments.get(request.instrument)
+    instrument = state.instruments.get(request.instrument)
+
     if isinstance(request, CancelRequested):
-        if inst and request.order in inst.orders:
-            inst.orders[request.order].cancel_reason = request.reason or "requested"
-        elif inst and request.order not in state.seen:
-            inst.early_cancels[request.order] = request.reason or "requested"
+        if instrument and request.order in instrument.orders:
+            instrument.orders[request.order].cancel_reason = request.reason or "requested"
+        elif instrument and request.order not in state.seen:
+            instrument.early_cancels[request.order] = request.reason or "requested"
         return
-    if request.id in state.seen or 0 < request.seq <= state.forgotten_seq or (inst and request.id in inst.orders):
+
+    # A request may be published again. One that is too old to be remembered is recognized by its `seq`.
+    was_seen = request.id in state.seen or 0 < request.seq <= state.forgotten_seq
+    if was_seen or (instrument and request.id in instrument.orders):
         return
     state.seen[request.id] = request.seq
     if len(state.seen) > MAX_SEEN:
-        state.forgotten_seq = max(state.forgotten_seq, state.seen.pop(next(iter(state.seen))))
+        oldest_seq = state.seen.pop(next(iter(state.seen)))
+        state.forgotten_seq = max(state.forgotten_seq, oldest_seq)
+
     if isinstance(request, OrderRequested):
-        _take_order(state, inst, request)
-    elif inst and isinstance(request, ReleaseRequested):
-        inst.releases[request.id] = request
-    elif inst and isinstance(request, CorporateActionApplied):
+        _take_order(state, instrument, request)
+    elif instrument and isinstance(request, ReleaseRequested):
+        instrument.releases[request.id] = request
+    elif instrument and isinstance(request, CorporateActionApplied):
         state.payable += [request] if request.cash else []
         if request.action != "dividend":
-            inst.actions[request.id] = request, state.arrivals
+            instrument.actions[request.id] = request, state.arrivals
 
 
-def _take_order(state: ExecutorState, inst: TradedInstrument | None, request: OrderRequested) -> None:
+def _take_order(state: ExecutorState, instrument: TradedInstrument | None, request: OrderRequested) -> None:
+    """Add a new order to its instrument. One in an unknown instrument of this venue is kept only to be rejected."""
     state.arrivals += 1
-    order = RequestedOrder(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
-    if inst:
-        inst.orders[request.id] = order
-        inst.count_again()
-        order.cancel_reason = inst.early_cancels.pop(request.id, "")
-        if order.role == "exit" or (order.role == "entry" and inst.market.kind != "spot"):  # the owner may have traded
-            inst.doubt()
-    elif any(request.instrument.partition("@")[2] == key.partition("@")[2] for key in state.instruments):
+    role = _REDUCING[request.order_type] if request.reduce_only else "entry"
+    order = RequestedOrder(request, role, state.arrivals)
+
+    if instrument:
+        instrument.orders[request.id] = order
+        instrument.count_again()
+        order.cancel_reason = instrument.early_cancels.pop(request.id, "")
+        if role == "exit" or (role == "entry" and instrument.market.kind != "spot"):
+            instrument.doubt()  # the owner may have traded
+    elif any(_venue_of(request.instrument) == _venue_of(key) for key in state.instruments):
         state.strays[request.id] = order
+
+
+def _venue_of(instrument_id: str) -> str:
+    _, _, venue = instrument_id.partition("@")
+    return venue
 
 
 def apply(state: ExecutorState, event: Event) -> None:
     """Update the executor's state with one of its own events, such as a fill or a change of an order's status."""
-    inst = state.instruments.get(event.key)
-    if inst is None:
+    instrument = state.instruments.get(event.key)
+    if instrument is None:
         state.strays.pop(getattr(event, "order", ""), None)
         return
+
     turn_day(state, event.observed_at)
     if isinstance(event, PlacementStarted | PlacementChanged | OrderFilled):
         state.buying_power_at = 0
+
     pnl_before = state.pnl_today
-    _apply_to_instrument(state, inst, event)
+    _apply_to_instrument(state, instrument, event)
     if event.occurred_at // NS_PER_DAY < state.day:  # booked late, as after an outage
         state.pnl_today = pnl_before
 
 
-def _apply_to_instrument(state: ExecutorState, inst: TradedInstrument, event: Event) -> None:  # noqa: C901 # one case per event
+def _apply_to_instrument(state: ExecutorState, instrument: TradedInstrument, event: Event) -> None:  # noqa: C901 # one case per event
+    """Apply one of the executor's own events to the instrument that it concerns."""
     match event:
-        case OrderAccepted() if event.order in inst.orders:
-            inst.orders[event.order].is_accepted = True
+        case OrderAccepted() if event.order in instrument.orders:
+            instrument.orders[event.order].is_accepted = True
         case OrderAccepted():
-            inst.has_lost_orders = True
+            instrument.has_lost_orders = True
         case OrderCanceled() | OrderRejected() | OrderExpired():
-            _close(state, inst, event.order)
+            _close(state, instrument, event.order)
         case PlacementStarted():
-            _start(state, inst, event)
+            _start(state, instrument, event)
         case PlacementChanged():
-            _change(inst, event)
+            _change(instrument, event)
         case OrderFilled():
-            _fill(state, inst, event)
+            _fill(state, instrument, event)
         case PositionAdjusted():
-            _adjust(state, inst, event)
+            _adjust(state, instrument, event)
         case OtherHoldingChanged():
-            inst.booked[event.id] = event.occurred_at
-            inst.other += event.quantity
-            state.balance = None if event.reason == "trade" else state.balance
-            _follow(inst, event.cause)
+            instrument.booked[event.id] = event.occurred_at
+            instrument.other += event.quantity
+            if event.reason == "trade":  # the owner has traded, so the expected balance no longer holds
+                state.balance = None
+            _follow(instrument, event.cause)
         case FundingPaid():
-            inst.booked[event.id] = event.occurred_at
-            inst.funding_until = max(inst.funding_until, event.occurred_at)
+            instrument.booked[event.id] = event.occurred_at
+            instrument.funding_until = max(instrument.funding_until, event.occurred_at)
             _pay(state, event.amount, event.amount)
         case DifferenceFound(about="trades", halts=False):
-            inst.may_lack_trades = True
+            instrument.may_lack_trades = True
         case AccountReconciled():
-            _agree(state, inst, event)
-    inst.has_lost_orders &= bool(inst.position)
-    _note_share(inst, event.occurred_at)
+            _agree(state, instrument, event)
+
+    instrument.has_lost_orders &= bool(instrument.position)
+    _note_share(instrument, event.occurred_at)
 
 
 def turn_day(state: ExecutorState, now: int) -> None:
@@ -266,49 +285,64 @@ def margined_cost(state: ExecutorState) -> Decimal:
 
     The book deducts that cost from its cash and the venue does not, so their cash balances differ by this amount.
     """
-    return total(inst.cost for inst in state.instruments.values() if inst.market.kind == "perpetual")
+    return total(instrument.cost for instrument in state.instruments.values() if instrument.market.kind == "perpetual")
 
 
-def _agree(state: ExecutorState, inst: TradedInstrument, event: AccountReconciled) -> None:
+def _agree(state: ExecutorState, instrument: TradedInstrument, event: AccountReconciled) -> None:
+    """Note that book and venue have agreed, and take the venue's figures as the new reference."""
     at = event.occurred_at
-    inst.opened_at = inst.opened_at or at
-    inst.agreed_at = at
-    inst.may_lack_trades = False
-    inst.trades_until = max(inst.trades_until, at)
-    inst.funding_until = max(inst.funding_until, at)
-    inst.leeway = ZERO if inst.position else UNLIMITED
+    instrument.opened_at = instrument.opened_at or at
+    instrument.agreed_at = at
+    instrument.may_lack_trades = False
+    instrument.trades_until = max(instrument.trades_until, at)
+    instrument.funding_until = max(instrument.funding_until, at)
+    instrument.leeway = ZERO if instrument.position else UNLIMITED
+
     if event.balance is not None:
         state.balance = event.balance - margined_cost(state)
     if event.other_holding is not None:
-        inst.other = event.other_holding
+        instrument.other = event.other_holding
 
 
-def _note_share(inst: TradedInstrument, at: int) -> None:
-    if inst.market.kind == "perpetual":
-        held = inst.position + inst.other
-        share = inst.position / held if inst.other and held else Decimal(1)
-        if share != (inst.shares[-1][1] if inst.shares else 1):
-            inst.shares.append((at, share))
+def _note_share(instrument: TradedInstrument, at: int) -> None:
+    """Remember each change of the book's share in the account's perpetual position, by which funding is divided."""
+    if instrument.market.kind == "perpetual":
+        held = instrument.position + instrument.other
+        share = instrument.position / held if instrument.other and held else Decimal(1)
+        _, last_share = instrument.shares[-1] if instrument.shares else (0, 1)
+        if share != last_share:
+            instrument.shares.append((at, share))
 
 
-def _close(state: ExecutorState, inst: TradedInstrument, order_id: str) -> None:
-    if order := inst.orders.pop(order_id, None):
+def _close(state: ExecutorState, instrument: TradedInstrument, order_id: str) -> None:
+    """Remove an order that has ended, and its lot if nothing of that is held."""
+    if order := instrument.orders.pop(order_id, None):
         order.is_ended = True
+
+        # A stop is remembered, because an unlogged or attached placement of it may still turn up.
         if order.role == "stop":
-            inst.ended_stops[order_id] = order
-            if order.lot in inst.inherited and inst.market.has_harmless_stops:
-                inst.bygone[order] = state.now + SEND_WITHIN_NS
+            instrument.ended_stops[order_id] = order
+            if order.lot in instrument.inherited and instrument.market.has_harmless_stops:
+                instrument.bygone[order] = state.now + SEND_WITHIN_NS
                 order.unsought = []
-        if len(inst.ended_stops) > MAX_PAST:
-            inst.bygone.pop(inst.ended_stops.pop(next(iter(inst.ended_stops))), None)
-    if order_id in inst.lots and not inst.lots[order_id].quantity:
-        del inst.lots[order_id]
+        if len(instrument.ended_stops) > MAX_PAST:
+            oldest = instrument.ended_stops.pop(next(iter(instrument.ended_stops)))
+            instrument.bygone.pop(oldest, None)
+
+    if order_id in instrument.lots and not instrument.lots[order_id].quantity:
+        del instrument.lots[order_id]
 
 
-def _start(state: ExecutorState, inst: TradedInstrument, event: PlacementStarted) -> None:
-    order = inst.orders.get(event.order) or inst.ended_stops[event.order]
-    stop = inst.orders.get(event.stop)
-    earlier = (*inst.live.values(), *reversed(inst.past.values())) if inst.market.attaches_stops else ()
+def _start(state: ExecutorState, instrument: TradedInstrument, event: PlacementStarted) -> None:
+    """Add a new placement to those at the venue, and count it towards the day's entries and the buying power."""
+    order = instrument.orders.get(event.order) or instrument.ended_stops[event.order]
+    stop = instrument.orders.get(event.stop)
+
+    # If this is an attached stop, its parent is the entry that has carried it.
+    earlier = (
+        (*instrument.live.values(), *reversed(instrument.past.values())) if instrument.market.attaches_stops else ()
+    )
+    parent = next((each.placement.id for each in earlier if each.placement.stop_id == event.id), "")
     placement = Placement(
         id=event.id,
         instrument=event.key,
@@ -318,151 +352,184 @@ def _start(state: ExecutorState, inst: TradedInstrument, event: PlacementStarted
         limit_price=event.limit_price,
         trigger_price=event.trigger_price,
         time_in_force=event.time_in_force,
-        reduce_only=order.request.reduce_only and (inst.market.has_reduce_only or inst.market.locks_position),
+        reduce_only=order.request.reduce_only
+        and (instrument.market.has_reduce_only or instrument.market.locks_position),
         stop_id=stop.attached_id(state.book) if stop else "",
         stop_price=event.stop_price,
-        parent=next((each.placement.id for each in earlier if each.placement.stop_id == event.id), ""),
+        parent=parent,
         is_unlogged=order.is_unlogged(event.id),
         send_by=event.send_by,
     )
-    inst.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at, stop=stop)
-    state.entries_today += order.role == "entry" and not order.placements
+    instrument.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at, stop=stop)
+
+    if order.role == "entry" and not order.placements:
+        state.entries_today += 1
     order.placements += 1
     if order.role == "entry" and state.buying_power is not None:
-        state.buying_power -= event.quantity * (event.limit_price or inst.last_price) * inst.market.multiplier
+        state.buying_power -= (
+            event.quantity * (event.limit_price or instrument.last_price) * instrument.market.multiplier
+        )
+
     if order.is_limit_exit:  # the stops return before it is tried again
-        order.passed_at = inst.quoted_at = 0
+        order.passed_at = 0
+        instrument.quoted_at = 0
     if order.role in PROTECTIVE and event.order_type == "market":
         order.is_triggered = True
 
 
-def _change(inst: TradedInstrument, event: PlacementChanged) -> None:
-    placed = inst.known(event.placement)
+def _change(instrument: TradedInstrument, event: PlacementChanged) -> None:
+    """Apply a placement's new status, venue order id or terms."""
+    placed = instrument.known(event.placement)
     if placed is None:
         return
     if event.status in ("open", "ending", "missing"):
-        _count_outcome(inst, placed, event)
+        _count_outcome(instrument, placed, event)
+
     placed.status = event.status
     placed.changed_at = event.observed_at
     placed.reported = event.filled
     placed.changes += 1
     if event.venue_order:
         placed.venue_orders += (event.venue_order,)
+
+    # An amendment gives a stop new terms, and may hand it to the order that replaces its own.
     if event.quantity:
         trigger = event.trigger_price or placed.placement.trigger_price
         placed.placement = replace(placed.placement, quantity=event.quantity, trigger_price=trigger)
-        placed.order = inst.orders.get(event.order, placed.order)
+        placed.order = instrument.orders.get(event.order, placed.order)
+
     if event.status in ("open", "ending"):
         placed.order.has_reached_venue = True
     placed.order.last_reason = event.reason or placed.order.last_reason
-    source, target = (inst.live, inst.past) if event.status in DONE else (inst.past, inst.live)
-    source.pop(event.placement, None)
-    if event.status != "refused":
-        target[event.placement] = placed
-    if len(inst.past) > MAX_PAST:
-        del inst.past[next(iter(inst.past))]
+
+    # A finished placement is remembered for late trades, and a lost one may return. A refused one never existed.
+    if event.status in DONE:
+        instrument.live.pop(event.placement, None)
+        if event.status != "refused":
+            instrument.past[event.placement] = placed
+    else:
+        instrument.past.pop(event.placement, None)
+        instrument.live[event.placement] = placed
+    if len(instrument.past) > MAX_PAST:
+        del instrument.past[next(iter(instrument.past))]
 
 
-def _count_outcome(inst: TradedInstrument, placed: Placed, event: PlacementChanged) -> None:
+def _count_outcome(instrument: TradedInstrument, placed: Placed, event: PlacementChanged) -> None:
     """Count a placement that was found or missed. Either way its id is used up: the venue may have forgotten it."""
-    inst.pass_over(event.book, placed)
+    instrument.pass_over(event.book, placed)
     if placed.status == "sent" and event.status == "missing":
         placed.order.unplaced += not placed.is_overtaken
     elif placed.status == "sent" and not placed.is_fallback:
         placed.order.unplaced = 0
+
+    # Once a stop rests, it is no failure if another stop for the same order is lost.
     if (placed.status, event.status, placed.placement.order_type) == ("sent", "open", "stop"):
-        for other in inst.placed(placed.order):
+        for other in instrument.placed(placed.order):
             other.is_overtaken = other is not placed and not other.is_immediate
 
 
-def _fill(state: ExecutorState, inst: TradedInstrument, event: OrderFilled) -> None:
-    if not (event.cause or event.order in inst.orders or event.order.startswith(EXTERNAL)):
+def _fill(state: ExecutorState, instrument: TradedInstrument, event: OrderFilled) -> None:
+    """Book a fill: update its placement and its order, the position and the balance."""
+    if not (event.cause or event.order in instrument.orders or event.order.startswith(EXTERNAL)):
         return  # no executor writes this
-    inst.booked[event.id] = event.occurred_at
-    inst.last_price = event.price
-    inst.leeway = ZERO
-    others = (placed for placed in inst.live.values() if placed.placement.id != event.cause)
-    if not (inst.may_lack_trades or any(placed.reported > placed.booked for placed in others)):
-        inst.trades_until = max(inst.trades_until, event.occurred_at)
-    placed = inst.known(event.cause)
-    order = placed.order if placed else inst.orders.get(event.order)
+    instrument.booked[event.id] = event.occurred_at
+    instrument.last_price = event.price
+    instrument.leeway = ZERO
+
+    # Trades are booked up to this one, unless an earlier one may still be missing.
+    others = (placed for placed in instrument.live.values() if placed.placement.id != event.cause)
+    if not (instrument.may_lack_trades or any(placed.reported > placed.booked for placed in others)):
+        instrument.trades_until = max(instrument.trades_until, event.occurred_at)
+
+    placed = instrument.known(event.cause)
+    order = placed.order if placed else instrument.orders.get(event.order)
     if placed:
         placed.booked += event.quantity
     if order:
         order.filled += event.quantity
         order.is_triggered |= order.role in PROTECTIVE
         if order.role == "entry":
-            inst.lots.setdefault(event.order, VenueLot(event.price))
-            if state.now and state.now < event.occurred_at + RECONCILE_NS and inst.count == "due":
-                inst.count = "agrees"  # holdings may lag behind a fresh fill, and its stop must not wait for them
+            instrument.lots.setdefault(event.order, VenueLot(event.price))
+            if state.now and state.now < event.occurred_at + RECONCILE_NS and instrument.count == "due":
+                instrument.count = "agrees"  # holdings may lag behind a fresh fill, and its stop must not wait for them
     elif event.cause:
-        inst.has_lost_orders = True
-    _trade(state, inst, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
+        instrument.has_lost_orders = True
+
+    # A fee in a third currency is a loss, but does not come out of the balance.
+    _trade(state, instrument, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
     _pay(state, ZERO if event.fee_currency else event.fee, event.fee)
     if not event.leaves_quantity:
-        _close(state, inst, event.order)
+        _close(state, instrument, event.order)
 
 
-def _adjust(state: ExecutorState, inst: TradedInstrument, event: PositionAdjusted) -> None:
-    inst.booked[event.id] = event.occurred_at
-    if event.reason != "fee":
-        inst.write_offs += 1
-        inst.other -= event.quantity
-    if inst.releases.pop(event.order, None):  # whatever these placements still do is the owner's
-        inst.live = {}
-        inst.past = {}
-        inst.shortfall = ZERO
-        inst.leeway = UNLIMITED
-    order = inst.orders.get(event.order)
-    _trade(state, inst, event.quantity, event.price, order.lot if order else event.order)
+def _adjust(state: ExecutorState, instrument: TradedInstrument, event: PositionAdjusted) -> None:
+    """Book a change of the position without a trade: a fee in the traded coin, or a write-off."""
+    instrument.booked[event.id] = event.occurred_at
+    if event.reason != "fee":  # what is written off stays in the account, as the owner's
+        instrument.write_offs += 1
+        instrument.other -= event.quantity
+    if instrument.releases.pop(event.order, None):  # whatever these placements still do is the owner's
+        instrument.live = {}
+        instrument.past = {}
+        instrument.shortfall = ZERO
+        instrument.leeway = UNLIMITED
+
+    order = instrument.orders.get(event.order)
+    _trade(state, instrument, event.quantity, event.price, order.lot if order else event.order)
 
 
-def _follow(inst: TradedInstrument, cause: str) -> None:
+def _follow(instrument: TradedInstrument, cause: str) -> None:
     """Restate the position, and the orders from before a corporate action. A restart has read the later ones too."""
-    if cause not in inst.actions:
+    if cause not in instrument.actions:
         return
-    action, last = inst.actions.pop(cause)
-    position = BookedPosition(quantity=inst.position, cost=inst.cost)
+    action, last_arrival = instrument.actions.pop(cause)
+
+    position = BookedPosition(quantity=instrument.position, cost=instrument.cost)
     book_action(position, action)
-    inst.position = position.quantity
-    inst.cost = position.cost
-    inst.last_price = action.price
-    inst.live = {}
-    inst.shortfall = ZERO
-    inst.leeway = action.lot_size if inst.position else UNLIMITED
-    inst.count = "due"
-    left = abs(inst.position)
-    for lot in inst.lots.values():
-        lot.first_price, lot.quantity = (
-            new_level(lot.first_price, action) or ZERO,
-            min(new_lots(lot.quantity, action), left),
-        )
+    instrument.position = position.quantity
+    instrument.cost = position.cost
+    instrument.last_price = action.price
+    instrument.live = {}
+    instrument.shortfall = ZERO
+    instrument.leeway = action.lot_size if instrument.position else UNLIMITED
+    instrument.count = "due"
+
+    # However they are rounded, the lots must not add up to more than the position.
+    left = abs(instrument.position)
+    for lot in instrument.lots.values():
+        lot.first_price = new_level(lot.first_price, action) or ZERO
+        lot.quantity = min(new_lots(lot.quantity, action), left)
         left -= lot.quantity
-    for order in inst.orders.values():
-        if order.arrival <= last:
+
+    for order in instrument.orders.values():
+        if order.arrival <= last_arrival:
             order.request, order.filled = restated(order.request, order.filled, action)
 
 
-def _trade(state: ExecutorState, inst: TradedInstrument, change: Decimal, price: Decimal, own_lot: str) -> None:
+def _trade(state: ExecutorState, instrument: TradedInstrument, change: Decimal, price: Decimal, own_lot: str) -> None:
     """Change the position. What it closes comes out of `own_lot` first, then out of the oldest lots."""
-    closed = min(abs(change), abs(inst.position)) if change * inst.position < ZERO else ZERO
+    closed = min(abs(change), abs(instrument.position)) if change * instrument.position < ZERO else ZERO
     opened = abs(change) - closed
-    for name in (own_lot, *inst.lots):
-        if lot := inst.lots.get(name):
+
+    for name in (own_lot, *instrument.lots):
+        if lot := instrument.lots.get(name):
             taken = min(lot.quantity, closed)
-            lot.quantity = lot.quantity - taken
-            closed = closed - taken
-    if own_lot in inst.lots:
-        inst.lots[own_lot].quantity += opened
-    inst.lots = {name: lot for name, lot in inst.lots.items() if lot.quantity or name in inst.orders}
-    position = BookedPosition(quantity=inst.position, cost=inst.cost)
-    notional = change * price * inst.market.multiplier
-    _pay(state, notional, -change_position(position, change, notional))
-    inst.position = position.quantity
-    inst.cost = position.cost
+            lot.quantity -= taken
+            closed -= taken
+    if own_lot in instrument.lots:
+        instrument.lots[own_lot].quantity += opened
+    instrument.lots = {name: lot for name, lot in instrument.lots.items() if lot.quantity or name in instrument.orders}
+
+    position = BookedPosition(quantity=instrument.position, cost=instrument.cost)
+    notional = change * price * instrument.market.multiplier
+    realized = change_position(position, change, notional)
+    _pay(state, notional, -realized)
+    instrument.position = position.quantity
+    instrument.cost = position.cost
 
 
 def _pay(state: ExecutorState, cash: Decimal, loss: Decimal) -> None:
+    """Take `cash` out of the expected balance, and `loss` out of the day's result."""
     state.pnl_today -= loss
     if state.balance is not None:
         state.balance -= cash

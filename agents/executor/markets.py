@@ -26,9 +26,7 @@ WRITE_OFF = "If it is gone for good, run `quorum control write-off`."
 
 
 def delisted(instrument: Instrument) -> Market:
-    """Return a stand-in market for an instrument that the venue no longer lists, so that its past trades
-    can be booked.
-    """
+    """Return a stand-in market for an instrument that the venue no longer lists, so that its trades can be booked."""
     return Market(
         instrument=instrument.id,
         kind=instrument.kind,
@@ -48,91 +46,111 @@ def task(state: ExecutorState) -> VenueCall:
     """
     if state.markets_at <= state.now:
         return VenueCall(Rank.RECHECK, ReadMarkets())
-    closed = (inst for inst in state.instruments.values() if inst.market.status != "trading" or inst.failing_since)
-    is_stuck = any(inst.position or inst.orders for inst in closed)
+
+    closed = (
+        instrument
+        for instrument in state.instruments.values()
+        if instrument.market.status != "trading" or instrument.failing_since
+    )
+    is_stuck = any(instrument.position or instrument.orders for instrument in closed)
     return VenueCall(Rank.POLL, ReadMarkets(), state.markets_read_at + (RECONCILE_NS if is_stuck else FILTERS_NS))
 
 
 def on_markets(state: ExecutorState, listed: Sequence[Market]) -> None:
     """Store the venue's current lot sizes, ticks and minimums. If they changed, retry the rejected orders at once."""
     known = {market.instrument: market for market in listed}
-    for key, inst in state.instruments.items():
-        old = inst.market
-        new = known.get(key) or replace(inst.market, status="delisted")
+    for key, instrument in state.instruments.items():
+        old = instrument.market
+        new = known.get(key) or replace(instrument.market, status="delisted")
         if new == old:
             continue
+
         changes = [f"{name} {plain(getattr(new, name))}" for name in LIMITS if getattr(new, name) != getattr(old, name)]
-        if changes and inst.is_listed:
+        if changes and instrument.is_listed:
             advice = "Stops and exits follow it. Run `quorum venue check`, or entries may be rejected."
             report(state, VenueMismatch("market", key, f"the venue now has {', '.join(changes)}", advice, halts=False))
-        inst.forgotten = inst.forgotten if inst.is_listed else None
-        inst.market = new
-        inst.doubt()
+        if not instrument.is_listed:
+            instrument.forgotten = None
+        instrument.market = new
+
+        # The position is compared anew, and orders that failed under the old rules get another try.
+        instrument.doubt()
         state.round = []
         state.reconcile_at = 0
-        for order in inst.orders.values():
-            order.failures = order.unplaced = order.retry_at = 0
+        for order in instrument.orders.values():
+            order.failures = 0
+            order.unplaced = 0
+            order.retry_at = 0
+
     state.markets_read_at = state.now
     state.markets_at = NEVER
 
 
-def on_unreadable(state: ExecutorState, instrument: str, answer: str) -> None:
+def on_unreadable(state: ExecutorState, instrument_id: str, answer: str) -> None:
     """Block entries for a while after a venue response that cannot be parsed.
 
     Only the response's instrument is blocked, or all instruments if the response was about the account.
     """
-    for key, inst in state.instruments.items():
-        if instrument in ("", key):
-            if inst.unreadable_until <= state.now:
+    for key, instrument in state.instruments.items():
+        if instrument_id in ("", key):
+            if instrument.unreadable_until <= state.now:
                 advice = "Check the position at the venue. Stops stay; entries resume 15 minutes after the last one."
                 report(state, VenueMismatch("market", key, answer, advice, halts=False))
-            inst.unreadable_until = state.now + UNREADABLE_NS
+            instrument.unreadable_until = state.now + UNREADABLE_NS
 
 
-def trouble(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueMismatch]:
-    """Yield a report for each problem that keeps an instrument from trading, such as a halt or a delisting at the
-    venue.
-    """
-    key = inst.market.instrument
-    status = inst.market.status
+def trouble(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueMismatch]:
+    """Yield the problem that keeps an instrument from trading, if any, such as a halt or a delisting at the venue."""
+    key = instrument.market.instrument
+    status = instrument.market.status
     if status != "trading":
         advice = f"Its stops and exits wait, and the other instruments trade on. {WRITE_OFF}"
         text = f"the venue has {status} it"
-        if inst.has_shares and inst.position and not inst.is_listed:
-            text += f" or renamed it: the book holds {plain(inst.position)}, the venue {plain(inst.held)} by this name"
+        if instrument.has_shares and instrument.position and not instrument.is_listed:
+            holdings = f"the book holds {plain(instrument.position)}, the venue {plain(instrument.held)}"
+            text += f" or renamed it: {holdings} by this name"
         yield VenueMismatch("market", key, text, advice, halts=False)
-    elif _is_silent(state, inst):
+    elif _is_silent(state, instrument):
         advice = f"Check its position and its stop at the venue; the executor's log has the error. {WRITE_OFF}"
         yield VenueMismatch("market", key, "the venue does not answer questions about it", advice, halts=False)
-    elif inst.entry_ban:
+    elif instrument.entry_ban:
         advice = "Nothing is opened in it. Run `quorum venue check`."
-        yield VenueMismatch("market", key, inst.entry_ban, advice, halts=False)
+        yield VenueMismatch("market", key, instrument.entry_ban, advice, halts=False)
 
 
-def _is_silent(state: ExecutorState, inst: TradedInstrument) -> bool:
-    return 0 < inst.failing_since < state.now - RECONCILE_NS
+def _is_silent(state: ExecutorState, instrument: TradedInstrument) -> bool:
+    return 0 < instrument.failing_since < state.now - RECONCILE_NS
 
 
-def release(state: ExecutorState, inst: TradedInstrument) -> None:
+def release(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Remove a position from the accounts without trading, as an operator has asked.
 
     This waits until its orders are canceled and their fills are booked, unless the venue makes that impossible.
     """
-    request = next(iter(inst.releases.values()))
+    request = next(iter(instrument.releases.values()))
+
+    # Waiting is useless if the venue does not say what became of the orders, unless one is still listed as open.
     unknown = (
         each for each in state.lasting if each.instrument == request.instrument and each.kind in ("order", "trades")
     )
-    rests = any(placed.status == "canceling" and not placed.unlisted_at for placed in inst.live.values())
-    is_stuck = not inst.is_listed or _is_silent(state, inst) or (any(unknown) and not rests)
-    if (inst.live or not inst.is_steady) and inst.opened_at and not is_stuck:
+    rests = any(placed.status == "canceling" and not placed.unlisted_at for placed in instrument.live.values())
+    is_stuck = not instrument.is_listed or _is_silent(state, instrument) or (any(unknown) and not rests)
+    if (instrument.live or not instrument.is_steady) and instrument.opened_at and not is_stuck:
         return
-    if unlisted := total(map(inst.unlisted, inst.live.values())):
+
+    if unlisted := total(map(instrument.unlisted, instrument.live.values())):
         text = f"the book's orders have traded {plain(unlisted)} whose prices the venue does not list"
         advice = "The write-off's price counts instead. Compare the venue's statement, and correct the book's `cash`."
         report(state, VenueMismatch("trades", request.instrument, text, advice, halts=False))
-    change = {"quantity": plain(-inst.position), "price": request.price, "reason": "write_off", "order": request.id}
+
+    change = {
+        "quantity": plain(-instrument.position),
+        "price": request.price,
+        "reason": "write_off",
+        "order": request.id,
+    }
     write(state, PositionAdjusted, f"{request.id}/released", request.instrument, 0, cause=request.id, **change)
-    for order in list(inst.orders.values()):
+    for order in list(instrument.orders.values()):
         end(state, order, OrderCanceled, "written off")
-    inst.forgotten = None
+    instrument.forgotten = None
     state.reconcile_at = 0

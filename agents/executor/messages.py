@@ -99,17 +99,13 @@ class Tick(Struct, frozen=True):
 
 
 class BookPause(Struct, frozen=True):
-    """Tells the executor directly when an operator paused the book, so that it obeys even if the trading
-    core is down.
-    """
+    """Tells the executor directly when an operator paused the book, so that it obeys even if the desk is down."""
 
     at: int
 
 
 class Kill(Struct, frozen=True):
-    """Tells the executor directly when the kill switch was pulled, so that it obeys even if the trading
-    core is down.
-    """
+    """Tells the executor directly when the kill switch was pulled, so that it obeys even if the desk is down."""
 
     at: int
 

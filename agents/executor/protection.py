@@ -69,100 +69,115 @@ class Cover(NamedTuple):
     trigger: Decimal
 
 
-def covers(inst: TradedInstrument) -> list[Cover]:
+def covers(instrument: TradedInstrument) -> list[Cover]:
     """Return each stop and take-profit that protects an open quantity.
 
     If an entry has two of a kind, the newer is used.
     """
-    latest = {(o.lot, o.role): o for o in inst.orders.values() if o.role in PROTECTIVE and o.is_wanted}
+    wanted = (order for order in instrument.orders.values() if order.role in PROTECTIVE and order.is_wanted)
+    latest = {(order.lot, order.role): order for order in wanted}
+
     found: list[Cover] = []
     for order in latest.values():
         request = order.request
-        lot = inst.lots.get(order.lot)
+        lot = instrument.lots.get(order.lot)
         if lot:
             held = lot.quantity
-        elif request.protects:
+        elif request.protects:  # its entry holds nothing
             held = ZERO
         else:
             held = order.left
+
+        # All stops together, and all take-profits together, may close no more than the position.
         taken = total(cover.quantity for cover in found if cover.order.role == order.role)
-        quantity = min(held, order.left, inst.closable(request.side) - taken)
-        trigger = level_of(request, lot.first_price if lot else None, inst.market.tick_size)
+        quantity = min(held, order.left, instrument.closable(request.side) - taken)
+        trigger = level_of(request, lot.first_price if lot else None, instrument.market.tick_size)
         if quantity > ZERO and trigger is not None:
-            found.append(Cover(order, quantity, to_tick(trigger, inst.market.tick_size)))
+            found.append(Cover(order, quantity, to_tick(trigger, instrument.market.tick_size)))
     return found
 
 
-def _held_limits(state: ExecutorState, inst: TradedInstrument) -> list[RequestedOrder]:
+def _held_limits(state: ExecutorState, instrument: TradedInstrument) -> list[RequestedOrder]:
     """Return the limit exits that may trade now and are not at the venue."""
-    wanted = (order for order in inst.orders.values() if order.is_limit_exit and order.is_wanted)
-    return [order for order in wanted if order.request.place_from <= state.now and not inst.placed(order)]
+    wanted = (order for order in instrument.orders.values() if order.is_limit_exit and order.is_wanted)
+    return [order for order in wanted if order.request.place_from <= state.now and not instrument.placed(order)]
 
 
 # What follows without asking the venue
 
 
-def keep_stops(inst: TradedInstrument) -> None:
-    """Refuse to cancel the only stop of a position that is still open, unless the strategy removed that stop on
-    purpose.
+def keep_stops(instrument: TradedInstrument) -> None:
+    """Refuse to cancel the only stop of an open position, unless the strategy has removed that stop on purpose.
 
-    Such a cancel means that the trading core wrongly believes the position closed, for example after a false fill.
+    Such a cancel means that the desk wrongly believes the position closed, for example after a false fill.
     """
-    stops = [order for order in inst.orders.values() if order.role == "stop"]
+    stops = [order for order in instrument.orders.values() if order.role == "stop"]
     for stop in stops:
-        if reason := stop.cancel_reason or stop.refused_cancel:
-            lot = inst.lots.get(stop.lot)
-            is_open = lot and lot.quantity and inst.closable(stop.request.side)
-            has_heir = any(other.lot == stop.lot and other is not stop and other.is_wanted for other in stops)
-            is_kept = is_open and not has_heir and reason != REMOVED
-            stop.cancel_reason, stop.refused_cancel = ("", reason) if is_kept else (reason, "")
+        # A cancel that was refused earlier takes effect as soon as the stop is no longer needed.
+        reason = stop.cancel_reason or stop.refused_cancel
+        if not reason:
+            continue
+
+        lot = instrument.lots.get(stop.lot)
+        is_open = lot and lot.quantity and instrument.closable(stop.request.side)
+        is_replaced = any(other.lot == stop.lot and other is not stop and other.is_wanted for other in stops)
+        is_kept = is_open and not is_replaced and reason != REMOVED
+        stop.cancel_reason = "" if is_kept else reason
+        stop.refused_cancel = reason if is_kept else ""
 
 
-def obey_halts(state: ExecutorState, inst: TradedInstrument) -> None:
-    """Cancel the entry orders that were requested before a pause or a kill switch.
-
-    If the trading core sends no exits after a kill, close the positions by triggering their stops. A position without a
-    stop or a take-profit stays open, since no approved order could close it. Once all is closed, cancel the remaining
-    stops and take-profits, which a core that was restored from a backup may not know.
-    """
+def obey_halts(state: ExecutorState, instrument: TradedInstrument) -> None:
+    """Cancel the entries from before a pause or a kill, and carry out a kill if the desk sends no exits for it."""
     halted_at, reason = max((state.killed_at, "kill switch"), (state.paused_at, "paused"))
-    for order in inst.orders.values():
+    for order in instrument.orders.values():
         if order.role == "entry" and order.request.observed_at <= halted_at:
             order.cancel_reason = order.cancel_reason or reason
-    has_exit = any(order.is_market_exit and order.request.auction != "close" for order in inst.orders.values())
+
+    # The desk gets some time to close the positions with exits of its own.
+    has_exit = any(order.is_market_exit and order.request.auction != "close" for order in instrument.orders.values())
     if state.now < state.killed_at + POLL_NS or has_exit:
         return
-    for order, _, _ in sorted(covers(inst), key=lambda cover: cover.order.role != "stop"):
-        is_closing = any(other.is_triggered and other.lot == order.lot for other in inst.orders.values())
+
+    # After that, each position is closed by triggering its stop, or else its take-profit. One with neither stays open,
+    # since no approved order could close it.
+    for order, _, _ in sorted(covers(instrument), key=lambda cover: cover.order.role != "stop"):
+        is_closing = any(other.is_triggered and other.lot == order.lot for other in instrument.orders.values())
         if order.request.observed_at <= state.killed_at and not is_closing:
-            inst.trigger(order)
-    if inst.opened_at and inst.is_steady and not (inst.position or inst.live or inst.forgotten):
-        for order in [each for each in inst.orders.values() if each.request.observed_at <= state.killed_at]:
-            may_fill = any(each.status == "lost" and each.order.lot == order.lot for each in inst.past.values())
-            if order.role in PROTECTIVE and order.lot not in inst.orders and not may_fill:
+            instrument.trigger(order)
+
+    # Once all is closed, cancel the remaining stops and take-profits. A desk that was restored from a backup may not
+    # know them.
+    is_anything_left = instrument.position or instrument.live or instrument.forgotten
+    if instrument.opened_at and instrument.is_steady and not is_anything_left:
+        for order in [each for each in instrument.orders.values() if each.request.observed_at <= state.killed_at]:
+            may_fill = any(each.status == "lost" and each.order.lot == order.lot for each in instrument.past.values())
+            if order.role in PROTECTIVE and order.lot not in instrument.orders and not may_fill:
                 order.cancel_reason = order.cancel_reason or "kill switch"
 
 
-def settle(state: ExecutorState, inst: TradedInstrument) -> None:
+def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Update the status of an instrument's closing orders, without calling the venue.
 
     This accepts stops and take-profits, triggers those whose price was passed without the venue acting, writes off
     remainders too small to trade, and ends finished exits.
     """
-    _report_blocker(state, inst)
-    _reject_moves(state, inst)
-    active = covers(inst)
+    _report_blocker(state, instrument)
+    _reject_moves(state, instrument)
+
+    active = covers(instrument)
     for cover in active:
-        _watch(state, inst, cover)
-    for order in _held_limits(state, inst):
-        inst.watch(order, order.request.limit_price or ZERO, state.now)
-    _settle_small_lots(state, inst, active)
-    for order in list(inst.orders.values()):
+        _watch(state, instrument, cover)
+    for order in _held_limits(state, instrument):
+        instrument.watch(order, order.request.limit_price or ZERO, state.now)
+    _settle_small_lots(state, instrument, active)
+
+    for order in list(instrument.orders.values()):
         if order.role in PROTECTIVE:
-            if not any(cover.order is order and _awaits_venue(inst, cover) for cover in active):
+            must_rest_first = any(cover.order is order and _awaits_venue(instrument, cover) for cover in active)
+            if not must_rest_first:
                 accept(state, order)
-        elif order.role == "exit" and not inst.placed(order):
-            _settle_exit(state, inst, order)
+        elif order.role == "exit" and not instrument.placed(order):
+            _settle_exit(state, instrument, order)
 
 
 def blocked_by(order: OrderReport) -> str:
@@ -170,266 +185,326 @@ def blocked_by(order: OrderReport) -> str:
     return f"your open order {order.venue_order} ({order.side} {plain(order.quantity)}) blocks new stops and exits"
 
 
-def _report_blocker(state: ExecutorState, inst: TradedInstrument) -> None:
-    order = inst.blocker
-    if order and order.venue_order != inst.reported_blocker:
+def _report_blocker(state: ExecutorState, instrument: TradedInstrument) -> None:
+    """Alert once for each order of the account's owner that blocks the book's stops and exits."""
+    order = instrument.blocker
+    if order and order.venue_order != instrument.reported_blocker:
         text = blocked_by(order)
         advice = "Cancel it at the venue now: the position may have no stop. The executor then carries on by itself."
-        report(state, VenueMismatch("stop", inst.market.instrument, text, advice, halts=False))
-    inst.reported_blocker = order.venue_order if order else ""
+        report(state, VenueMismatch("stop", instrument.market.instrument, text, advice, halts=False))
+    instrument.reported_blocker = order.venue_order if order else ""
 
 
-def _reject_moves(state: ExecutorState, inst: TradedInstrument) -> None:
+def _reject_moves(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Reject moved stops and take-profits that come too late or that the venue refuses.
 
     The old order then counts again.
     """
-    for order in list(inst.orders.values()):
-        if order.request.replaces and not order.is_accepted and not inst.placed(order):
-            old = inst.orders.get(order.request.replaces)
+    for order in list(instrument.orders.values()):
+        if order.request.replaces and not order.is_accepted and not instrument.placed(order):
+            old = instrument.orders.get(order.request.replaces)
             if old is None or old.is_triggered:
                 end(state, order, OrderRejected, NOT_RESTING)
-            elif _outlasts_position(inst):
+            elif _outlasts_position(instrument):
                 end(state, order, OrderRejected, "the venue does not show the position")
-            elif order.failures > inst.market.has_oco:  # after an OCO order, the stop is tried alone
+            elif order.failures > instrument.market.has_oco:  # after an OCO order, the stop is tried alone
                 end(state, order, OrderRejected, order.last_reason)
 
 
-def _outlasts_position(inst: TradedInstrument) -> bool:
+def _outlasts_position(instrument: TradedInstrument) -> bool:
     """Return whether stops stay although the venue shows no position: it may be wrong, and they can open none."""
-    return ZERO < abs(inst.position) <= inst.shortfall and inst.takes_unlogged_stops
+    return ZERO < abs(instrument.position) <= instrument.shortfall and instrument.takes_unlogged_stops
 
 
-def _awaits_venue(inst: TradedInstrument, cover: Cover) -> bool:
+def _awaits_venue(instrument: TradedInstrument, cover: Cover) -> bool:
     """Return whether a moved stop must rest before it is accepted, since the desk then gives up the old one."""
     order = cover.order
-    will_rest = inst.market.has_stops and not order.is_triggered and _tradable(inst, cover.quantity, cover.trigger)
+    will_rest = (
+        instrument.market.has_stops and not order.is_triggered and _tradable(instrument, cover.quantity, cover.trigger)
+    )
     return bool(order.role == "stop" and order.request.replaces and not order.is_accepted and will_rest)
 
 
-def _stands_in(inst: TradedInstrument, old: RequestedOrder, cover: Cover) -> bool:
+def _stands_in(instrument: TradedInstrument, old: RequestedOrder, cover: Cover) -> bool:
     """Return whether a replaced stop stays at the venue for now. Only with reduce-only may both rest at once."""
-    is_replaced = cover.order.request.replaces == old.request.id and _awaits_venue(inst, cover)
-    return is_replaced and (inst.is_guarded or not inst.may_close or _is_pinned(inst))
+    is_replaced = cover.order.request.replaces == old.request.id and _awaits_venue(instrument, cover)
+    return is_replaced and (instrument.is_guarded or not instrument.may_close or _is_pinned(instrument))
 
 
-def _watch(state: ExecutorState, inst: TradedInstrument, cover: Cover) -> None:
+def _watch(state: ExecutorState, instrument: TradedInstrument, cover: Cover) -> None:
+    """Trigger a stop or a take-profit if the venue cannot do its job: it is not placed, or its price has passed."""
     order = cover.order
     if order.is_triggered:
-        if order.role == "stop" and inst.watch(order, cover.trigger, state.now) and order.unplaced:
+        if order.role == "stop" and instrument.watch(order, cover.trigger, state.now) and order.unplaced:
             order.retry_at = min(order.retry_at, state.now + WATCH_NS)  # it has given way to a stop that cannot help
         return
-    may_be_short = any(
-        (each.kind, each.instrument, rounds) == ("position", inst.market.instrument, 1)
+
+    # A stop that keeps failing closes its position. But if the account may hold too little, the stop is too large, and
+    # a smaller one follows.
+    may_hold_less = any(
+        (each.kind, each.instrument, rounds) == ("position", instrument.market.instrument, 1)
         for each, rounds in state.differences.items()
-    )  # then the stop is too large, and a smaller one follows
-    is_due = order.role == "stop" and order.failures >= MAX_FAILURES and not may_be_short
+    )
+    is_due = order.role == "stop" and order.failures >= MAX_FAILURES and not may_hold_less
     if is_due:
-        held = abs(inst.position)
+        held = abs(instrument.position)
         part = "the position" if cover.quantity == held else f"{plain(cover.quantity)} of the {plain(held)} held"
         text = f"{part} is being closed, because its stop could not be placed ({order.last_reason or 'unknown error'})"
         advice = "Check how many stop orders the account may place, and that whatever is still held has a stop."
-        report(state, VenueMismatch("stop", inst.market.instrument, text, advice))
-    if inst.watch(order, cover.trigger, state.now):
-        is_due |= not rests(inst, cover) or inst.quoted_at - order.passed_at >= POLL_NS
+        report(state, VenueMismatch("stop", instrument.market.instrument, text, advice))
+
+    # Once the price has passed, an order that rests at the venue gets some time to fill there.
+    if instrument.watch(order, cover.trigger, state.now):
+        is_due |= not rests(instrument, cover) or instrument.quoted_at - order.passed_at >= POLL_NS
     if is_due:
-        inst.trigger(order)
+        instrument.trigger(order)
 
 
-def _settle_small_lots(state: ExecutorState, inst: TradedInstrument, active: list[Cover]) -> None:
+def _settle_small_lots(state: ExecutorState, instrument: TradedInstrument, active: list[Cover]) -> None:
     """Deal with triggered lots that are below the venue's minimum, once no larger lot is left.
 
     A stop may not trade more than its own entry, so closing several lots together takes an exit from the desk.
     """
     due = [cover.order for cover in active if cover.order.is_triggered]
-    if not due or not inst.is_steady or _is_closing(inst):
+    if not due or not instrument.is_steady or _is_closing(instrument):
         return
+
     order = due[0]
-    held = inst.closable(order.request.side)
+    held = instrument.closable(order.request.side)
     lots = {cover.order.lot: cover.quantity for cover in active}.values()
-    if any(_tradable(inst, quantity) for quantity in (*lots, held - total(lots))):
+    if any(_tradable(instrument, quantity) for quantity in (*lots, held - total(lots))):
         return
-    if _tradable(inst, held):
+
+    if _tradable(instrument, held):
         end(state, order, OrderCanceled, TOO_SMALL_ALONE)
-    elif _is_dust(inst, held):
-        if not inst.live:  # an entry may still make the position sellable
-            _write_off(state, inst, order, held)
+    elif _is_dust(instrument, held):
+        if not instrument.live:  # an entry may still make the position sellable
+            _write_off(state, instrument, order, held)
     elif not any(each.is_reported_small for each in due):
         order.is_reported_small = True
-        least = plain(inst.market.min_quantity or inst.market.min_notional)
+        least = plain(instrument.market.min_quantity or instrument.market.min_notional)
         role = role_name(order.role)
         text = f"the position of {plain(held)} has reached its {role}, but the venue's minimum order is {least}"
-        report(state, VenueMismatch("stop", inst.market.instrument, text, CLOSE_BY_HAND))
+        report(state, VenueMismatch("stop", instrument.market.instrument, text, CLOSE_BY_HAND))
 
 
-def _settle_exit(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder) -> None:
-    held = inst.closable(order.request.side)
+def _settle_exit(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> None:
+    """Update an exit that has no order at the venue. It ends if it keeps failing, or has too little left to trade."""
     if order.failures >= MAX_FAILURES:
         end(state, order, OrderRejected, order.last_reason)
-    elif (
-        (inst.is_steady or not (inst.position or inst.is_listed))
-        and not _awaits_entry(inst, order)
-        and not _tradable(inst, min(held, order.left), order.request.limit_price)
-    ):
-        is_due = order.is_market_exit or order.filled
-        if _is_dust(inst, held) and (is_due or (order.left >= held and not inst.live)):
-            if not (is_due or order.passed_at):  # a limit exit for all of it waits for its price
-                accept(state, order)
-                return
-            if any(placed.order.role != "entry" for placed in inst.live.values()):
-                return
-            _write_off(state, inst, order, held)
-        end(state, order, OrderCanceled, "the rest is too small to trade" if held else "nothing is left to close")
-    elif order.is_limit_exit:
-        accept(state, order)
+        return
+
+    held = instrument.closable(order.request.side)
+    is_position_known = instrument.is_steady or not (instrument.position or instrument.is_listed)
+    is_position_final = is_position_known and not _awaits_entry(instrument, order)
+    if not is_position_final or _tradable(instrument, min(held, order.left), order.request.limit_price):
+        if order.is_limit_exit:
+            accept(state, order)
+        return
+
+    # The exit can trade nothing more. If the position itself is dust, it is written off.
+    is_due = order.is_market_exit or order.filled
+    is_for_all = order.left >= held and not instrument.live
+    if _is_dust(instrument, held) and (is_due or is_for_all):
+        if not (is_due or order.passed_at):  # a limit exit for all of it waits for its price
+            accept(state, order)
+            return
+        if any(placed.order.role != "entry" for placed in instrument.live.values()):
+            return
+        _write_off(state, instrument, order, held)
+    end(state, order, OrderCanceled, "the rest is too small to trade" if held else "nothing is left to close")
 
 
-def _is_closing(inst: TradedInstrument) -> bool:
+def _is_closing(instrument: TradedInstrument) -> bool:
     """Return whether there is a market exit, or any closing order at the venue."""
-    has_exit = any(order.is_market_exit for order in inst.orders.values())
-    return has_exit or any(placed.order.role != "entry" for placed in inst.live.values())
+    has_exit = any(order.is_market_exit for order in instrument.orders.values())
+    return has_exit or any(placed.order.role != "entry" for placed in instrument.live.values())
 
 
-def _is_dust(inst: TradedInstrument, quantity: Decimal) -> bool:
+def _is_dust(instrument: TradedInstrument, quantity: Decimal) -> bool:
     """Return whether coins are a remainder that cannot be sold. A whole entry below a new minimum is not."""
-    if not (quantity and inst.market.kind == "spot" and inst.is_steady) or _tradable(inst, quantity):
+    if not (quantity and instrument.market.kind == "spot" and instrument.is_steady) or _tradable(instrument, quantity):
         return False
-    entries = (each for each in inst.past.values() if each.order.role == "entry" and each.order.lot in inst.lots)
+    entries = (
+        each for each in instrument.past.values() if each.order.role == "entry" and each.order.lot in instrument.lots
+    )
     return all(quantity < each.placement.quantity * KEPT for each in entries)
 
 
-def _write_off(state: ExecutorState, inst: TradedInstrument, order: RequestedOrder, quantity: Decimal) -> None:
+def _write_off(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder, quantity: Decimal) -> None:
     """Write off a whole position that should be sold and is below the venue's minimum."""
-    market = inst.market
-    worth = to_cent(quantity * inst.last_price)
+    market = instrument.market
+    worth = to_cent(quantity * instrument.last_price)
     if worth > max(2 * market.min_notional, state.account.max_order_notional * NOTABLE_DUST):
         text = f"{plain(quantity)}, worth {worth} {market.quote}, is less than the venue trades, and is booked as lost"
         advice = "It stays in the account without a stop. Have fees charged in another currency, or use larger orders."
         report(state, VenueMismatch("market", market.instrument, text, advice, halts=False))
-    name = derived_id(order.request.id, "dust", inst.write_offs)
+
+    name = derived_id(order.request.id, "dust", instrument.write_offs)
     change = {"quantity": plain(-quantity), "price": ZERO, "reason": "dust", "order": order.request.id}
-    write(state, PositionAdjusted, name, inst.market.instrument, 0, **change)
+    write(state, PositionAdjusted, name, instrument.market.instrument, 0, **change)
 
 
-def _tradable(inst: TradedInstrument, quantity: Decimal, price: Decimal | None = None) -> Decimal:
+def _tradable(instrument: TradedInstrument, quantity: Decimal, price: Decimal | None = None) -> Decimal:
     """Return the part of a quantity that the venue lets one order close. Only spot markets insist on a notional."""
-    market = inst.market
+    market = instrument.market
     quantity = floor_to_step(min(quantity, market.max_quantity or quantity), market.lot_size)
     if price is None:  # one absurd quote must not turn a position into dust
-        price = max(inst.last_price, inst.cost / inst.position / 2 if inst.position else ZERO)
+        price = max(instrument.last_price, instrument.cost / instrument.position / 2 if instrument.position else ZERO)
     is_cheap = market.kind == "spot" and quantity * price < market.min_notional
     return ZERO if is_cheap or quantity < market.min_quantity else quantity
 
 
-def rests(inst: TradedInstrument, cover: Cover) -> bool:
-    """Return whether a stop or a take-profit rests at the venue in full, ignoring a remainder that is too small to
-    trade.
-    """
-    resting = total(placed.left for placed in inst.placed(cover.order) if placed.status in ("open", "ending"))
-    return bool(resting) and not _tradable(inst, max(cover.quantity - resting, ZERO), cover.trigger)
+def rests(instrument: TradedInstrument, cover: Cover) -> bool:
+    """Return whether a stop or a take-profit rests at the venue in full, but for a remainder too small to trade."""
+    resting = total(placed.left for placed in instrument.placed(cover.order) if placed.status in ("open", "ending"))
+    return bool(resting) and not _tradable(instrument, max(cover.quantity - resting, ZERO), cover.trigger)
 
 
-def lacks_stop(inst: TradedInstrument) -> bool:
+def lacks_stop(instrument: TradedInstrument) -> bool:
     """Return whether a position's stop is missing at the venue, although the venue supports stops of that size."""
-    stops = (cover for cover in covers(inst) if cover.order.role == "stop" and inst.market.has_stops)
-    return any(_tradable(inst, cover.quantity, cover.trigger) and not rests(inst, cover) for cover in stops)
+    stops = (cover for cover in covers(instrument) if cover.order.role == "stop" and instrument.market.has_stops)
+    return any(_tradable(instrument, cover.quantity, cover.trigger) and not rests(instrument, cover) for cover in stops)
 
 
-def _awaits_entry(inst: TradedInstrument, order: RequestedOrder) -> bool:
+def _awaits_entry(instrument: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether an earlier entry is about to end. One that stands until its price comes delays no exit.
 
     Nor does an add that waits in an auction, unless the venue would refuse the exit beside it.
     """
-    may_pass = bool(inst.position) and not inst.market.is_one_sided
+    may_pass = bool(instrument.position) and not instrument.market.is_one_sided
     return any(
         other.role == "entry" and other.arrival < order.arrival and other.request.side != order.request.side
-        for other in inst.orders.values()
+        for other in instrument.orders.values()
         if other.request.order_type == "market" or not other.is_wanted
-        if not (may_pass and any(placed.is_in_auction for placed in inst.placed(other)))
+        if not (may_pass and any(placed.is_in_auction for placed in instrument.placed(other)))
     )
 
 
 # What to ask of the venue
 
 
-def tasks(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueCall]:
+def tasks(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the venue calls that bring an instrument's stops, take-profits and exits closer to what they should be."""
-    active = covers(inst)
-    closer, quantity = _closer(state, inst, active)
-    stops = [cover for cover in active if cover.order.role == "stop"]
-    awaited = (p for p in inst.live.values() if p.may_be_lost and not (inst.is_guarded or inst.may_repeat_stop))
-    is_blocked = _is_pinned(inst) or any(_displaces(inst, closer, placed.order) for placed in awaited)
-    if inst.may_close and not is_blocked:  # no stop makes room for an order that cannot be sent
-        stops = [each for each in stops if not each.order.is_triggered or _tradable(inst, each.quantity)]
-        stops = [each for each in stops if not _displaces(inst, closer, each.order)]
-    if stops_wait_for_add(state, inst):
-        stops = []
-    for placed in inst.live.values():
-        if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
-            stop = inst.live.get(placed.partner) if placed.order.role == "take_profit" else placed
-            if stop is None or not (
-                _outlasts_position(inst)
-                or any(cover.order is stop.order or _stands_in(inst, stop.order, cover) for cover in stops)
-            ):
-                yield VenueCall(Rank.CANCEL, placed, instead=_moved(inst, placed, stops))
-        elif placed.order.role != "entry" and placed.is_steady and placed.left > inst.closable(placed.placement.side):
+    active = covers(instrument)
+    closer, quantity = _closer(state, instrument, active)
+    stops = _wanted_stops(state, instrument, active, closer)
+
+    # Cancel the closing orders that are no longer wanted, or are too large.
+    for placed in instrument.live.values():
+        role = placed.order.role
+        if role in PROTECTIVE and placed.placement.order_type != "market":
+            # A take-profit rests only as the partner of a stop.
+            stop = instrument.live.get(placed.partner) if role == "take_profit" else placed
+            if stop is None or not _may_stay(instrument, stop.order, stops):
+                yield VenueCall(Rank.CANCEL, placed, instead=_moved(instrument, placed, stops))
+        elif role != "entry" and placed.is_steady and placed.left > instrument.closable(placed.placement.side):
             yield VenueCall(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
-    if inst.may_close:
-        yield from _close(state, inst, closer, quantity)
-        for cover in (each for each in stops if inst.market.has_stops and each.order.may_rest):
-            yield from rest(state, inst, cover, active)
-    yield from _rest_limits(state, inst, active, closer, quantity)
-    if (limits := _held_limits(state, inst)) or active:
-        every = POLL_NS if not limits and all(rests(inst, cover) for cover in active) else WATCH_NS
-        yield VenueCall(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + every)
+
+    # Place those that are missing.
+    if instrument.may_close:
+        yield from _close(state, instrument, closer, quantity)
+        for cover in stops:
+            if instrument.market.has_stops and cover.order.may_rest:
+                yield from rest(state, instrument, cover, active)
+    yield from _rest_limits(state, instrument, active, closer, quantity)
+
+    # The price is read more often while the executor has to act on it, because an order does not rest at the venue.
+    limits = _held_limits(state, instrument)
+    if limits or active:
+        all_rest = not limits and all(rests(instrument, cover) for cover in active)
+        every_ns = POLL_NS if all_rest else WATCH_NS
+        yield VenueCall(Rank.POLL, ReadQuote(instrument.market.instrument), instrument.quoted_at + every_ns)
 
 
-def stops_wait_for_add(state: ExecutorState, inst: TradedInstrument) -> bool:
+def _wanted_stops(
+    state: ExecutorState, instrument: TradedInstrument, active: list[Cover], closer: RequestedOrder | None
+) -> list[Cover]:
+    """Return the stops that should rest at the venue now: those that need not make room for `closer` or an add."""
+    stops = [cover for cover in active if cover.order.role == "stop"]
+
+    # No stop makes room for an order that cannot be sent, as when that must wait for a stop that may be lost.
+    maybe_lost = (placed for placed in instrument.live.values() if placed.may_be_lost)
+    awaited = (placed for placed in maybe_lost if not (instrument.is_guarded or instrument.may_repeat_stop))
+    is_blocked = _is_pinned(instrument) or any(_displaces(instrument, closer, placed.order) for placed in awaited)
+    if instrument.may_close and not is_blocked:
+        stops = [each for each in stops if not each.order.is_triggered or _tradable(instrument, each.quantity)]
+        stops = [each for each in stops if not _displaces(instrument, closer, each.order)]
+
+    return [] if stops_wait_for_add(state, instrument) else stops
+
+
+def _may_stay(instrument: TradedInstrument, stop: RequestedOrder, wanted: list[Cover]) -> bool:
+    """Return whether a stop may stay at the venue, as it does if it is wanted or stands in for one that is."""
+    if _outlasts_position(instrument):
+        return True
+    return any(cover.order is stop or _stands_in(instrument, stop, cover) for cover in wanted)
+
+
+def stops_wait_for_add(state: ExecutorState, instrument: TradedInstrument) -> bool:
     """Return whether the stops stay off the venue for a few seconds, because it would refuse an add beside them.
 
     The executor watches their prices meanwhile. One that is reached ends the wait.
     """
-    if state.is_stopping or any(order.is_triggered for order in inst.orders.values()):
+    if state.is_stopping or any(order.is_triggered for order in instrument.orders.values()):
         return False
-    return any(order.is_wanted and state.now < order.stops_wait_until for order in inst.orders.values())
+    return any(order.is_wanted and state.now < order.stops_wait_until for order in instrument.orders.values())
 
 
-def _moved(inst: TradedInstrument, placed: Placed, stops: list[Cover]) -> Amendment | None:
+def _moved(instrument: TradedInstrument, placed: Placed, stops: list[Cover]) -> Amendment | None:
     """Return the terms under which a placement would serve the stop that replaces its own."""
-    for order, quantity, trigger in stops if inst.may_close and not inst.is_guarded else ():
-        lacking = quantity - total(each.left for each in inst.placed(order))
+    if not instrument.may_close or instrument.is_guarded:  # with reduce-only, the new stop is placed beside the old one
+        return None
+
+    for order, quantity, trigger in stops:
+        lacking = quantity - total(each.left for each in instrument.placed(order))
         if order.request.replaces == placed.order.request.id and placed.left <= lacking and not order.is_triggered:
             return Amendment(order, placed.left, trigger)
     return None
 
 
 def _close(
-    state: ExecutorState, inst: TradedInstrument, closer: RequestedOrder | None, quantity: Decimal
+    state: ExecutorState, instrument: TradedInstrument, closer: RequestedOrder | None, quantity: Decimal
 ) -> Iterator[VenueCall]:
     """Send a closing order again that may be lost, or send the next one."""
-    for placed in inst.live.values():
-        if placed.is_lost_close and placed.order.is_wanted and placed.left <= inst.closable(placed.placement.side):
-            yield from _resend(state, inst, placed)
-    if closer and quantity and _has_room(inst, closer, quantity):
-        task = VenueCall(Rank.PROTECT, [_closing_draft(state, closer, quantity)], _blocked_until(inst))
-        overlaps = any(_may_overlap(inst, order) for order in inst.lost_closers)
-        overlaps |= _may_overlap(inst, closer) and closer.unplaced < MAX_LOOKS
-        yield from _after_a_look(state, inst, task) if overlaps else [task]
+    for placed in instrument.live.values():
+        if (
+            placed.is_lost_close
+            and placed.order.is_wanted
+            and placed.left <= instrument.closable(placed.placement.side)
+        ):
+            yield from _resend(state, instrument, placed)
+
+    if closer and quantity and _has_room(instrument, closer, quantity):
+        task = VenueCall(Rank.PROTECT, [_closing_draft(state, closer, quantity)], _blocked_until(instrument))
+        overlaps = any(_may_overlap(instrument, order) for order in instrument.lost_closers)
+        overlaps |= _may_overlap(instrument, closer) and closer.unplaced < MAX_LOOKS
+        if overlaps:
+            yield from _after_fresh_reads(state, instrument, task)
+        else:
+            yield task
 
 
-def _after_a_look(state: ExecutorState, inst: TradedInstrument, task: VenueCall) -> Iterator[VenueCall]:
-    """Yield an order that overlaps another, or first a read: that one may have filled, or the owner may have bought.
+def _after_fresh_reads(state: ExecutorState, instrument: TradedInstrument, task: VenueCall) -> Iterator[VenueCall]:
+    """Yield an order that overlaps another, or first a read: that one may have filled, or the owner may have bought."""
+    key = instrument.market.instrument
 
-    Coins also come without trades, so on spot they are counted first. Trades that keep failing hold nothing up.
-    """
-    key = inst.market.instrument
-    is_spot = inst.market.kind == "spot"
-    can_read = state.backoffs.get((ReadTrades, key), CallBackoff()).failures < MAX_FAILURES
-    if is_spot and any(p.is_lost_close and inst.held_turn < p.found_turn for p in inst.live.values()):
+    # Coins also come without trades, so on spot they are counted first.
+    is_spot = instrument.market.kind == "spot"
+    lost = (placed for placed in instrument.live.values() if placed.is_lost_close)
+    if is_spot and any(instrument.held_turn < placed.found_turn for placed in lost):
         yield task._replace(what=ReadHoldings())
-    elif can_read and (inst.traded_turn < inst.held_turn or state.now - inst.traded_at >= FRESH_NS):
-        yield task._replace(what=ReadTrades(key, inst.trades_until - OVERLAP_NS))
-    elif not (inst.unbooked or (is_spot and _tradable(inst, abs(inst.held - inst.position)))):
+        return
+
+    # The trades come next, but they hold nothing up if that read keeps failing.
+    can_read = state.backoffs.get((ReadTrades, key), CallBackoff()).failures < MAX_FAILURES
+    are_trades_old = instrument.traded_turn < instrument.held_turn or state.now - instrument.traded_at >= FRESH_NS
+    if can_read and are_trades_old:
+        yield task._replace(what=ReadTrades(key, instrument.trades_until - OVERLAP_NS))
+        return
+
+    has_changed = instrument.unbooked or (is_spot and _tradable(instrument, abs(instrument.held - instrument.position)))
+    if not has_changed:
         yield task
 
 
@@ -441,182 +516,263 @@ def _closing_draft(state: ExecutorState, order: RequestedOrder, quantity: Decima
 
 
 def _rest_limits(
-    state: ExecutorState, inst: TradedInstrument, active: list[Cover], closer: RequestedOrder | None, needed: Decimal
+    state: ExecutorState,
+    instrument: TradedInstrument,
+    active: list[Cover],
+    closer: RequestedOrder | None,
+    needed: Decimal,
 ) -> Iterator[VenueCall]:
     """Rest limit exits while nothing else needs the position, and take them down when something does."""
+    # A stop needs the position. In a one-sided market, an entry that is due cannot be open beside a limit exit either.
     is_needed = any(cover.order.role == "stop" or cover.order.is_triggered for cover in active)
-    due = (o for o in inst.orders.values() if o.passed_at or inst.placed(o) or not o.request.is_stop_entry)
-    is_needed |= inst.market.is_one_sided and any(order.role == "entry" for order in due)
-    for placed in inst.live.values():
+    orders = instrument.orders.values()
+    due = (order for order in orders if order.passed_at or instrument.placed(order) or not order.request.is_stop_entry)
+    is_needed |= instrument.market.is_one_sided and any(order.role == "entry" for order in due)
+
+    for placed in instrument.live.values():
         is_resting = placed.order.is_limit_exit and not placed.is_immediate
-        if is_resting and (is_needed or _free(inst, placed.placement.side) < needed):
+        if is_resting and (is_needed or _free(instrument, placed.placement.side) < needed):
             yield VenueCall(Rank.CANCEL, placed)
-    if is_needed or closer or not inst.may_close or inst.market.status != "trading":
+    if is_needed or closer or not instrument.may_close or instrument.market.status != "trading":
         return
-    for order in _held_limits(state, inst):
+
+    for order in _held_limits(state, instrument):
+        if order.retry_at > state.now:
+            continue
         limit = order.request.limit_price
-        free = max(_free(inst, order.request.side), ZERO)
-        if order.retry_at <= state.now and (quantity := _tradable(inst, min(order.left, free), limit)):
+        free = max(_free(instrument, order.request.side), ZERO)
+        if quantity := _tradable(instrument, min(order.left, free), limit):
             yield VenueCall(Rank.ENTER, [PlannedOrder(order, "limit", quantity, limit)], order.arrival)
 
 
-def _closer(state: ExecutorState, inst: TradedInstrument, active: list[Cover]) -> tuple[RequestedOrder | None, Decimal]:
+def _closer(
+    state: ExecutorState, instrument: TradedInstrument, active: list[Cover]
+) -> tuple[RequestedOrder | None, Decimal]:
     """Return the one order that closes now, and the quantity to send, which is 0 while one is under way."""
-    if sent := [placed for placed in inst.live.values() if placed.is_close]:
+    # Only one closing order is under way at a time, unless a triggered stop may overtake those that seem lost.
+    if sent := [placed for placed in instrument.live.values() if placed.is_close]:
         for order, quantity, _ in active:
-            if order.retry_at <= state.now and _may_overtake(inst, order, sent) and (size := _tradable(inst, quantity)):
-                return order, size
+            if order.retry_at <= state.now and _may_overtake(instrument, order, sent):
+                size = _tradable(instrument, quantity)
+                if size:
+                    return order, size
         return sent[-1].order, ZERO
-    if inst.has_unknown_closer or _is_pinned(inst):
+    if instrument.has_unknown_closer or _is_pinned(instrument):
         return None, ZERO
-    wanted = [(cover.order, _tradable(inst, cover.quantity)) for cover in active if cover.order.is_triggered]
-    for order in inst.orders.values():
-        is_due = auctions.is_due(state, inst, order) and not inst.placed(order)  # until then, the stops stay
-        if order.is_market_exit and order.is_wanted and is_due and not _awaits_entry(inst, order):
-            wanted.append((order, min(order.left, inst.closable(order.request.side))))
-    reached = (order for order in _held_limits(state, inst) if order.passed_at)
-    wanted += [(order, _tradable(inst, min(order.left, inst.closable(order.request.side)))) for order in reached]
-    if committed := total(p.left for p in inst.live.values() if p.is_in_auction and p.order.role == "exit"):
-        wanted = [
-            (order, min(size, max(inst.closable(order.request.side) - committed, ZERO))) for order, size in wanted
+
+    # An order that is too small to trade counts only if the position is dust.
+    due = _due_closes(state, instrument, active)
+    ready = [(order, _tradable(instrument, size)) for order, size in due if size and order.retry_at <= state.now]
+    ready = [
+        (order, size) for order, size in ready if size or _is_dust(instrument, instrument.closable(order.request.side))
+    ]
+
+    def priority(candidate: tuple[RequestedOrder, Decimal]) -> tuple[bool, bool]:
+        """Prefer an order that can trade, and then one that need not wait for a cancel."""
+        order, size = candidate
+        return not size, not _has_room(instrument, order, size)
+
+    return min(ready, key=priority) if ready else (None, ZERO)
+
+
+def _due_closes(
+    state: ExecutorState, instrument: TradedInstrument, active: list[Cover]
+) -> list[tuple[RequestedOrder, Decimal]]:
+    """Return each order that wants to close now, with its quantity: triggered ones, market exits, then limit exits."""
+    due = [(cover.order, _tradable(instrument, cover.quantity)) for cover in active if cover.order.is_triggered]
+    for order in instrument.orders.values():
+        # Until an exit is due, the stops stay.
+        is_due = auctions.is_due(state, instrument, order) and not instrument.placed(order)
+        if order.is_market_exit and order.is_wanted and is_due and not _awaits_entry(instrument, order):
+            due.append((order, min(order.left, instrument.closable(order.request.side))))
+    for order in _held_limits(state, instrument):
+        if order.passed_at:
+            size = min(order.left, instrument.closable(order.request.side))
+            due.append((order, _tradable(instrument, size)))
+
+    # What an exit in an auction will close is not available to them.
+    committed = total(
+        each.left for each in instrument.live.values() if each.is_in_auction and each.order.role == "exit"
+    )
+    if committed:
+        return [
+            (order, min(size, max(instrument.closable(order.request.side) - committed, ZERO))) for order, size in due
         ]
-    ready = [(order, _tradable(inst, size)) for order, size in wanted if size and order.retry_at <= state.now]
-    ready = [(order, size) for order, size in ready if size or _is_dust(inst, inst.closable(order.request.side))]
-    return min(ready, key=lambda pair: (not pair[1], not _has_room(inst, *pair))) if ready else (None, ZERO)
+    return due
 
 
-def _may_overtake(inst: TradedInstrument, stop: RequestedOrder, sent: list[Placed]) -> bool:
+def _may_overtake(instrument: TradedInstrument, stop: RequestedOrder, sent: list[Placed]) -> bool:
     """Return whether a triggered stop closes without waiting for orders that may be lost, since it may not rest.
 
     That is safe wherever it could rest beside them. Its own is repeated once, if no other entry can fill meanwhile.
     """
-    if stop.role != "stop" or not stop.is_triggered or _is_pinned(inst):
+    if stop.role != "stop" or not stop.is_triggered or _is_pinned(instrument):
         return False
     if own := sum(placed.order is stop for placed in sent):
-        is_alone = all(placed.is_lost_close or placed.may_be_lost for placed in inst.live.values())
-        return own < MAX_LOST and is_alone and inst.may_repeat_stop
-    return all(placed.is_lost_close and not _displaces(inst, placed.order, stop) for placed in sent)
+        is_alone = all(placed.is_lost_close or placed.may_be_lost for placed in instrument.live.values())
+        return own < MAX_LOST and is_alone and instrument.may_repeat_stop
+    return all(placed.is_lost_close and not _displaces(instrument, placed.order, stop) for placed in sent)
 
 
-def _is_pinned(inst: TradedInstrument) -> bool:
+def _is_pinned(instrument: TradedInstrument) -> bool:
     """Return whether a stop rests that could not be placed again."""
-    is_shut = inst.market.status == "suspended" or inst.blocker is not None
-    return is_shut and any(placed.order.role == "stop" for placed in inst.live.values())
+    is_shut = instrument.market.status == "suspended" or instrument.blocker is not None
+    return is_shut and any(placed.order.role == "stop" for placed in instrument.live.values())
 
 
-def _displaces(inst: TradedInstrument, closer: RequestedOrder | None, resting: RequestedOrder) -> bool:
+def _displaces(instrument: TradedInstrument, closer: RequestedOrder | None, resting: RequestedOrder) -> bool:
     """Return whether a stop or take-profit must leave before `closer` is sent."""
-    if closer is None or _may_overlap(inst, closer):
+    if closer is None or _may_overlap(instrument, closer):
         return False
     return closer.role == "exit" or closer.lot == resting.lot
 
 
-def _may_overlap(inst: TradedInstrument, order: RequestedOrder) -> bool:
+def _may_overlap(instrument: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether a closing order may be lost or keeps getting lost, and the venue keeps it apart from stops."""
-    if inst.is_guarded and order.role == "exit":
-        return order.unplaced >= MAX_LOST or order in inst.lost_closers
-    return order in inst.lost_closers and inst.may_repeat_stop
+    if instrument.is_guarded and order.role == "exit":
+        return order.unplaced >= MAX_LOST or order in instrument.lost_closers
+    return order in instrument.lost_closers and instrument.may_repeat_stop
 
 
-def _counts(inst: TradedInstrument, placed: Placed) -> bool:
+def _counts(instrument: TradedInstrument, placed: Placed) -> bool:
     """Return whether a closing placement takes up its part of the position."""
-    return (placed.order.role == "stop" and not placed.is_lost_close) or not _may_overlap(inst, placed.order)
+    return (placed.order.role == "stop" and not placed.is_lost_close) or not _may_overlap(instrument, placed.order)
 
 
-def _has_room(inst: TradedInstrument, closer: RequestedOrder, quantity: Decimal) -> bool:
+def _has_room(instrument: TradedInstrument, closer: RequestedOrder, quantity: Decimal) -> bool:
+    """Return whether a closing order may be sent now, beside the closing orders that are at the venue."""
     side = closer.request.side
-    in_the_way = [p for p in _closing(inst, side) if p.order.role in PROTECTIVE and _displaces(inst, closer, p.order)]
-    in_the_way = [placed for placed in in_the_way if _counts(inst, placed)]
-    if quantity > _free(inst, side):
-        in_the_way += [placed for placed in _closing(inst, side) if placed.order.is_limit_exit]
+    protective = (placed for placed in _closing(instrument, side) if placed.order.role in PROTECTIVE)
+    displaced = [placed for placed in protective if _displaces(instrument, closer, placed.order)]
+    in_the_way = [placed for placed in displaced if _counts(instrument, placed)]
+    if quantity > _free(instrument, side):
+        in_the_way += [placed for placed in _closing(instrument, side) if placed.order.is_limit_exit]
     if not in_the_way:
-        return quantity <= _free(inst, side) or _may_overlap(inst, closer)
-    spares_no_lot = closer.role == "exit" or inst.closable(side) - quantity < inst.market.lot_size
-    is_stuck = all(p.may_be_lost or (p.status == "canceling" and p.cancels >= MAX_CANCELS) for p in in_the_way)
-    is_harmless = inst.is_guarded or (inst.may_repeat_stop and all(placed.may_be_lost for placed in in_the_way))
+        return quantity <= _free(instrument, side) or _may_overlap(instrument, closer)
+
+    # It goes ahead of orders that are lost or cannot be canceled, but only if the venue keeps both from trading.
+    spares_no_lot = closer.role == "exit" or instrument.closable(side) - quantity < instrument.market.lot_size
+    is_stuck = all(
+        placed.may_be_lost or (placed.status == "canceling" and placed.cancels >= MAX_CANCELS) for placed in in_the_way
+    )
+    is_harmless = instrument.is_guarded or (
+        instrument.may_repeat_stop and all(placed.may_be_lost for placed in in_the_way)
+    )
     return is_harmless and spares_no_lot and is_stuck
 
 
-def _closing(inst: TradedInstrument, side: Side) -> list[Placed]:
+def _closing(instrument: TradedInstrument, side: Side) -> list[Placed]:
     """Return the live placements that close a position. Of the two legs of an OCO order, only the stop counts."""
-    closing = (p for p in inst.live.values() if p.order.role != "entry" and p.placement.side == side)
-    return [placed for placed in closing if not (placed.order.role == "take_profit" and placed.partner in inst.live)]
+    live = instrument.live
+    closing = (placed for placed in live.values() if placed.order.role != "entry" and placed.placement.side == side)
+    return [placed for placed in closing if not (placed.order.role == "take_profit" and placed.partner in live)]
 
 
-def _free(inst: TradedInstrument, side: Side) -> Decimal:
+def _free(instrument: TradedInstrument, side: Side) -> Decimal:
     """Return the quantity that another order may close."""
-    return inst.closable(side) - total(p.left for p in _closing(inst, side) if _counts(inst, p))
+    taken = total(placed.left for placed in _closing(instrument, side) if _counts(instrument, placed))
+    return instrument.closable(side) - taken
 
 
-def rest(state: ExecutorState, inst: TradedInstrument, cover: Cover, active: list[Cover]) -> Iterator[VenueCall]:
-    """Work out the venue calls that give a stop its right quantity.
+def rest(state: ExecutorState, instrument: TradedInstrument, cover: Cover, active: list[Cover]) -> Iterator[VenueCall]:
+    """Yield the venue calls that give a stop its right quantity.
 
-    A stop is enlarged by an additional order and not replaced, so the part that is protected stays protected.
+    A stop is enlarged by an additional order, a slice, and not replaced, so the part that is protected stays protected.
     """
     stop = cover.order
-    slices = [p for p in _closing(inst, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
-    slices = [placed for placed in slices if _counts(inst, placed)]
-    leaving = [p for p in slices if p.order is not stop and stop.request.replaces and inst.is_guarded]
-    lost = [p for p in slices if p.may_be_lost and p not in leaving and inst.may_repeat_stop]
-    leaving += lost  # they are not waited for; if one turns up, one goes
-    yield from _repairs(state, inst, cover)
+    side = stop.request.side
+    slices = [
+        each for each in _closing(instrument, side) if each.order.role in PROTECTIVE and each.order.lot == stop.lot
+    ]
+    slices = [placed for placed in slices if _counts(instrument, placed)]
+
+    # Two kinds of slice are not waited for: those of a replaced stop under reduce-only, and those that may be lost and
+    # may be repeated. If a lost one turns up, one slice is canceled.
+    leaving = [each for each in slices if each.order is not stop and stop.request.replaces and instrument.is_guarded]
+    lost = [each for each in slices if each.may_be_lost and each not in leaving and instrument.may_repeat_stop]
+    leaving += lost
+    yield from _repairs(state, instrument, cover)
     slices = [placed for placed in slices if placed not in leaving]
-    lacking = cover.quantity - total(placed.left for placed in slices)
-    if lacking >= ZERO and not (lacking := floor_to_step(lacking, inst.market.lot_size)):
-        return  # a stop in an older, finer lot size stays
-    lacking = min(lacking, inst.market.max_quantity or lacking)
-    most = MAX_SLICES if stop.lot in inst.orders else MAX_SLICES + 1
-    is_full = len(slices) >= most and not (state.cut_off_at and inst.market.has_fence)
-    if lacking < ZERO or is_full or not _tradable(inst, lacking, cover.trigger):
-        if slices and all(placed.is_steady for placed in slices):
-            smallest = min(slices, key=lambda placed: (placed.cancel_at == NEVER, placed.left))
-            grown = _tradable(inst, smallest.left + max(lacking, ZERO), cover.trigger)
-            if lacking < ZERO or (grown >= smallest.left * (1 + MIN_GROWTH) and not _is_pinned(inst)):
-                size = _tradable(inst, max(smallest.left + lacking, ZERO), cover.trigger)
-                fits = size and smallest.order is stop and lacking <= max(_free(inst, stop.request.side), ZERO)
-                yield VenueCall(Rank.CANCEL, smallest, instead=Amendment(stop, size, cover.trigger) if fits else None)
-    elif lacking <= _free(inst, stop.request.side) + total(placed.left for placed in leaving):
-        drafts = [PlannedOrder(stop, "stop", lacking, trigger_price=cover.trigger)]
-        for target, quantity, trigger in active if inst.market.has_oco and not stop.failures else ():
-            if (
-                target.role == "take_profit"
-                and target.lot == stop.lot
-                and not target.is_triggered
-                and quantity >= cover.quantity
-            ):
-                drafts.append(PlannedOrder(target, "take_profit", lacking, trigger_price=trigger))
+
+    lacking = cover.quantity - total(placed.left for placed in slices)  # negative if too much rests
+    if lacking >= ZERO:
+        lacking = floor_to_step(lacking, instrument.market.lot_size)
+        if not lacking:  # a stop in an older, finer lot size stays
+            return
+    lacking = min(lacking, instrument.market.max_quantity or lacking)
+
+    # Add a slice if that is possible. Without the log, a broker's stop is never canceled, so it takes any number.
+    max_slices = MAX_SLICES if stop.lot in instrument.orders else MAX_SLICES + 1
+    is_full = len(slices) >= max_slices and not (state.cut_off_at and instrument.market.has_fence)
+    if lacking < ZERO or is_full or not _tradable(instrument, lacking, cover.trigger):
+        yield from _resize(instrument, cover, slices, lacking)
+    elif lacking <= _free(instrument, side) + total(placed.left for placed in leaving):
+        drafts = _stop_drafts(instrument, cover, active, lacking)
         due = stop.rest_at if stop.is_triggered else stop.retry_at
-        task = VenueCall(Rank.PROTECT, drafts, max(due, _repeat_at(lost), _blocked_until(inst)))
-        yield from _after_a_look(state, inst, task) if any(p.status == "open" for p in leaving) else [task]
+        task = VenueCall(Rank.PROTECT, drafts, max(due, _repeat_at(lost), _blocked_until(instrument)))
+        if any(placed.status == "open" for placed in leaving):  # the old stop may have filled
+            yield from _after_fresh_reads(state, instrument, task)
+        else:
+            yield task
+
+
+def _resize(instrument: TradedInstrument, cover: Cover, slices: list[Placed], lacking: Decimal) -> Iterator[VenueCall]:
+    """Yield the cancel of a stop's smallest slice, so that it can return larger by `lacking`, which may be negative."""
+    if not (slices and all(placed.is_steady for placed in slices)):
+        return
+
+    # A slice that must not be canceled comes last.
+    smallest = min(slices, key=lambda placed: (placed.cancel_at == NEVER, placed.left))
+    grown = _tradable(instrument, smallest.left + max(lacking, ZERO), cover.trigger)
+    if lacking < ZERO or (grown >= smallest.left * (1 + MIN_GROWTH) and not _is_pinned(instrument)):
+        stop = cover.order
+        size = _tradable(instrument, max(smallest.left + lacking, ZERO), cover.trigger)
+        may_amend = size and smallest.order is stop and lacking <= max(_free(instrument, stop.request.side), ZERO)
+        yield VenueCall(Rank.CANCEL, smallest, instead=Amendment(stop, size, cover.trigger) if may_amend else None)
+
+
+def _stop_drafts(instrument: TradedInstrument, cover: Cover, active: list[Cover], size: Decimal) -> list[PlannedOrder]:
+    """Return a new slice of a stop, together with its entry's take-profit if the two can form an OCO order."""
+    stop = cover.order
+    drafts = [PlannedOrder(stop, "stop", size, trigger_price=cover.trigger)]
+    if instrument.market.has_oco and not stop.failures:  # after a failure, the stop is tried alone
+        for order, quantity, trigger in active:
+            is_partner = order.role == "take_profit" and order.lot == stop.lot
+            if is_partner and not order.is_triggered and quantity >= cover.quantity:
+                drafts.append(PlannedOrder(order, "take_profit", size, trigger_price=trigger))
+    return drafts
 
 
 def _repeat_at(lost: list[Placed]) -> int:
     """Return when to repeat a stop. Each wait is a second longer, since all may arrive and must be looked up."""
-    return lost[-1].changed_at + (len(lost) - 1) * NS_PER_S if lost[1:] else 0
+    return lost[-1].changed_at + (len(lost) - 1) * NS_PER_S if len(lost) > 1 else 0
 
 
-def _repairs(state: ExecutorState, inst: TradedInstrument, cover: Cover) -> Iterator[VenueCall]:
+def _repairs(state: ExecutorState, instrument: TradedInstrument, cover: Cover) -> Iterator[VenueCall]:
     """Send a stop again that may be lost. Cancel one that was attached for another fill price."""
-    for placed in inst.placed(cover.order):
+    for placed in instrument.placed(cover.order):
         if placed.may_be_lost:
-            yield from _resend(state, inst, placed)
+            yield from _resend(state, instrument, placed)
         elif placed.placement.trigger_price != cover.trigger and placed.placement.parent:
             yield VenueCall(Rank.CANCEL, placed)
 
 
-def _resend(state: ExecutorState, inst: TradedInstrument, placed: Placed) -> Iterator[VenueCall]:
+def _resend(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> Iterator[VenueCall]:
     """Repeat a request once, where the venue takes its id only once."""
-    may_repeat = inst.market.has_unique_ids and state.now < placed.placement.send_by
-    may_be_free = placed.is_immediate and inst.market.reuses_ids
+    may_repeat = instrument.market.has_unique_ids and state.now < placed.placement.send_by
+    may_be_free = placed.is_immediate and instrument.market.reuses_ids
     if may_repeat and not (placed.is_repeated or placed.seems_refused or may_be_free):
-        legs = (leg for name in (placed.placement.id, placed.partner) if (leg := inst.live.get(name)))
+        legs = (instrument.live[name] for name in (placed.placement.id, placed.partner) if name in instrument.live)
         yield VenueCall(Rank.PROTECT, Place(tuple(leg.placement for leg in legs)))
 
 
-def _blocked_until(inst: TradedInstrument) -> int:
+def _blocked_until(instrument: TradedInstrument) -> int:
     """Return until when a stop or an exit waits for entries to leave a one-sided market. Refusals would end it.
 
     An attached stop may lock the position before all of its entry's trades are listed.
     """
-    entries = (p for p in inst.live.values() if p.order.role == "entry" and inst.market.is_one_sided)
-    return max((p.changed_at + POLL_NS for p in entries if p.stop or p.status in ("open", "canceling")), default=0)
+    if not instrument.market.is_one_sided:
+        return 0
+    entries = (placed for placed in instrument.live.values() if placed.order.role == "entry")
+    blocking = (entry for entry in entries if entry.stop or entry.status in ("open", "canceling"))
+    return max((entry.changed_at + POLL_NS for entry in blocking), default=0)

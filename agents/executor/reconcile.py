@@ -74,17 +74,16 @@ LOST_FILLS = (
 
 
 def reads(state: ExecutorState) -> list[Command]:
-    """Return the venue queries of one reconciliation: open orders, trades and funding, and then balances
-    and positions.
-    """
+    """Start a reconciliation, and return its reads: open orders, trades and funding, then balances and positions."""
     commands: list[Command] = []
-    for key, inst in state.instruments.items():
-        if inst.is_listed:
+    for key, instrument in state.instruments.items():
+        if instrument.is_listed:
             commands.append(ReadOrders(key))
-        if inst.is_listed and inst.opened_at:
-            commands.append(ReadTrades(key, inst.trades_until - OVERLAP_NS))
-            if inst.market.kind == "perpetual":
-                commands.append(ReadFunding(key, inst.funding_until - OVERLAP_NS))
+        if instrument.is_listed and instrument.opened_at:
+            commands.append(ReadTrades(key, instrument.trades_until - OVERLAP_NS))
+            if instrument.market.kind == "perpetual":
+                commands.append(ReadFunding(key, instrument.funding_until - OVERLAP_NS))
+
     state.failed_reads = 0
     state.skipped = set()
     return [*commands, ReadHoldings()]
@@ -104,30 +103,33 @@ def on_failure(state: ExecutorState) -> None:
     Skip it if it keeps failing, so that other instruments are still checked.
     """
     state.failed_reads += 1
-    inst = state.instruments.get(instrument_of(state.round[0]))
-    if inst and (inst.failing_since or inst.market.instrument in state.skipped or state.failed_reads >= MAX_FAILURES):
-        state.skipped.add(inst.market.instrument)
+    instrument = state.instruments.get(instrument_of(state.round[0]))
+    if instrument is None:  # the read is about the whole account
+        return
+
+    key = instrument.market.instrument
+    if instrument.failing_since or key in state.skipped or state.failed_reads >= MAX_FAILURES:
+        state.skipped.add(key)
         on_read(state, None)
 
 
 def _compare(state: ExecutorState, holdings: Holdings) -> None:
     """Report what differs for the second time, and record where book and venue agree."""
     found: list[VenueMismatch] = []
-    for key, inst in state.instruments.items():
-        if key in state.skipped and not inst.failing_since:  # the venue answers, so it may have dropped the instrument
-            inst.failing_since = state.now
+    for key, instrument in state.instruments.items():
+        if key not in state.skipped:
+            instrument.failing_since = 0
+        elif not instrument.failing_since:  # the venue answers, so it may have dropped the instrument
+            instrument.failing_since = state.now
             state.recheck_markets()
-        elif key not in state.skipped:
-            inst.failing_since = 0
-        found += trouble(state, inst)
-        if inst.is_listed:
-            works = inst.is_reachable and inst.market.status == "trading"  # if not, stuck orders are no surprise
-            found += [replace(each, halts=works or each.kind == "trades") for each in _stuck(state, inst)]
-            found += [*_forgotten(inst), *_position(state, inst, holdings.locked.get(key, ZERO))]
-            found += _altered(state, inst) if inst.is_reachable and not inst.actions and inst.count != "differs" else ()
+        found += _mismatches(state, instrument, holdings.locked.get(key, ZERO))
+
+    # The balance is compared only if no other difference halts the book.
     is_halted = any(each.halts for each in found)
     balance = None if is_halted else _comparable_balance(state, holdings)
     drift = None if balance is None else _drift(state, balance)
+
+    # A trade between two reads looks like a difference, so only one that the next round finds again is reported.
     state.differences = {each: state.differences.get(each, 0) + 1 for each in (*found, drift) if each}
     for each, rounds in state.differences.items():
         if rounds == 2:  # noqa: PLR2004
@@ -136,145 +138,214 @@ def _compare(state: ExecutorState, holdings: Holdings) -> None:
         del state.differences[drift]
         state.balance = None
         drift = None
-    for inst in () if is_halted else state.instruments.values():
-        _agree(state, inst, None if drift else balance)
-    is_in_doubt = 1 in state.differences.values()
-    is_in_doubt |= any(
-        inst.unexplained or inst.shortfall or inst.count == "differs" for inst in state.instruments.values()
+
+    if not is_halted:
+        for instrument in state.instruments.values():
+            _agree(state, instrument, None if drift else balance)
+    state.reconciled_at = state.now
+    state.inventory = inventory.take(state)
+    state.reconcile_at = state.now + _next_round_ns(state)
+
+
+def _mismatches(state: ExecutorState, instrument: TradedInstrument, locked: Decimal) -> list[VenueMismatch]:
+    """Return all differences between book and venue in one instrument. Open orders lock `locked` of its holding."""
+    found = list(trouble(state, instrument))
+    if not instrument.is_listed:
+        return found
+
+    works = instrument.is_reachable and instrument.market.status == "trading"  # if not, stuck orders are no surprise
+    found += [replace(each, halts=works or each.kind == "trades") for each in _stuck(state, instrument)]
+    found += _forgotten(instrument)
+    found += _position(state, instrument, locked)
+
+    # At a split, a broker may change the stops itself.
+    if instrument.is_reachable and not instrument.actions and instrument.count != "differs":
+        found += _altered(state, instrument)
+    return found
+
+
+def _next_round_ns(state: ExecutorState) -> int:
+    """Return how long to wait for the next reconciliation. It comes sooner while something is in doubt."""
+    instruments = state.instruments.values()
+    derivatives = (
+        instrument for instrument in instruments if instrument.market.kind != "spot" and instrument.is_reachable
     )
-    state.reconciled_at, state.inventory = state.now, inventory.take(state)
-    state.reconcile_at = state.now + (POLL_NS if is_in_doubt or state.skipped else RECONCILE_NS)
-    derivatives = (inst for inst in state.instruments.values() if inst.market.kind != "spot" and inst.is_reachable)
-    if any(not (inst.is_confirmed or inst.may_close) for inst in derivatives):
-        state.reconcile_at = state.now + WATCH_NS  # a stop may be waiting
+    if any(not (instrument.is_confirmed or instrument.may_close) for instrument in derivatives):
+        return WATCH_NS  # a stop may be waiting
+
+    has_new_difference = 1 in state.differences.values()
+    is_in_doubt = any(
+        instrument.unexplained or instrument.shortfall or instrument.count == "differs" for instrument in instruments
+    )
+    return POLL_NS if has_new_difference or is_in_doubt or state.skipped else RECONCILE_NS
 
 
-def _agree(state: ExecutorState, inst: TradedInstrument, balance: Decimal | None) -> None:
+def _agree(state: ExecutorState, instrument: TradedInstrument, balance: Decimal | None) -> None:
     """Record an agreement every day, and whenever it settles something that a restart must know."""
-    key = inst.market.instrument
+    key = instrument.market.instrument
     is_new_balance = state.balance is None and balance is not None
-    is_due = state.now - inst.agreed_at >= NS_PER_DAY or is_new_balance or _has_lost_placement(inst)
-    is_due |= inst.has_shares and inst.leeway != (ZERO if inst.position else UNLIMITED)
-    if is_due and _is_comparable(inst) and not inst.unexplained and inst.count != "differs":
+    is_due = state.now - instrument.agreed_at >= NS_PER_DAY or is_new_balance or _has_lost_placement(instrument)
+    is_due |= instrument.has_shares and instrument.leeway != (ZERO if instrument.position else UNLIMITED)
+
+    if is_due and _is_comparable(instrument) and not instrument.unexplained and instrument.count != "differs":
         name = derived_id(key, f"{state.book}/reconciled", state.now)
-        other = plain(inst.held - inst.position)
-        write(state, AccountReconciled, name, key, inst.trades_until, balance=balance, other_holding=other)
+        other = plain(instrument.held - instrument.position)
+        write(state, AccountReconciled, name, key, instrument.trades_until, balance=balance, other_holding=other)
 
 
-def _is_comparable(inst: TradedInstrument) -> bool:
-    return inst.is_reachable and not inst.actions and (inst.is_steady or not inst.opened_at)
+def _is_comparable(instrument: TradedInstrument) -> bool:
+    """Return whether the book's position is settled, so that it can be compared with the venue's."""
+    return instrument.is_reachable and not instrument.actions and (instrument.is_steady or not instrument.opened_at)
 
 
-def _has_lost_placement(inst: TradedInstrument) -> bool:
+def _has_lost_placement(instrument: TradedInstrument) -> bool:
     """Return whether an order may have traded unseen since book and venue agreed. Only brokers forget trades."""
-    lost = (each for each in inst.past.values() if each.status == "lost" and each.changed_at > inst.agreed_at)
-    return inst.market.kind != "spot" and any(lost)
+    lost = (
+        each for each in instrument.past.values() if each.status == "lost" and each.changed_at > instrument.agreed_at
+    )
+    return instrument.market.kind != "spot" and any(lost)
 
 
-def _position(state: ExecutorState, inst: TradedInstrument, locked: Decimal) -> Iterator[VenueMismatch]:
+def _position(state: ExecutorState, instrument: TradedInstrument, locked: Decimal) -> Iterator[VenueMismatch]:
     """Yield a difference if the account lacks some of the position, or holds more that may be the book's."""
-    key = inst.market.instrument
-    change = inst.held - inst.other - inst.position
-    if not inst.opened_at:
-        inst.is_confirmed = True
-        is_undeclared = abs(inst.held) - covered(inst.other, inst.held) >= inst.market.lot_size
-        if _is_comparable(inst) and (is_undeclared or (inst.position and change)):
-            advice = (
-                "If the book has opened it, `fills` has lost records: see docs/runbook/lost-topic.md."
-                " Otherwise close it at the venue, or list it under `other_holdings` of the account."
-                " A book with paper fills needs a new name."
-            )
-            who, advice = ("the executor's log", LOST_FILLS) if inst.forgotten else ("the book", advice)
-            text = f"{who} holds {plain(inst.position)}, the venue {plain(inst.held - inst.other)}"
-            yield VenueMismatch("position", key, text, advice)
+    if not instrument.opened_at:
+        instrument.is_confirmed = True
+        yield from _starting_position(instrument)
         return
-    may_be_ours = _has_lost_placement(inst)
-    by_book = total(each.left for each in inst.live.values() if each.placement.side == "sell")
-    by_book += total(each.quantity - each.filled for each in inst.forgotten or () if each.side == "sell")
-    by_owner = max(locked - by_book, ZERO)
-    inst.locked_at = (inst.locked_at or state.now) if by_owner and not inst.foreign else 0
-    held = inst.held - by_owner - (inst.other if may_be_ours else ZERO)
-    shortfall = abs(inst.position) - covered(inst.position, held)
-    inst.is_confirmed |= not shortfall
-    if all(placed.order.role != "entry" for placed in inst.live.values()):  # an unbooked entry would hide it
-        inst.shortfall = min(inst.shortfall, shortfall)
+
+    # Whatever the owner's sell orders lock cannot back the book's position.
+    locked_by_book = total(each.left for each in instrument.live.values() if each.placement.side == "sell")
+    locked_by_book += total(each.quantity - each.filled for each in instrument.forgotten or () if each.side == "sell")
+    locked_by_owner = max(locked - locked_by_book, ZERO)
+    if locked_by_owner and not instrument.foreign:
+        instrument.locked_at = instrument.locked_at or state.now
+    else:
+        instrument.locked_at = 0
+
+    # After a lost order, a change of the holding may be its fill, and so cannot be put down to the owner.
+    may_be_ours = _has_lost_placement(instrument)
+    change = instrument.held - instrument.other - instrument.position
+    held = instrument.held - locked_by_owner - (instrument.other if may_be_ours else ZERO)
+    shortfall = abs(instrument.position) - covered(instrument.position, held)
     is_whole = not (shortfall or (change and may_be_ours))
-    inst.is_counted = is_whole and all(placed.is_steady for placed in inst.live.values())
-    if not _is_comparable(inst):  # no news either way, so what has been reported stands
+
+    instrument.is_confirmed |= not shortfall
+    if all(placed.order.role != "entry" for placed in instrument.live.values()):  # an unbooked entry would hide it
+        instrument.shortfall = min(instrument.shortfall, shortfall)
+    instrument.is_counted = is_whole and all(placed.is_steady for placed in instrument.live.values())
+
+    key = instrument.market.instrument
+    if not _is_comparable(instrument):  # no news either way, so what has been reported stands
         yield from (each for each in state.lasting if (each.kind, each.instrument) == ("position", key))
-    elif share_count.differs(inst):
-        inst.count = "differs"
-        yield share_count.difference(inst)
+    elif share_count.differs(instrument):
+        instrument.count = "differs"
+        yield share_count.difference(instrument)
     elif not is_whole:
         advice = (
             "Look in the venue's history for a transfer or a trade, and undo it."
             " Or take the position out of the book with `quorum control write-off`."
         )
         advice = MAY_HAVE_FILLED if may_be_ours else advice
-        text = f"the book holds {plain(inst.position)}, the venue {plain(held)}"
-        if by_owner:
+        text = f"the book holds {plain(instrument.position)}, the venue {plain(held)}"
+        if locked_by_owner:
             text = f"{text} that other orders do not lock"
             advice = "Cancel those orders at the venue."
         found = VenueMismatch("position", key, text, advice)
-        _confirm_shortfall(state, inst, found, shortfall)
+        _confirm_shortfall(state, instrument, found, shortfall)
         yield found
     else:
-        if change and change == inst.unexplained:
+        # The book's part is covered. A change that two rounds in a row have seen is a transfer by the owner.
+        if change and change == instrument.unexplained:
             name = derived_id(key, f"{state.book}/transfer", state.now)
             write(state, OtherHoldingChanged, name, key, 0, quantity=plain(change), reason="transfer")
-        inst.unexplained = inst.held - inst.other - inst.position
-        inst.shortfall = ZERO
+        instrument.unexplained = instrument.held - instrument.other - instrument.position
+        instrument.shortfall = ZERO
 
 
-def _confirm_shortfall(state: ExecutorState, inst: TradedInstrument, found: VenueMismatch, shortfall: Decimal) -> None:
+def _starting_position(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
+    """Yield a difference if the account's holding is unexplained, before book and venue have ever agreed."""
+    change = instrument.held - instrument.other - instrument.position
+    is_undeclared = abs(instrument.held) - covered(instrument.other, instrument.held) >= instrument.market.lot_size
+    differs = is_undeclared or (instrument.position and change)
+    if not (_is_comparable(instrument) and differs):
+        return
+
+    if instrument.forgotten:
+        who = "the executor's log"
+        advice = LOST_FILLS
+    else:
+        who = "the book"
+        advice = (
+            "If the book has opened it, `fills` has lost records: see docs/runbook/lost-topic.md."
+            " Otherwise close it at the venue, or list it under `other_holdings` of the account."
+            " A book with paper fills needs a new name."
+        )
+    text = f"{who} holds {plain(instrument.position)}, the venue {plain(instrument.held - instrument.other)}"
+    yield VenueMismatch("position", instrument.market.instrument, text, advice)
+
+
+def _confirm_shortfall(
+    state: ExecutorState, instrument: TradedInstrument, found: VenueMismatch, shortfall: Decimal
+) -> None:
     """Have stops and exits shrink if the last round has found the same."""
-    if state.now < inst.locked_at + POLL_NS:  # it may be another executor's stop, which the lists do not show yet
+    if state.now < instrument.locked_at + POLL_NS:  # it may be another executor's stop, which the lists do not show yet
         state.differences.pop(found, None)
     elif found in state.differences:
-        for order in inst.orders.values() if shortfall > inst.shortfall else ():
-            order.failures = 0  # they were too large
-        inst.is_confirmed = True
-        inst.shortfall = shortfall
+        if shortfall > instrument.shortfall:
+            for order in instrument.orders.values():
+                order.failures = 0  # they were too large
+        instrument.is_confirmed = True
+        instrument.shortfall = shortfall
 
 
-def _altered(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueMismatch]:
+def _altered(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield the stops that rest with other terms, and have them replaced the second time.
 
     Venues shrink reduce-only orders to the position, so a smaller one counts only if it leaves some of that bare.
     """
-    stops = [each for each in inst.live.values() if each.order.role == "stop" and each.is_steady]
+    stops = [each for each in instrument.live.values() if each.order.role == "stop" and each.is_steady]
     resting = total(each.altered.quantity if each.altered else each.left for each in stops)
-    is_bare = covered(inst.position, inst.held) - resting >= inst.market.lot_size
+    is_bare = covered(instrument.position, instrument.held) - resting >= instrument.market.lot_size
+
     for placed in stops:
-        if (shown := placed.altered) and (is_bare or is_edited(inst, placed, shown)):
+        shown = placed.altered
+        if shown and (is_bare or is_edited(instrument, placed, shown)):
             sent = placed.placement
             text = (
                 f"the stop for {sent.quantity} at {sent.trigger_price} has been changed at the venue"
                 f" to {plain(shown.quantity)} at {shown.trigger_price or sent.trigger_price}"
             )
             advice = "A running executor replaces it. Check that it has, and do not edit the book's orders."
-            found = VenueMismatch("stop", inst.market.instrument, text, advice)
-            can_return = inst.may_close and inst.market.status == "trading" and not (inst.blocker or state.cut_off_at)
-            if found in state.differences and can_return and not inst.shortfall:
+            found = VenueMismatch("stop", instrument.market.instrument, text, advice)
+
+            # The stop is canceled only if it can be placed again.
+            is_blocked = instrument.blocker or state.cut_off_at
+            can_return = instrument.may_close and instrument.market.status == "trading" and not is_blocked
+            if found in state.differences and can_return and not instrument.shortfall:
                 signal(state, placed, "cancel")
             yield found
 
 
-def _forgotten(inst: TradedInstrument) -> Iterator[VenueMismatch]:
+def _forgotten(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield the book's orders that the log lacks. An unlogged stop is recorded once its entry's fill is booked."""
-    if inst.has_lost_orders:
+    if instrument.has_lost_orders:
         text = "the log has lost orders of the open position, so its stop and exits may not work"
-        yield VenueMismatch("stop", inst.market.instrument, text, KEEP_STOP)
-    replaceable = total(each.quantity for each in covers(inst) if each.order.role == "stop")
-    waiting = [stop for stop in inst.orders.values() if stop.lot not in inst.lots and not inst.is_steady]
-    for order in inst.forgotten or ():
+        yield VenueMismatch("stop", instrument.market.instrument, text, KEEP_STOP)
+
+    replaceable = total(each.quantity for each in covers(instrument) if each.order.role == "stop")
+    waiting = [
+        stop for stop in instrument.orders.values() if stop.lot not in instrument.lots and not instrument.is_steady
+    ]
+    for order in instrument.forgotten or ():
         if any(stop.is_unlogged(order.id) for stop in waiting):
             continue
+
+        # Canceling the order is good advice only if the stops in the log can protect all that is held.
         advice = CANCEL_IT
-        held = inst.held if order.side == "sell" else -inst.held  # what a forgotten entry opened passes for the owner's
-        if inst.closable(order.side) - replaceable >= inst.market.lot_size:
+        held = instrument.held if order.side == "sell" else -instrument.held
+        if instrument.closable(order.side) - replaceable >= instrument.market.lot_size:
             advice = KEEP_STOP
-        elif held - replaceable >= inst.market.lot_size:
+        elif held - replaceable >= instrument.market.lot_size:  # what a forgotten entry opened passes for the owner's
             advice = LOST_FILLS
         yield _not_in_log(order, advice)
 
@@ -284,19 +355,25 @@ def _not_in_log(order: OrderReport, advice: str) -> VenueMismatch:
     return VenueMismatch("order", order.instrument, text, advice)
 
 
-def cancels_for_kill(state: ExecutorState, inst: TradedInstrument) -> Iterator[Cancel]:
+def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Cancel]:
     """Yield a cancel for one of the book's orders that is missing from the log and blocks the kill switch from closing.
 
     Stops are canceled last. The market must be open, and two reconciliations must have found that the logged stops
     could replace all such orders.
     """
-    if not inst.forgotten or inst.market.status != "trading" or inst.blocker or not (inst.is_steady or inst.is_guarded):
+    if not instrument.forgotten or instrument.market.status != "trading" or instrument.blocker:
         return
-    is_killed = any(cover.order.request.observed_at <= state.killed_at for cover in covers(inst))
-    is_open = not inst.calendar or inst.calendar.opens_at(state.now) <= state.now
-    may_go = all(inst.closable(each.side) and _not_in_log(each, CANCEL_IT) in state.lasting for each in inst.forgotten)
+    if not (instrument.is_steady or instrument.is_guarded):
+        return
+
+    is_killed = any(cover.order.request.observed_at <= state.killed_at for cover in covers(instrument))
+    is_open = not instrument.calendar or instrument.calendar.opens_at(state.now) <= state.now
+    may_go = all(
+        instrument.closable(each.side) and _not_in_log(each, CANCEL_IT) in state.lasting
+        for each in instrument.forgotten
+    )
     if is_killed and is_open and may_go and not state.is_stopping:
-        order = min(inst.forgotten, key=lambda each: bool(each.trigger_price))
+        order = min(instrument.forgotten, key=lambda each: bool(each.trigger_price))
         placement = Placement(
             id=order.id,
             instrument=order.instrument,
@@ -315,11 +392,12 @@ def record_cancel(state: ExecutorState, cancel: Cancel) -> None:
     An executor that has been replaced cannot write to the log, and so cannot send the cancel. The cancel is repeated if
     two more reconciliations still find the order.
     """
-    inst = state.instruments[cancel.placement.instrument]
-    order = next(each for each in inst.forgotten or () if each.venue_order == cancel.venue_order)
+    instrument = state.instruments[cancel.placement.instrument]
+    order = next(each for each in instrument.forgotten or () if each.venue_order == cancel.venue_order)
     del state.differences[_not_in_log(order, CANCEL_IT)]
-    inst.orders_at = 0
+    instrument.orders_at = 0
     state.reconcile_at = min(state.reconcile_at, state.now + WATCH_NS)
+
     text = f"the kill cancels order {order.venue_order}, which the log lacks"
     report(state, VenueMismatch("order", order.instrument, text, "Check that the position closes.", halts=False))
 
@@ -330,12 +408,14 @@ def _awaited_since(placed: Placed) -> int:
     return max(placed.changed_at, placed.order.request.auction_at if is_deferred else 0)
 
 
-def _stuck(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueMismatch]:
-    key = inst.market.instrument
-    long_ago = state.now - inst.market.in_flight_s * NS_PER_S
-    is_brief_outage = inst.failing_since > state.now - RECONCILE_NS  # trades that were not read are not missing
-    for name, placed in inst.live.items():
-        if inst.unlisted(placed) and ((placed.changed_at < long_ago and not is_brief_outage) or state.is_read_only):
+def _stuck(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueMismatch]:
+    """Yield a difference for each order that has made no progress for too long, or that the venue keeps refusing."""
+    key = instrument.market.instrument
+    long_ago = state.now - instrument.market.in_flight_s * NS_PER_S
+    is_brief_outage = instrument.failing_since > state.now - RECONCILE_NS  # trades that were not read are not missing
+    for name, placed in instrument.live.items():
+        is_overdue = placed.changed_at < long_ago and not is_brief_outage
+        if instrument.unlisted(placed) and (is_overdue or state.is_read_only):
             text = f"order {name} has filled {plain(placed.reported)}, but its trades add up to {plain(placed.booked)}"
             advice = (
                 "Check the position and its stop at the venue now, "
@@ -345,70 +425,77 @@ def _stuck(state: ExecutorState, inst: TradedInstrument) -> Iterator[VenueMismat
         elif placed.status in ("sent", "canceling") and _awaited_since(placed) < long_ago - RECONCILE_NS:
             text = f"the venue does not say what became of order {name}"
             yield VenueMismatch("order", key, text, "Cancel it at the venue, and check that the position has a stop.")
-    for order in inst.orders.values():
-        if order.refused_cancel and inst.position:
-            text = f"the desk has canceled the stop of a position of {plain(inst.position)}; the executor keeps it"
+
+    for order in instrument.orders.values():
+        is_vital = order.is_triggered or order.role in ("stop", "exit")
+        if order.refused_cancel and instrument.position:
+            text = (
+                f"the desk has canceled the stop of a position of {plain(instrument.position)}; the executor keeps it"
+            )
             advice = "The desk has the wrong position: find the fill that the venue does not list."
             yield VenueMismatch("stop", key, text, advice)
-        elif order.is_triggered and order.failures >= MAX_FAILURES and inst.position:
+        elif order.is_triggered and order.failures >= MAX_FAILURES and instrument.position:
             text = f"the venue refuses to close the position for its {role_name(order.role)}"
             yield VenueMismatch("stop", key, text, CLOSE_BY_HAND)
-        elif (
-            order.unplaced >= MAX_UNPLACED and inst.position and (order.is_triggered or order.role in ("stop", "exit"))
-        ):
+        elif is_vital and order.unplaced >= MAX_UNPLACED and instrument.position:
+            text = f"the venue answers, but does not take the {role_name(order.role)}"
             advice = "Protect or close the position at the venue now, and check that the account may still trade."
-            yield VenueMismatch(
-                "stop", key, f"the venue answers, but does not take the {role_name(order.role)}", advice
-            )
+            yield VenueMismatch("stop", key, text, advice)
 
 
 def _comparable_balance(state: ExecutorState, holdings: Holdings) -> Decimal | None:
     """Return the balance, unless it is in motion. Brokers settle open positions without a trade that shows it."""
-    instruments = [inst for inst in state.instruments.values() if inst.is_listed]
-    is_moving = any(
-        inst.other if inst.market.kind == "perpetual" else inst.market.kind != "spot" and inst.held
-        for inst in instruments
+    instruments = [instrument for instrument in state.instruments.values() if instrument.is_listed]
+    owner_has_perpetuals = any(instrument.other for instrument in instruments if instrument.market.kind == "perpetual")
+    broker_has_positions = any(
+        instrument.held for instrument in instruments if instrument.market.kind not in ("spot", "perpetual")
     )
+    is_moving = owner_has_perpetuals or broker_has_positions
     if instruments and all(map(_is_comparable, instruments)) and not is_moving:
         return plain(holdings.balances.get(instruments[0].market.quote, ZERO))
     return None
 
 
 def _drift(state: ExecutorState, balance: Decimal) -> VenueMismatch | None:
+    """Return the difference between the venue's balance and the expected one, or None if that is small or explained."""
     if state.balance is None:
         return None
+
     expected = state.balance + margined_cost(state)
-    market = next(inst.market for inst in state.instruments.values() if inst.is_listed)
-    size = max(abs(expected), *(abs(inst.cost) for inst in state.instruments.values()))
+    market = next(instrument.market for instrument in state.instruments.values() if instrument.is_listed)
+    size = max(abs(expected), *(abs(instrument.cost) for instrument in state.instruments.values()))
     if abs(balance - expected) <= size * BALANCE_TOLERANCE:
         return None
+
+    # The cash of a corporate action, such as a dividend, arrives on a day that is not known here.
     state.payable = [each for each in state.payable if each.observed_at > state.now - PAYABLE_NS]
     owed = [each.cash for each in state.payable]
     change = balance - expected
     if abs(change) <= abs(total(cash for cash in owed if cash * change > ZERO)) + size * BALANCE_TOLERANCE:
         state.balance = None  # any part counts, since tax may be withheld; the new balance is the reference
         return None
+
     text = f"the balance is {balance} {market.quote}, but the book's trades lead to {plain(expected)}"
     advice = "Look for a transfer, interest or a charge at the venue. Change the book's `cash` if it should count."
     return VenueMismatch("balance", market.instrument, text, advice, halts=False)
 
 
-def unfinished(inst: TradedInstrument) -> str:
-    """Describe the work that failed venue calls have left undone, such as a fill without a stop; empty if there is
-    none.
-    """
-    live = inst.live.values()
-    if inst.failing_since and any(each.order.role == "entry" and inst.unlisted(each) for each in live):
+def unfinished(instrument: TradedInstrument) -> str:
+    """Describe what failed venue calls have left undone, such as a fill without a stop; empty if there is nothing."""
+    live = instrument.live.values()
+    if instrument.failing_since and any(each.order.role == "entry" and instrument.unlisted(each) for each in live):
         return "an entry has filled, but its trades cannot be read, so it may have no stop"
-    has_failed = any(each.is_unseen for each in live) or any(each.unplaced for each in inst.orders.values())
-    if has_failed and lacks_stop(inst):
+    has_failed = any(each.is_unseen for each in live) or any(each.unplaced for each in instrument.orders.values())
+    if has_failed and lacks_stop(instrument):
         return "the position's stop is not at the venue"
     if any(each.status == "canceling" and each.cancels >= MAX_FAILURES for each in live):
         return "an order cannot be canceled"
     return ""
 
 
-def unprotected(inst: TradedInstrument) -> Decimal:
+def unprotected(instrument: TradedInstrument) -> Decimal:
     """Return the quantity of a position that no stop at the venue covers, rounded down to whole lots."""
-    resting = total(each.left for each in inst.live.values() if each.order.role == "stop" and each.status == "open")
-    return plain(floor_to_step(max(abs(inst.position) - resting, ZERO), inst.market.lot_size))
+    resting = total(
+        each.left for each in instrument.live.values() if each.order.role == "stop" and each.status == "open"
+    )
+    return plain(floor_to_step(max(abs(instrument.position) - resting, ZERO), instrument.market.lot_size))

@@ -34,119 +34,130 @@ WAY_OUT = (
 )
 
 
-def differs(inst: TradedInstrument) -> bool:
-    """Return whether the broker's share count differs from the book's in a way that an unannounced split
-    could explain.
-    """
-    if not inst.has_shares or inst.leeway.is_infinite() or not (inst.position or inst.held):
+def differs(instrument: TradedInstrument) -> bool:
+    """Return whether the broker's share count differs from the book's in a way that a split could explain."""
+    if not instrument.has_shares or instrument.leeway.is_infinite() or not (instrument.position or instrument.held):
         return False
-    lacks_some = covered(inst.position, inst.held) < abs(inst.position)
-    return lacks_some or abs(inst.held - inst.other - inst.position) > inst.leeway or _has_split_stop(inst)
+    lacks_some = covered(instrument.position, instrument.held) < abs(instrument.position)
+    change = instrument.held - instrument.other - instrument.position
+    return lacks_some or abs(change) > instrument.leeway or _has_split_stop(instrument)
 
 
-def _has_split_stop(inst: TradedInstrument) -> bool:
+def _has_split_stop(instrument: TradedInstrument) -> bool:
     """Return whether a stop has a new quantity and trigger, but its old value. The new shares may come later."""
-    sent = {number: each.placement for each in inst.live.values() if each.is_steady for number in each.venue_orders}
-    for shown in inst.listing:
-        if (stop := sent.get(shown.venue_order)) and stop.trigger_price and shown.trigger_price:
-            shares = shown.quantity / stop.quantity
-            price = shown.trigger_price / stop.trigger_price
-            if abs(shares * price - 1) < SAME_VALUE < min(abs(shares - 1), abs(price - 1)):
+    steady = (placed for placed in instrument.live.values() if placed.is_steady)
+    sent = {number: placed.placement for placed in steady for number in placed.venue_orders}
+
+    for shown in instrument.listing:
+        stop = sent.get(shown.venue_order)
+        if stop and stop.trigger_price and shown.trigger_price:
+            share_ratio = shown.quantity / stop.quantity
+            price_ratio = shown.trigger_price / stop.trigger_price
+            has_same_value = abs(share_ratio * price_ratio - 1) < SAME_VALUE
+            have_both_changed = min(abs(share_ratio - 1), abs(price_ratio - 1)) > SAME_VALUE
+            if has_same_value and have_both_changed:
                 return True
     return False
 
 
-def on_holdings(state: ExecutorState, inst: TradedInstrument) -> None:
+def on_holdings(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Compare the broker's share count with the book's.
 
     Start a reconciliation if no pending fill explains a difference.
     """
-    inst.counted_at = state.now
-    may_have_traded = any(each.status == "sent" or each.reported > each.booked for each in inst.live.values())
-    if inst.count == "due" and differs(inst) and not may_have_traded:
-        inst.count = "differs"
+    instrument.counted_at = state.now
+    may_have_traded = any(each.status == "sent" or each.reported > each.booked for each in instrument.live.values())
+    if instrument.count == "due" and differs(instrument) and not may_have_traded:
+        instrument.count = "differs"
         state.reconcile_at = min(state.reconcile_at, state.now)
-    elif inst.count == "due" or not differs(inst):
-        inst.count = "agrees"
+    elif instrument.count == "due" or not differs(instrument):
+        instrument.count = "agrees"
 
 
-def review(state: ExecutorState, inst: TradedInstrument) -> None:
-    """Lift a halt over a share count that now agrees, and request a new count before an order that
-    waited for the open.
-    """
-    if inst.count == "differs" and not differs(inst):
-        inst.count = "agrees"
-    if any(inst.counted_at < order.request.place_from <= state.now for order in inst.orders.values()):
-        inst.count_again()
+def review(state: ExecutorState, instrument: TradedInstrument) -> None:
+    """Lift a halt if the share count now agrees, and ask for a new count before an order that waited for the open."""
+    if instrument.count == "differs" and not differs(instrument):
+        instrument.count = "agrees"
+    if any(instrument.counted_at < order.request.place_from <= state.now for order in instrument.orders.values()):
+        instrument.count_again()
 
 
-def must_wait(state: ExecutorState, inst: TradedInstrument) -> bool:
+def must_wait(state: ExecutorState, instrument: TradedInstrument) -> bool:
     """Return whether orders must wait because the broker's share count differs from the book's, or is being checked.
 
     If the check itself keeps failing, stops and exits are not held up.
     """
-    if not (inst.has_shares and inst.is_listed):
+    if not (instrument.has_shares and instrument.is_listed):
         return False
-    if inst.count == "differs":
-        is_certain = reported(state, inst) is not None or _has_split_stop(inst)
-        return is_certain or not _keeps_failing(state, ReadTrades, inst.market.instrument)
-    return inst.count == "due" and bool(inst.position) and not _keeps_failing(state, ReadHoldings, "")
+    if instrument.count == "differs":
+        is_certain = reported(state, instrument) is not None or _has_split_stop(instrument)
+        return is_certain or not _keeps_failing(state, ReadTrades, instrument.market.instrument)
+    return instrument.count == "due" and bool(instrument.position) and not _keeps_failing(state, ReadHoldings, "")
 
 
 def _keeps_failing(state: ExecutorState, read: type, instrument: str) -> bool:
     return state.backoffs.get((read, instrument), CallBackoff()).failures >= MAX_FAILURES
 
 
-def reported(state: ExecutorState, inst: TradedInstrument) -> VenueMismatch | None:
+def reported(state: ExecutorState, instrument: TradedInstrument) -> VenueMismatch | None:
     """Return the share-count mismatch that halts an instrument, or None until two reconciliations have confirmed it."""
-    about = "position", inst.market.instrument
-    return next((x for x in state.lasting if inst.count == "differs" and (x.kind, x.instrument) == about), None)
+    if instrument.count != "differs":
+        return None
+    about = "position", instrument.market.instrument
+    return next((each for each in state.lasting if (each.kind, each.instrument) == about), None)
 
 
-def settle(state: ExecutorState, inst: TradedInstrument) -> None:
+def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Cancel entries, stop triggers and stop moves in an instrument that is halted for a suspected split.
 
     Post-split prices may have caused them by mistake. Exits are kept until the halt ends.
     """
-    for order in list(inst.orders.values()) if reported(state, inst) else ():
+    if not reported(state, instrument):
+        return
+
+    for order in list(instrument.orders.values()):
         order.is_triggered = order.is_triggered and bool(order.filled)
         order.passed_at = 0
-        if order.role == "entry" and inst.placed(order):
+        if order.role == "entry" and instrument.placed(order):
             order.cancel_reason = order.cancel_reason or HALTED
-        elif order.request.replaces and not (order.is_accepted or inst.placed(order)):
+        elif order.request.replaces and not (order.is_accepted or instrument.placed(order)):
             end(state, order, OrderRejected, HALTED)
 
 
-def tasks(state: ExecutorState, inst: TradedInstrument) -> list[VenueCall]:
+def tasks(state: ExecutorState, instrument: TradedInstrument) -> list[VenueCall]:
     """Return the venue calls for a share count in doubt: reading the holdings, and cancels that cannot wait.
 
     A stop is canceled if the shares are gone, so that it could only open a new position.
     """
-    is_halted = reported(state, inst) is not None
-    would_open = is_halted and not (inst.market.has_harmless_stops or covered(inst.position, inst.held))
-    cancels = [
-        VenueCall(Rank.CANCEL, placed)
-        for placed in inst.live.values()
-        if placed.status == "canceling"
-        or would_open
-        or (is_halted and (placed.order.is_limit_exit or placed.is_in_auction))
-        or (placed.order.role == "entry" and not placed.order.is_wanted)
-    ]
-    return [*cancels, VenueCall(Rank.CLARIFY, ReadHoldings(), state.now)] if inst.count == "due" else cancels
+    is_halted = reported(state, instrument) is not None
+    would_open = is_halted and not (
+        instrument.market.has_harmless_stops or covered(instrument.position, instrument.held)
+    )
+
+    calls = []
+    for placed in instrument.live.values():
+        has_doubtful_terms = is_halted and (placed.order.is_limit_exit or placed.is_in_auction)
+        is_unwanted_entry = placed.order.role == "entry" and not placed.order.is_wanted
+        if placed.status == "canceling" or would_open or has_doubtful_terms or is_unwanted_entry:
+            calls.append(VenueCall(Rank.CANCEL, placed))
+
+    if instrument.count == "due":
+        calls.append(VenueCall(Rank.CLARIFY, ReadHoldings(), state.now))
+    return calls
 
 
-def difference(inst: TradedInstrument) -> VenueMismatch:
+def difference(instrument: TradedInstrument) -> VenueMismatch:
     """Describe a mismatch between the broker's share count and the book's, with advice on how to resolve it.
 
     Extra shares in a long position only understate equity, so other instruments keep trading. Any other mismatch halts
     the whole book, because entries are sized by equity.
     """
-    owners = f" (of which {plain(inst.other)} were not the book's)" if inst.other else ""
-    stops = ", ".join(terms_of(order) for order in inst.listing if order.trigger_price)
+    owners = f" (of which {plain(instrument.other)} were not the book's)" if instrument.other else ""
+    stops = ", ".join(terms_of(order) for order in instrument.listing if order.trigger_price)
+    protection = f"the stop to {stops}" if stops else "NO STOP"
     text = (
-        f"the book holds {plain(inst.position)}, the venue {plain(inst.held)}{owners}, with"
-        f" {f'the stop to {stops}' if stops else 'NO STOP'}; it is halted, because this may be a split or another"
-        " corporate action"
+        f"the book holds {plain(instrument.position)}, the venue {plain(instrument.held)}{owners}, with {protection};"
+        " it is halted, because this may be a split or another corporate action"
     )
-    is_understated = ZERO < inst.position < inst.held - inst.other
-    return VenueMismatch("position", inst.market.instrument, text, WAY_OUT, halts=not is_understated)
+    is_understated = ZERO < instrument.position < instrument.held - instrument.other
+    return VenueMismatch("position", instrument.market.instrument, text, WAY_OUT, halts=not is_understated)

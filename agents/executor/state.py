@@ -34,7 +34,7 @@ RECONCILE_NS = NS_PER_MIN
 FILTERS_NS = 15 * NS_PER_MIN
 """Interval for trading filters while nothing is refused. An exchange's list of markets takes seconds to load."""
 OVERLAP_NS = 5 * NS_PER_MIN
-"""Each read of trades or funding starts this long before the last one, for late entries and clock skew."""
+"""Each read of trades or funding starts this long before the last one, for late records and clock skew."""
 BALANCE_TOLERANCE = Decimal("0.0001")
 """Share of the account by which the balance may drift in a day, since venues round amounts in their own ways."""
 MAX_FAILURES = 3
@@ -68,9 +68,7 @@ def series_of(name: str) -> str:
 
 
 def covered(position: Decimal, held: Decimal) -> Decimal:
-    """Return how much of the book's signed `position` is backed by the venue's signed holding `held`,
-    without a sign.
-    """
+    """Return how much of the book's signed `position` the venue's signed holding `held` backs, without a sign."""
     return max(min(abs(position), held if position > ZERO else -held), ZERO)
 
 
@@ -126,7 +124,8 @@ class RequestedOrder(Struct, eq=False):
 
         Each executor (`sender`) has its own prefix. 0 stands for the executor that placed the entry.
         """
-        first, own = (derived_id(self.request.id, "unlogged", each) for each in (0, sender))
+        first = derived_id(self.request.id, "unlogged", 0)
+        own = derived_id(self.request.id, "unlogged", sender)
         return first[:_SENDER_AT] + own[_SENDER_AT:_NUMBER_AT]
 
     def unlogged_id(self, book: str, series: str) -> str:
@@ -428,8 +427,13 @@ class TradedInstrument(Struct):
 
     def seek(self) -> None:
         """Schedule lookups for stops that any executor may have placed during an outage of the log."""
-        for stop in (each for each in self.orders.values() if each.role == "stop" and self.market.has_unlogged_stops):
-            seen = map(series_of, filter(stop.is_unlogged, (*self.client_ids.values(), *self.unrecorded)))
+        if not self.market.has_unlogged_stops:
+            return
+
+        # The search covers the first series, those that are in use, and any other whose ids have been seen.
+        for stop in (each for each in self.orders.values() if each.role == "stop"):
+            names = (*self.client_ids.values(), *self.unrecorded)
+            seen = (series_of(name) for name in names if stop.is_unlogged(name))
             stop.unsought = list(dict.fromkeys((stop.series(), *stop.unlogged, *seen)))
 
     def pass_over(self, book: str, placed: Placed) -> None:
@@ -446,7 +450,12 @@ class TradedInstrument(Struct):
     def unsought(self) -> list[RequestedOrder]:
         """Return the stops to search for at the venue, because they may have been placed without being logged."""
         stops = (order for order in (*self.orders.values(), *self.bygone) if order.unsought)
-        return [s for s in stops if s.lot in self.lots or s.placements or s.is_ended or not s.request.protects]
+        # A stop whose entry has not filled yet cannot have been placed.
+        return [
+            stop
+            for stop in stops
+            if stop.lot in self.lots or stop.placements or stop.is_ended or not stop.request.protects
+        ]
 
     def trigger(self, order: RequestedOrder) -> None:
         """Mark a stop or a take-profit as triggered, so that it closes its quantity with a market order.
@@ -470,6 +479,7 @@ class TradedInstrument(Struct):
         if calendar and any(calendar.opens_at(at) > at for at in (now, self.quoted_at)):
             order.passed_at = 0
             return False
+
         price = self.price(order.request.side, now)
         if price is None:
             return False
@@ -547,6 +557,7 @@ class TradedInstrument(Struct):
         is_owners = abs(self.other) >= max(market.lot_size, market.min_quantity)
         if market.kind == "spot" and self.last_price:  # fees in the coin leave dust after every round trip
             is_owners &= self.other * self.last_price >= market.min_notional
+
         return market.has_harmless_stops and market.status == "trading" and bool(self.opened_at) and not is_owners
 
     @property
@@ -676,8 +687,8 @@ class ExecutorState(Struct):
 
     def is_known_to_fail(self, command: Command) -> bool:
         """Return whether a venue call concerns an instrument that the venue does not list, or whose queries fail."""
-        inst = self.instruments.get(instrument_of(command))
-        return inst is not None and not inst.is_reachable
+        instrument = self.instruments.get(instrument_of(command))
+        return instrument is not None and not instrument.is_reachable
 
     def times_put_off(self, call: type, name: str) -> int:
         """Return how often in a row a call has failed, if the last cause was a rate limit or a busy venue; else 0."""

@@ -53,4 +53,6 @@ class VenueCall(NamedTuple):
         """The id of the instrument that the call concerns; empty if it concerns the whole account."""
         if isinstance(self.what, list):
             return self.what[0].order.request.instrument
-        return self.what.placement.instrument if isinstance(self.what, Placed) else instrument_of(self.what)
+        if isinstance(self.what, Placed):
+            return self.what.placement.instrument
+        return instrument_of(self.what)

@@ -40,216 +40,252 @@ PUSHED_NS = NS_PER_S // 4
 """Shortest interval between lists of trades that pushes ask for."""
 
 
-def on_push(inst: TradedInstrument) -> None:
+def on_push(instrument: TradedInstrument) -> None:
     """Poll the venue's trades sooner, because its stream has announced a fill.
 
     The announcement itself is never booked, so a lost or false one costs only time.
     """
-    if inst.live:
-        inst.trades_at = min(inst.trades_at, inst.traded_at + PUSHED_NS)
-        inst.is_pushed = True
+    if instrument.live:
+        instrument.trades_at = min(instrument.trades_at, instrument.traded_at + PUSHED_NS)
+        instrument.is_pushed = True
 
 
-def on_trades(state: ExecutorState, inst: TradedInstrument, trades: Sequence[TradeReport]) -> None:
-    """Book the venue's new trades that can be matched to an order, and hold the others until their orders are
-    identified.
-    """
-    _sight(state, inst, trades)
-    is_behind = inst.is_pushed and not inst.unbooked and any(p.order.role == "entry" for p in inst.live.values())
-    inst.traded_at = state.now
-    inst.traded_turn = state.turn
-    inst.is_pushed = False
-    book_trades(state, inst)
-    inst.is_stale = False
-    waiting = [placed.changed_at for placed in inst.live.values() if placed.reported > placed.booked]
-    inst.trades_at = state.again_at(max(waiting)) if waiting else state.now + (NS_PER_S if is_behind else POLL_NS)
-    if inst.is_steady:
-        inst.trades_until = max(inst.trades_until, state.asked_at)
-        inst.client_ids = {order.venue_order: order.id for order in inst.forgotten or ()}
-    forget_booked(inst)
-    for placed in () if inst.unbooked else list(inst.live.values()):
-        signal(state, placed, "trades_read")
+def on_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequence[TradeReport]) -> None:
+    """Book the venue's new trades that match an order, and hold the others until their orders are identified."""
+    _sight(state, instrument, trades)
+
+    # If the venue has announced a trade and the list has none to book, an entry's fill may not be listed yet.
+    lacks_announced = instrument.is_pushed and not instrument.unbooked
+    is_behind = lacks_announced and any(placed.order.role == "entry" for placed in instrument.live.values())
+    instrument.traded_at = state.now
+    instrument.traded_turn = state.turn
+    instrument.is_pushed = False
+    book_trades(state, instrument)
+    instrument.is_stale = False
+
+    # The next read comes sooner while a fill that the venue has reported or announced is not booked.
+    waiting = [placed.changed_at for placed in instrument.live.values() if placed.reported > placed.booked]
+    if waiting:
+        instrument.trades_at = state.again_at(max(waiting))
+    else:
+        instrument.trades_at = state.now + (NS_PER_S if is_behind else POLL_NS)
+
+    if instrument.is_steady:
+        instrument.trades_until = max(instrument.trades_until, state.asked_at)
+        instrument.client_ids = {order.venue_order: order.id for order in instrument.forgotten or ()}
+    forget_booked(instrument)
+
+    # With every trade booked, a placement that the venue does not know counts as lost.
+    if not instrument.unbooked:
+        for placed in list(instrument.live.values()):
+            signal(state, placed, "trades_read")
 
 
-def on_incomplete(state: ExecutorState, inst: TradedInstrument, trades: Sequence[TradeReport]) -> None:
+def on_incomplete(state: ExecutorState, instrument: TradedInstrument, trades: Sequence[TradeReport]) -> None:
     """Book what is safe from a trade list that could be read only in part, and have the position checked at the venue.
 
     Trades of unknown orders wait for a complete list. So does an exit larger than the booked position, because its
     entry may be among the missing rows.
     """
     if trades:  # a stop may be waiting for the holdings, so the reconciliation does not try this list again
-        state.skipped.add(inst.market.instrument)
+        state.skipped.add(instrument.market.instrument)
+
     for trade in trades:
-        placed = _placement_of(inst, trade)
-        name = _event_id(state, inst, "fill", trade.id)
-        if not placed or (placed.order.role != "entry" and trade.quantity > inst.closable(trade.side)):
+        placed = _placement_of(instrument, trade)
+        name = _event_id(state, instrument, "fill", trade.id)
+        if not placed or (placed.order.role != "entry" and trade.quantity > instrument.closable(trade.side)):
             continue
-        was_seen = name in inst.unbooked
-        _sight(state, inst, [trade])
-        if name in inst.unbooked and not was_seen:
-            if not inst.may_lack_trades:
+
+        was_seen = name in instrument.unbooked
+        _sight(state, instrument, [trade])
+        if name in instrument.unbooked and not was_seen:
+            if not instrument.may_lack_trades:
                 text = "fills are being booked from a list of trades that is only partly understood"
                 advice = "Check that the position at the venue is the book's, and that all of it has a stop."
                 report(state, VenueMismatch("trades", trade.instrument, text, advice, halts=False))
-            book_trades(state, inst)
-            inst.doubt()
+            book_trades(state, instrument)
+            instrument.doubt()
             state.reconcile_at = min(state.reconcile_at, state.now)
 
 
-def _sight(state: ExecutorState, inst: TradedInstrument, trades: Sequence[TradeReport]) -> None:
-    since = inst.trades_until - OVERLAP_NS  # older ones may be booked and forgotten
+def _sight(state: ExecutorState, instrument: TradedInstrument, trades: Sequence[TradeReport]) -> None:
+    """Add the trades that are new to those that wait to be booked."""
+    since = instrument.trades_until - OVERLAP_NS  # older ones may be booked and forgotten
     for trade in trades:
-        name = _event_id(state, inst, "fill", trade.id)
-        if name in inst.booked:
-            _book_coin_fee(state, inst, trade)  # a crash may have come between the two events
-        elif _event_id(state, inst, "other", trade.id) in inst.booked:
+        name = _event_id(state, instrument, "fill", trade.id)
+        if name in instrument.booked:
+            _book_coin_fee(state, instrument, trade)  # a crash may have come between the two events
+        elif _event_id(state, instrument, "other", trade.id) in instrument.booked:
             continue
-        elif trade.at >= since and (trade.at > inst.opened_at or _placement_of(inst, trade)):
-            if name not in inst.unbooked and _placement_of(inst, trade) is None:
-                inst.seek()
-            inst.unbooked.setdefault(name, Sighting(trade, state.now, state.turn))
+        elif trade.at >= since and (trade.at > instrument.opened_at or _placement_of(instrument, trade)):
+            if name not in instrument.unbooked and _placement_of(instrument, trade) is None:
+                instrument.seek()  # it may come from a stop that the log lacks
+            instrument.unbooked.setdefault(name, Sighting(trade, state.now, state.turn))
 
 
-def on_funding(state: ExecutorState, inst: TradedInstrument, payments: Sequence[FundingReport]) -> None:
+def on_funding(state: ExecutorState, instrument: TradedInstrument, payments: Sequence[FundingReport]) -> None:
     """Book new funding payments, except the part due to positions that the account's owner holds outside the book.
 
     A payment waits until all earlier trades are booked.
     """
-    since = inst.funding_until - OVERLAP_NS
-    until = min((seen.trade.at for seen in inst.unbooked.values()), default=NEVER)
+    since = instrument.funding_until - OVERLAP_NS
+    until = min((seen.trade.at for seen in instrument.unbooked.values()), default=NEVER)
     for payment in sorted(payments, key=lambda each: each.at):
-        name = _event_id(state, inst, "funding", payment.id)
-        if name not in inst.booked and since <= payment.at < until and payment.at > inst.opened_at:
-            share = next((share for at, share in reversed(inst.shares) if at <= payment.at), 1)
-            if amount := payment.amount if share == 1 else quantize(payment.amount * share, COST_STEP):
+        name = _event_id(state, instrument, "funding", payment.id)
+        if name not in instrument.booked and since <= payment.at < until and payment.at > instrument.opened_at:
+            share = next((share for at, share in reversed(instrument.shares) if at <= payment.at), 1)
+            amount = payment.amount if share == 1 else quantize(payment.amount * share, COST_STEP)
+            if amount:
                 write(state, FundingPaid, name, payment.instrument, payment.at, amount=plain(amount))
-    inst.funding_until = max(inst.funding_until, min(state.asked_at, until))
-    del inst.shares[: max(sum(at < since for at, _ in inst.shares) - 1, 0)]
+    instrument.funding_until = max(instrument.funding_until, min(state.asked_at, until))
+
+    # Of the book's shares in the position from before `since`, only the last can still apply to a payment.
+    old_shares = sum(at < since for at, _ in instrument.shares)
+    del instrument.shares[: max(old_shares - 1, 0)]
 
 
-def book_trades(state: ExecutorState, inst: TradedInstrument) -> None:
+def book_trades(state: ExecutorState, instrument: TradedInstrument) -> None:
     """Book pending trades in time order, stopping at the first that cannot be attributed yet.
 
     Then close the venue orders whose trades are all booked.
     """
-    for name, seen in sorted(inst.unbooked.items(), key=lambda item: (item[1].trade.at, len(item[0]), item[0])):
-        placed = _placement_of(inst, seen.trade)
-        if placed and awaits_split(state, inst, placed, seen):
+    for name, seen in sorted(instrument.unbooked.items(), key=_booking_order):
+        placed = _placement_of(instrument, seen.trade)
+        if placed and awaits_split(state, instrument, placed, seen):
             break
         if placed:
-            if seen.trade.quantity >= placed.left:
-                record_attached(state, inst, placed, placed.placement.quantity)
-            _book(state, inst, name, seen.trade, placed)
-        elif _is_unattributed(state, inst, seen):
+            if seen.trade.quantity >= placed.left:  # the last fill activates an attached stop
+                record_attached(state, instrument, placed, placed.placement.quantity)
+            _book(state, instrument, name, seen.trade, placed)
+        elif _is_unattributed(state, instrument, seen):
             break
         else:
-            _book_foreign(state, inst, name, seen)
-        del inst.unbooked[name]
-    for placed in list(inst.live.values()):
-        if placed.booked >= (placed.reported if placed.status == "ending" else placed.placement.quantity):
+            _book_foreign(state, instrument, name, seen)
+        del instrument.unbooked[name]
+
+    for placed in list(instrument.live.values()):
+        expected = placed.reported if placed.status == "ending" else placed.placement.quantity
+        if placed.booked >= expected:
             signal(state, placed, "trades_add_up")
 
 
-def book_missed(state: ExecutorState, inst: TradedInstrument, trade: TradeReport, placed: Placed) -> None:
+def _booking_order(item: tuple[str, Sighting]) -> tuple[int, int, str]:
+    """Return the key that sorts trades by time, and then by id. Shorter ids come first, as smaller numbers do."""
+    name, seen = item
+    return seen.trade.at, len(name), name
+
+
+def book_missed(state: ExecutorState, instrument: TradedInstrument, trade: TradeReport, placed: Placed) -> None:
     """Book a trade that the venue no longer lists, and that an operator has copied from a statement."""
     accept(state, placed.order)
     if trade.quantity >= placed.left:
-        record_attached(state, inst, placed, placed.placement.quantity)
-    _book(state, inst, fill_id(state, inst, trade.id), trade, placed)
+        record_attached(state, instrument, placed, placed.placement.quantity)
+    _book(state, instrument, fill_id(state, instrument, trade.id), trade, placed)
 
 
-def fill_id(state: ExecutorState, inst: TradedInstrument, trade: str) -> str:
+def fill_id(state: ExecutorState, instrument: TradedInstrument, trade: str) -> str:
     """Return the id of the event that books the venue's trade with this id."""
-    return _event_id(state, inst, "fill", trade)
+    return _event_id(state, instrument, "fill", trade)
 
 
-def record_attached(state: ExecutorState, inst: TradedInstrument, entry: Placed, quantity: Decimal) -> None:
+def record_attached(state: ExecutorState, instrument: TradedInstrument, entry: Placed, quantity: Decimal) -> None:
     """Log the stop that was sent attached to an entry as a separate venue order, so that its status is tracked.
 
     Nothing is logged if the entry has no attached stop, or if that stop is already known.
     """
     stop = entry.stop
     name = entry.placement.stop_id
-    if stop and not inst.known(name) and (not stop.is_ended or stop.request.id in inst.ended_stops):
+    if stop and not instrument.known(name) and (not stop.is_ended or stop.request.id in instrument.ended_stops):
         start(state, PlannedOrder(stop, "stop", quantity, trigger_price=entry.placement.stop_price), name, state.now)
 
 
-def to_identify(state: ExecutorState, inst: TradedInstrument) -> Iterator[Placed]:
+def to_identify(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Placed]:
     """Yield our orders whose status should be queried now, because an unmatched trade might belong to one of them."""
-    for seen in inst.unbooked.values():
-        if _placement_of(inst, seen.trade) is None:
-            for placed in _suspects(inst, seen):
+    for seen in instrument.unbooked.values():
+        if _placement_of(instrument, seen.trade) is None:
+            for placed in _suspects(instrument, seen):
                 if placed.found_turn < seen.turn or placed.found_at < seen.at + IDENTIFY_NS <= state.now:
                     yield placed
 
 
-def to_attribute(state: ExecutorState, inst: TradedInstrument) -> Iterator[str]:
-    """Yield the venue order ids of unmatched trades that might come from our own orders which are
-    missing from the log.
-    """
-    for seen in inst.unbooked.values():
-        if _needs_client_id(state, inst, seen):
+def to_attribute(state: ExecutorState, instrument: TradedInstrument) -> Iterator[str]:
+    """Yield the venue order ids of unmatched trades that might come from orders of ours which the log lacks."""
+    for seen in instrument.unbooked.values():
+        if _needs_client_id(state, instrument, seen):
             yield seen.trade.venue_order
 
 
-def to_count(state: ExecutorState, inst: TradedInstrument) -> Iterator[Command]:
+def to_count(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Command]:
     """Yield the next venue query, for balances or trades, that is needed to attribute a sale made outside Quorum.
 
     The queries show whether the sale took the book's coins, or other coins that had just been deposited.
     """
-    if any(_needs_count(state, inst, seen) for seen in inst.unbooked.values()):
-        if inst.held_turn < max(seen.turn for seen in inst.unbooked.values()):
+    if any(_needs_count(state, instrument, seen) for seen in instrument.unbooked.values()):
+        if instrument.held_turn < max(seen.turn for seen in instrument.unbooked.values()):
             yield ReadHoldings()
-        elif inst.traded_turn < inst.held_turn:
-            yield ReadTrades(inst.market.instrument, inst.trades_until - OVERLAP_NS)
+        elif instrument.traded_turn < instrument.held_turn:
+            yield ReadTrades(instrument.market.instrument, instrument.trades_until - OVERLAP_NS)
 
 
-def _needs_client_id(state: ExecutorState, inst: TradedInstrument, seen: Sighting) -> bool:
+def _needs_client_id(state: ExecutorState, instrument: TradedInstrument, seen: Sighting) -> bool:
+    """Return whether to ask for the client order id behind a trade, because it may be an order that the log lacks."""
     trade = seen.trade
-    may_be_forgotten_until = state.started_at + inst.market.in_flight_s * NS_PER_S
-    is_unknown = trade.venue_order not in inst.client_ids and _placement_of(inst, trade) is None
-    has_stop = any(order.role == "stop" and order.request.side == trade.side for order in inst.orders.values())
-    may_be_unlogged = has_stop and inst.market.has_unlogged_stops
-    return is_unknown and (may_be_unlogged or trade.at <= may_be_forgotten_until) and _is_recent(state, inst, seen)
+    is_unknown = trade.venue_order not in instrument.client_ids and _placement_of(instrument, trade) is None
+
+    # It may be a stop that was placed without the log, or an order from before this executor started.
+    has_stop = any(order.role == "stop" and order.request.side == trade.side for order in instrument.orders.values())
+    may_be_unlogged = has_stop and instrument.market.has_unlogged_stops
+    may_be_forgotten = trade.at <= state.started_at + instrument.market.in_flight_s * NS_PER_S
+    return is_unknown and (may_be_unlogged or may_be_forgotten) and _is_recent(state, instrument, seen)
 
 
-def _needs_count(state: ExecutorState, inst: TradedInstrument, seen: Sighting) -> bool:
-    is_unknown = _placement_of(inst, seen.trade) is None and _may_sell_coins(inst, seen.trade)
-    return is_unknown and not _has_count(inst) and _is_recent(state, inst, seen)
+def _needs_count(state: ExecutorState, instrument: TradedInstrument, seen: Sighting) -> bool:
+    is_unknown = _placement_of(instrument, seen.trade) is None and _may_sell_coins(instrument, seen.trade)
+    return is_unknown and not _has_count(instrument) and _is_recent(state, instrument, seen)
 
 
-def _may_sell_coins(inst: TradedInstrument, trade: TradeReport) -> bool:
-    return inst.market.kind == "spot" and trade.side == "sell" and inst.position > ZERO and trade.quantity > inst.other
+def _may_sell_coins(instrument: TradedInstrument, trade: TradeReport) -> bool:
+    return (
+        instrument.market.kind == "spot"
+        and trade.side == "sell"
+        and instrument.position > ZERO
+        and trade.quantity > instrument.other
+    )
 
 
-def _has_count(inst: TradedInstrument) -> bool:
+def _has_count(instrument: TradedInstrument) -> bool:
     """Return whether holdings were read between two equal lists of trades, which lack none of the book's."""
-    is_enclosed = max(seen.turn for seen in inst.unbooked.values()) < inst.held_turn < inst.traded_turn
-    return is_enclosed and all(each.status != "sent" and not inst.unlisted(each) for each in inst.live.values())
+    is_enclosed = (
+        max(seen.turn for seen in instrument.unbooked.values()) < instrument.held_turn < instrument.traded_turn
+    )
+    live = instrument.live.values()
+    return is_enclosed and all(each.status != "sent" and not instrument.unlisted(each) for each in live)
 
 
-def _is_recent(state: ExecutorState, inst: TradedInstrument, seen: Sighting) -> bool:
+def _is_recent(state: ExecutorState, instrument: TradedInstrument, seen: Sighting) -> bool:
     """Return whether answers about a trade are still worth waiting for. Stops and exits wait, too."""
-    return state.now < max(seen.at, inst.attributed_at) + POLL_NS
+    return state.now < max(seen.at, instrument.attributed_at) + POLL_NS
 
 
-def _is_unattributed(state: ExecutorState, inst: TradedInstrument, seen: Sighting) -> bool:
-    is_suspect = any(_may_own(state, each, seen) for each in _suspects(inst, seen))
-    is_suspect |= any(order.request.side == seen.trade.side for order in inst.unsought())
-    return is_suspect or _needs_client_id(state, inst, seen) or _needs_count(state, inst, seen)
+def _is_unattributed(state: ExecutorState, instrument: TradedInstrument, seen: Sighting) -> bool:
+    """Return whether a trade that matches no placement may still turn out to be the book's, or to take its coins."""
+    is_suspect = any(_may_own(state, each, seen) for each in _suspects(instrument, seen))
+    is_suspect |= any(order.request.side == seen.trade.side for order in instrument.unsought())
+    return is_suspect or _needs_client_id(state, instrument, seen) or _needs_count(state, instrument, seen)
 
 
-def _suspects(inst: TradedInstrument, seen: Sighting) -> Iterator[Placed]:
+def _suspects(instrument: TradedInstrument, seen: Sighting) -> Iterator[Placed]:
     """Yield the placements that may have an id at the venue which is not known here."""
-    lost = [each for each in inst.past.values() if each.status == "lost"]
-    for placed in (*inst.live.values(), *(each for each in lost if seen.trade.at - each.changed_at < NS_PER_DAY)):
+    lost = [each for each in instrument.past.values() if each.status == "lost"]
+    for placed in (*instrument.live.values(), *(each for each in lost if seen.trade.at - each.changed_at < NS_PER_DAY)):
         is_unnamed = placed.placement.trigger_price is not None or not placed.venue_orders
-        fits = seen.trade.quantity <= placed.left or inst.has_shares  # a split enlarges a stop
+        fits = seen.trade.quantity <= placed.left or instrument.has_shares  # a split enlarges a stop
         if is_unnamed and placed.placement.side == seen.trade.side and fits:
             yield placed
 
 
 def _may_own(state: ExecutorState, placed: Placed, seen: Sighting) -> bool:
+    """Return whether a placement may have made a trade, because no lookup has ruled that out yet."""
     if placed.status == "sent" or placed.found_turn < seen.turn:
         return True
     if state.is_read_only or placed.status == "lost":
@@ -257,65 +293,79 @@ def _may_own(state: ExecutorState, placed: Placed, seen: Sighting) -> bool:
     return placed.found_at < seen.at + IDENTIFY_NS
 
 
-def _placement_of(inst: TradedInstrument, trade: TradeReport) -> Placed | None:
-    known = (*inst.live.values(), *reversed(inst.past.values()))
+def _placement_of(instrument: TradedInstrument, trade: TradeReport) -> Placed | None:
+    known = (*instrument.live.values(), *reversed(instrument.past.values()))
     return next((placed for placed in known if trade.venue_order in placed.venue_orders), None)
 
 
-def _taken(inst: TradedInstrument, trade: TradeReport) -> Decimal:
+def _taken(instrument: TradedInstrument, trade: TradeReport) -> Decimal:
     """Return the quantity that someone else's trade takes from the book's position. The owner's holding goes first.
 
     Coins also come and go without trades, so on spot only a count proves it. If in doubt, the trade is the owner's.
     """
-    if inst.market.kind != "spot":
-        held = inst.position + inst.other
-        foreign = (seen.trade for seen in inst.unbooked.values() if _placement_of(inst, seen.trade) is None)
+    if instrument.market.kind != "spot":
+        held = instrument.position + instrument.other
+        foreign = (seen.trade for seen in instrument.unbooked.values() if _placement_of(instrument, seen.trade) is None)
         undone = total(each.quantity for each in foreign if each.side != trade.side)
         after = held + SIGN[trade.side] * max(trade.quantity - undone, ZERO)
-        return max(covered(inst.position, held) - covered(inst.position, after), ZERO)
-    if not (_may_sell_coins(inst, trade) and _has_count(inst)):
+        return max(covered(instrument.position, held) - covered(instrument.position, after), ZERO)
+
+    if not (_may_sell_coins(instrument, trade) and _has_count(instrument)):
         return ZERO
-    own = total(_change(inst, seen.trade) for seen in inst.unbooked.values() if _placement_of(inst, seen.trade))
-    return max(min(trade.quantity, inst.position, inst.position + own - inst.held), ZERO)
+    own = total(
+        _change(instrument, seen.trade)
+        for seen in instrument.unbooked.values()
+        if _placement_of(instrument, seen.trade)
+    )
+    return max(min(trade.quantity, instrument.position, instrument.position + own - instrument.held), ZERO)
 
 
-def _change(inst: TradedInstrument, trade: TradeReport) -> Decimal:
+def _change(instrument: TradedInstrument, trade: TradeReport) -> Decimal:
     """Return by how much a trade and its fee change the account's holding."""
-    return SIGN[trade.side] * trade.quantity - (trade.fee if _is_in_coin(inst, trade) else ZERO)
+    return SIGN[trade.side] * trade.quantity - (trade.fee if _is_in_coin(instrument, trade) else ZERO)
 
 
-def _book_foreign(state: ExecutorState, inst: TradedInstrument, name: str, seen: Sighting) -> None:
+def _book_foreign(state: ExecutorState, instrument: TradedInstrument, name: str, seen: Sighting) -> None:
     """Book a trade that no known placement made: as a fill what it has closed, and the rest as the owner's."""
     trade = seen.trade
-    client_id = inst.client_ids.get(seen.trade.venue_order, "")
-    inst.is_contested = True
+    client_id = instrument.client_ids.get(seen.trade.venue_order, "")
+    instrument.is_contested = True
+
+    # An order of the book's that the log lacks closes the book's position first. Anyone else's closes it last.
     if sealed(state.book, client_id) == client_id:
-        taken = min(trade.quantity, inst.closable(trade.side))
+        taken = min(trade.quantity, instrument.closable(trade.side))
         text = f"trade {trade.id} ({trade.side} {plain(trade.quantity)}) is the book's, but its order is not in the log"
         advice = "The book's equity lacks it. If it has left a position, close that at the venue and cancel its stop."
         if taken == trade.quantity:
             advice = "It has reduced the position. Check at the venue that whatever remains has a stop."
         report(state, VenueMismatch("trades", trade.instrument, f"{text}, as after a restore from a backup", advice))
     else:
-        taken = _taken(inst, trade)
-    rest = _change(inst, trade)
+        taken = _taken(instrument, trade)
+
+    rest = _change(instrument, trade)
     if taken:
-        fee = ZERO if _is_in_coin(inst, trade) else quantize(trade.fee * taken / trade.quantity, COST_STEP)
-        _book(state, inst, name, replace(trade, quantity=taken, fee=fee), None)
+        fee = ZERO if _is_in_coin(instrument, trade) else quantize(trade.fee * taken / trade.quantity, COST_STEP)
+        _book(state, instrument, name, replace(trade, quantity=taken, fee=fee), None)
         rest -= SIGN[trade.side] * taken
     if rest:
-        name = _event_id(state, inst, "other", trade.id)
+        name = _event_id(state, instrument, "other", trade.id)
         write(state, OtherHoldingChanged, name, trade.instrument, trade.at, quantity=plain(rest), reason="trade")
 
 
-def _book(state: ExecutorState, inst: TradedInstrument, name: str, trade: TradeReport, placed: Placed | None) -> None:
-    is_third = bool(trade.fee) and trade.fee_currency != inst.market.quote and not _is_in_coin(inst, trade)
-    if is_third:
+def _book(
+    state: ExecutorState, instrument: TradedInstrument, name: str, trade: TradeReport, placed: Placed | None
+) -> None:
+    """Log a trade as a fill, with its fee in the book's currency. `placed` is None if no known order has made it."""
+    is_third_currency = (
+        bool(trade.fee) and trade.fee_currency != instrument.market.quote and not _is_in_coin(instrument, trade)
+    )
+    if is_third_currency:
         rate = trade.fee_price or ZERO
-    elif _is_in_coin(inst, trade):
+    elif _is_in_coin(instrument, trade):
         rate = trade.price
     else:
         rate = ONE
+
     write(
         state,
         OrderFilled,
@@ -330,41 +380,50 @@ def _book(state: ExecutorState, inst: TradedInstrument, name: str, trade: TradeR
         fee=plain(trade.fee * rate),
         leaves_quantity=plain(max(placed.order.left - trade.quantity, ZERO)) if placed else ZERO,
         liquidity="maker" if trade.is_maker else "taker",
-        fee_currency=trade.fee_currency if is_third else "",
+        fee_currency=trade.fee_currency if is_third_currency else "",
     )
-    _book_coin_fee(state, inst, trade)
-    inst.quoted_at = 0  # a price from before this trade must trigger nothing
+    _book_coin_fee(state, instrument, trade)
+
+    instrument.quoted_at = 0  # a price from before this trade must trigger nothing
     if placed:
         placed.order.failures = 0
-        if placed.is_immediate and not inst.position:  # a predecessor may have put back the stop that made room
-            inst.seek()
+        if placed.is_immediate and not instrument.position:  # a predecessor may have put back the stop that made room
+            instrument.seek()
+
     if not rate:
         text = f"trade {trade.id} cost {trade.fee} {trade.fee_currency}, which has no price and was booked as 0"
-        advice = f"Have the venue charge fees in {inst.market.quote}."
+        advice = f"Have the venue charge fees in {instrument.market.quote}."
         report(state, VenueMismatch("fee", trade.instrument, text, advice))
 
 
-def _is_in_coin(inst: TradedInstrument, trade: TradeReport) -> bool:
-    return bool(trade.fee) and inst.market.kind == "spot" and trade.fee_currency == inst.market.base
+def _is_in_coin(instrument: TradedInstrument, trade: TradeReport) -> bool:
+    return bool(trade.fee) and instrument.market.kind == "spot" and trade.fee_currency == instrument.market.base
 
 
-def _book_coin_fee(state: ExecutorState, inst: TradedInstrument, trade: TradeReport) -> None:
-    name = _event_id(state, inst, "fee", trade.id)
-    if _is_in_coin(inst, trade) and name not in inst.booked and (placed := _placement_of(inst, trade)):
+def _book_coin_fee(state: ExecutorState, instrument: TradedInstrument, trade: TradeReport) -> None:
+    """Reduce the position by a fee that the venue has charged in the traded coin, unless that is booked already."""
+    name = _event_id(state, instrument, "fee", trade.id)
+    if not _is_in_coin(instrument, trade) or name in instrument.booked:
+        return
+    if placed := _placement_of(instrument, trade):
         change = {"quantity": plain(-trade.fee), "price": plain(trade.price), "reason": "fee"}
         write(state, PositionAdjusted, name, trade.instrument, trade.at, order=placed.order.request.id, **change)
 
 
-def forget_booked(inst: TradedInstrument) -> None:
+def forget_booked(instrument: TradedInstrument) -> None:
     """Drop the ids of booked trades and payments that are too old for the venue to list again."""
-    inst.booked = {name: at for name, at in inst.booked.items() if at > _horizon(inst)}
+    instrument.booked = {name: at for name, at in instrument.booked.items() if at > _horizon(instrument)}
 
 
-def _horizon(inst: TradedInstrument) -> int:
+def _horizon(instrument: TradedInstrument) -> int:
     """Return a time well before that from which trades or funding are still read."""
-    until = min(inst.trades_until, inst.funding_until) if inst.market.kind == "perpetual" else inst.trades_until
+    until = (
+        min(instrument.trades_until, instrument.funding_until)
+        if instrument.market.kind == "perpetual"
+        else instrument.trades_until
+    )
     return until - 24 * OVERLAP_NS  # MetaTrader's old trades seem an hour younger when summer time ends
 
 
-def _event_id(state: ExecutorState, inst: TradedInstrument, kind: str, number: str) -> str:
-    return f"{state.book}/{inst.market.instrument}/{kind}/{number}"
+def _event_id(state: ExecutorState, instrument: TradedInstrument, kind: str, number: str) -> str:
+    return f"{state.book}/{instrument.market.instrument}/{kind}/{number}"

@@ -123,14 +123,19 @@ class Standby(WorkerPart):
         with self.turn:
             if self._state is None or self._clock() < self._starts_at:
                 return False
+
+            # The standby works on a copy of the state and drops its events, since they cannot be logged.
             if self._copy is None and unlogged.is_needed(self._state):
                 self._copy = unlogged.cut_off(deepcopy(self._state), self.unsent, self._sent)
-            if (copy := self._copy) is None:
+            copy = self._copy
+            if copy is None:
                 return False
             copy.is_stopping = self.is_stopping
-            commands = step(copy, m.Tick(self._clock(), self._venue.pushed()))[2]
+
+            _, _, commands = step(copy, m.Tick(self._clock(), self._venue.pushed()))
             for command in commands:
-                if is_change := isinstance(command, m.Change):
+                is_change = isinstance(command, m.Change)
+                if is_change:
                     self._sent.append(command)  # even if the call crashes
                 result = _attempt(copy.book, self._venue, command)
                 if isinstance(result, Refusal) and result.kind != "duplicate":
@@ -158,12 +163,14 @@ class Driver:
         self._log = log
         self._clock = clock
         self.standby = standby or Standby(venue, clock)
+
         with self.standby.turn:
             markets = venue.markets()
         if isinstance(log, CachingLog):
             self.state = resumed(log.replayed(blank(book, account, venue.instruments, markets)))
         else:
             self.state = restore(book, account, venue.instruments, markets, log.read())
+
         self.failure = ""
         self.failed_at = 0
         """The last error of a call to the venue, and its time."""
@@ -181,7 +188,8 @@ class Driver:
         with self.standby.relieved(self.state):
             _, events, commands = step(self.state, m.Tick(self._clock(), self._venue.pushed()))
             self.standby.unsent = commands
-        self._write(events)
+        self._write(events)  # they must be durable before the command reaches the venue
+
         for command in commands:
             with self.standby.relieved(self.state) as is_outdated:
                 if is_outdated and isinstance(command, m.Place | m.Amend):
@@ -189,8 +197,9 @@ class Driver:
                 else:
                     result = _attempt(self.state.book, self._venue, command)
                 if isinstance(result, VenueError) and not self.state.is_known_to_fail(command):  # that has its alert
-                    self.failure, self.failed_at = str(result), self._clock()
-                events = step(self.state, _answer(self._clock(), command, result))[1]
+                    self.failure = str(result)
+                    self.failed_at = self._clock()
+                _, events, _ = step(self.state, _answer(self._clock(), command, result))
             self._write(events)
         return bool(commands)
 
@@ -212,6 +221,7 @@ def _attempt(book: str, venue: Venue, command: m.Command) -> object:
 
 
 def _answer(now: int, command: m.Command, result: object) -> m.VenueAnswer:
+    """Wrap a call's result as an input of the executor. An error becomes a `VenueFailure`."""
     if isinstance(result, IncompleteError):
         result = m.VenueFailure(str(result), tuple(result.trades))
     elif isinstance(result, ThrottledError):
@@ -230,6 +240,7 @@ def compare(
     """
     state = restore(book, account, venue.instruments, venue.markets(), history)
     state.is_read_only = True
+
     missed: list[Event] = []
     now = clock()  # time stands still, so that no poll falls due twice
     while True:
@@ -238,10 +249,13 @@ def compare(
         if not commands:
             return list(state.differences), missed
         for command in commands:
-            missed += step(state, m.VenueAnswer(now, command, _call(venue, command)))[1]
+            result = _call(venue, command)
+            _, events, _ = step(state, m.VenueAnswer(now, command, result))
+            missed += events
 
 
 def _call(venue: Venue, command: m.Command) -> object:  # noqa: C901, PLR0911 # one per method of the port
+    """Call the venue's method for a command, and return its result."""
     match command:
         case m.Place(placements):
             return venue.place(placements)

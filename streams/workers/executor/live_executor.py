@@ -28,7 +28,7 @@ from quorum.agents.executor.state import RECONCILE_NS
 from quorum.agents.policy.authority import MAX_AGE_NS, Authority
 from quorum.connectors.venues.protocol import Venue
 from quorum.display.output import printable
-from quorum.market.calendar import calendars
+from quorum.market.calendar import Calendar, calendars
 from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
@@ -105,6 +105,7 @@ def await_book(registry: Registry, name: str, stopping: threading.Event) -> bool
     registry.load()
     if name in registry.retired:
         raise BookError(f"{name} has been retired; give the book a new name")
+
     if not registry.started_at(name):
         log.warning("waiting for `quorum live` or `quorum books apply` to start the book", extra={"book": name})
     while not registry.started_at(name) and not stopping.is_set():
@@ -123,9 +124,11 @@ def wind_down(driver: Driver, orders: OrderSource, clock: Callable[[], int]) -> 
     state = driver.state
     deadline = clock() + WIND_DOWN_NS
     state.is_stopping = True
-    entries = [placed.order for inst in state.instruments.values() for placed in exposed(inst)]
+
+    entries = [placed.order for instrument in state.instruments.values() for placed in exposed(instrument)]
     for entry in entries:
         log.warning("%s: canceling an entry, which could fill without a stop", entry.request.instrument)
+
     while (unsafe_to_leave(state) or not all(entry.is_ended for entry in entries)) and clock() < deadline:
         turn(driver, orders)
 
@@ -168,12 +171,17 @@ def halt_of(command: Event, book: Book, deployment: str, written_at: int, now: i
     """
     if not isinstance(command, BookPaused | KillSwitchPulled):
         return None
+
     sent_at = min(now, written_at)
     is_recent = sent_at - MAX_AGE_NS <= command.occurred_at <= sent_at + MAX_CLOCK_SKEW_NS
     is_for_here = command.key == book.name and (not command.signature or command.deployment == deployment)
     is_obeyed = is_recent and is_for_here and not Authority().refuse(book, replace(command, observed_at=sent_at))
-    kind = BookPause if isinstance(command, BookPaused) or command.occurred_at < now - MAX_AGE_NS else Kill
-    return kind(min(command.occurred_at, now)) if is_obeyed else None
+    if not is_obeyed:
+        return None
+
+    at = min(command.occurred_at, now)
+    is_old = command.occurred_at < now - MAX_AGE_NS
+    return BookPause(at) if isinstance(command, BookPaused) or is_old else Kill(at)
 
 
 class Executing(WorkerPart):
@@ -216,15 +224,19 @@ class Executing(WorkerPart):
                 return
             if reason := disagreement(self._book, self._name, registry):
                 raise BookError(reason)
+
             Threads().start("watchdog", Probe(self._count_silence, 1).run, stopping)
             threads.start("standby", partial(self._standby.supervised, self._health))
             threads.start("pushes", partial(self._venue.listen, self._standby.turn))
             leaving = Threads()
             leaving.start("wind-down", self._await_safety, stopping)
+
+            # After a failure of the log or the venue, the executor starts over from the log.
             work = partial(super().run, stopping)
             only = (*self._event_log.errors, VenueError)
             explain = self._event_log.why_failed
             restart_on_failure(explain, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)
+
             leaving.stop("wind-down")  # sets `stopping`
             if danger := self._danger():
                 raise UnprotectedError(danger)
@@ -233,9 +245,12 @@ class Executing(WorkerPart):
         """Have the standby wind down too, and log the result in time: a call to the log may outlast the process."""
         stopping.wait()
         self._standby.is_stopping = True
+
         deadline = time.monotonic_ns() + WIND_DOWN_NS
-        while (danger := self._danger()) and time.monotonic_ns() < deadline:
+        danger = self._danger()
+        while danger and time.monotonic_ns() < deadline:
             time.sleep(IDLE_S)
+            danger = self._danger()
         if danger:
             log.warning(danger)
 
@@ -268,13 +283,16 @@ class Executing(WorkerPart):
         self._check_account()
         driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock, self._standby)
         self._health.running(PART)
+
         with closing(fenced.new_orders()) as orders, closing(self._halts()) as halts:
             self._follow_settings(driver)
             while True:
                 try:
                     yield 0
-                except GeneratorExit:
+                except GeneratorExit:  # the worker is being stopped
                     break
+
+                # New settings, pauses and kills take effect before the next call to the venue.
                 if self._registry.refresh():
                     self._follow_settings(driver)
                 if book in self._registry.retired:
@@ -283,12 +301,15 @@ class Executing(WorkerPart):
                 self._vet_instruments(driver)
                 for halt in halts.poll(self._running_book(), self._clock()):
                     driver.submit(halt)
+
+                # The report is a heartbeat, which is sent early if it has news.
                 problem = _problem_of(driver) or driver.state.entry_ban
                 has_news = problem != self._problem or driver.state.inventory.at != self._counted_at
                 if self._report_age_s() >= REPORT_S or has_news:
                     self._report(fenced, problem, driver)
                     RECONCILED.labels(book, self._name).set(driver.state.reconciled_at / NS_PER_S)
                     DIFFERENCES.labels(book, self._name).set(len(driver.state.differences))
+
                 turn(driver, orders)
             wind_down(driver, orders, time.monotonic_ns)
         self._report(fenced, "stopped; only orders that rest at the venue protect its positions")
@@ -298,10 +319,12 @@ class Executing(WorkerPart):
         driver.state.entry_ban = disagreement(self._book, self._name, self._registry)
         own = self._book.accounts[self._name]
         driver.state.account = own.tightened(self._running_book().accounts.get(self._name, own))
-        books = self._book, self._running_book()
-        in_file, running = ({x.id: hours for x, hours in zip(b.instruments, calendars(b), strict=True)} for b in books)
-        for key, inst in driver.state.instruments.items():  # in doubt, it watches around the clock
-            inst.calendar = running.get(key) if running.get(key) is in_file.get(key) else None
+
+        # If the file and the running book differ on trading hours, the executor watches prices around the clock.
+        in_file = _calendars_by_id(self._book)
+        running = _calendars_by_id(self._running_book())
+        for key, instrument in driver.state.instruments.items():
+            instrument.calendar = running.get(key) if running.get(key) is in_file.get(key) else None
 
     def _running_book(self) -> Book:
         return next((each for each in self._registry.books if each.name == self._book.name), self._book)
@@ -309,18 +332,23 @@ class Executing(WorkerPart):
     def _vet_instruments(self, driver: Driver) -> None:
         """Allow entries only in instruments that fit the venue's rules and have the book's leverage."""
         for instrument in self._venue.instruments:
-            inst = driver.state.instruments[instrument.id]
+            traded = driver.state.instruments[instrument.id]
             now = self._clock()
-            market, ban, at = self._vetted.get(instrument.id, (None, "", 0))
-            if inst.is_listed and (market != inst.market or (ban and now - at > RECONCILE_NS)):
-                ban = self._objection(instrument, inst.market)
-                self._vetted[instrument.id] = inst.market, ban, now
-            inst.entry_ban = ban
+            market, ban, vetted_at = self._vetted.get(instrument.id, (None, "", 0))
+
+            # The check is repeated when the venue's rules change, and every minute while entries are banned.
+            is_due = market != traded.market or (ban and now - vetted_at > RECONCILE_NS)
+            if traded.is_listed and is_due:
+                ban = self._objection(instrument, traded.market)
+                self._vetted[instrument.id] = traded.market, ban, now
+            traded.entry_ban = ban
 
     def _objection(self, instrument: Instrument, market: Market) -> str:
+        """Check an instrument and set its leverage. Return why entries are ruled out, or an empty string."""
         findings = [each for each in check_instrument(self._book, instrument, market) if each.verdict != "ok"]
         for subject, _, text in findings:
             log.warning("%s: %s", subject, text)
+
         try:
             with self._standby.turn:
                 self._venue.prepare(instrument)
@@ -329,6 +357,7 @@ class Executing(WorkerPart):
         return next((each.text for each in findings if each.verdict == "unsafe"), "")
 
     def _report(self, fenced: OwnLog, problem: str, driver: Driver | None = None) -> None:
+        """Write a heartbeat to the log, with the present problem and what the driver has last seen at the venue."""
         book = self._book.name
         now = self._clock()
         text = printable(problem)[:MAX_NOTE_CHARS]
@@ -343,6 +372,7 @@ class Executing(WorkerPart):
                 "only_bans_entries": not _problem_of(driver),
             }
         fenced.report(derived_event(ExecutorReported, self._id, PART, now, book=book, at=now, **fields))
+
         if problem != self._problem:
             log.info(problem or "ready: book and venue agree")
         self._problem = problem
@@ -364,6 +394,10 @@ class Executing(WorkerPart):
         return ""
 
 
+def _calendars_by_id(book: Book) -> dict[str, Calendar | None]:
+    return {each.id: calendar for each, calendar in zip(book.instruments, calendars(book), strict=True)}
+
+
 def _listed(items: Sequence[str]) -> str:
     return shorten(printable(", ".join(items)), MAX_NOTE_CHARS, placeholder=" and more")
 
@@ -371,24 +405,33 @@ def _listed(items: Sequence[str]) -> str:
 def _problem_of(driver: Driver) -> str:
     """Return why the driver cannot trade normally, or an empty string."""
     state = driver.state
-    undone = ((key, unfinished(inst)) for key, inst in state.instruments.items() if inst.orders and inst.is_listed)
-    first = next((f"{key}: {text}; check it at the venue" for key, text in undone if text), "")
+    active = (
+        (key, instrument) for key, instrument in state.instruments.items() if instrument.orders and instrument.is_listed
+    )
+    undone = ((key, unfinished(instrument)) for key, instrument in active)
+    first_undone = next((f"{key}: {text}; check it at the venue" for key, text in undone if text), "")
+
+    # A failed call counts until the next reconciliation is complete.
     if driver.failed_at > state.reconciled_at:
-        return f"{first} ({driver.failure})" if first else driver.failure
+        return f"{first_undone} ({driver.failure})" if first_undone else driver.failure
     if not state.reconciled_at:
         return "comparing the book with the venue"
-    for key, inst in state.instruments.items():
-        if inst.orders and inst.blocker and inst.count != "differs":  # or it may be the stop, under a new id
-            return f"{key}: {blocked_by(inst.blocker)}; cancel it at the venue, and the executor carries on"
-    return _difference_of(driver) or first
+
+    for key, instrument in state.instruments.items():
+        # While the share count differs, the blocker may be the book's own stop, under a new id.
+        if instrument.orders and instrument.blocker and instrument.count != "differs":
+            return f"{key}: {blocked_by(instrument.blocker)}; cancel it at the venue, and the executor carries on"
+    return _difference_of(driver) or first_undone
 
 
 def _difference_of(driver: Driver) -> str:
     """Return a lasting difference between book and venue, or an empty string."""
     state = driver.state
-    for key, inst in state.instruments.items():
-        if changed := share_count.reported(state, inst):
+    for key, instrument in state.instruments.items():
+        if changed := share_count.reported(state, instrument):
             return f"{key}: {changed.text}; see docs/runbook/changed-shares.md"
+
+    # Until book and venue have first agreed, a difference counts at once.
     found = (each for each in state.differences if each.halts)
     lasting = (each for each in found if each in state.lasting or not state.instruments[each.instrument].opened_at)
     return next((f"{each.instrument}: {each.text}; run `quorum venue check --reconcile`" for each in lasting), "")

@@ -163,7 +163,8 @@ class KafkaLog(EventLog):
             read = 0
             for block in newest_first(self.kafka, *place):
                 marked = (each for each in reversed(block) if any(mark in (each.value() or b"") for mark in marks))
-                yield from (event for each in marked if isinstance(event := read_own(each, Event), types))
+                events = (read_own(each, Event) for each in marked)
+                yield from (event for event in events if isinstance(event, types))
                 read += len(block)
                 is_past = block and span is not None and block[0].timestamp()[1] * NS_PER_MS < span.lo - MAX_DISORDER_NS
                 if read >= MAX_FOUND_IN or is_past:

@@ -69,8 +69,10 @@ class TelegramBot:
         if not re.fullmatch(r"\d+:[\w-]+", self._token, re.ASCII):
             raise SecretError(f"{variable} must contain the token that @BotFather gave you; see docs/guides/phone.md")
         self._api = url_in(API_ENV).rstrip("/") if VARIABLES.get(API_ENV) else "https://api.telegram.org"
-        self._tls, self._proxy = ssl.create_default_context(), proxy_for(self._api)
-        self._offset = self._drained_at = 0
+        self._tls = ssl.create_default_context()
+        self._proxy = proxy_for(self._api)
+        self._offset = 0
+        self._drained_at = 0
         for name in ("telegram", "httpx", "httpcore"):
             logging.getLogger(name).setLevel(logging.CRITICAL + 1)
 

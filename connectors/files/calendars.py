@@ -49,7 +49,10 @@ def with_calendars(data: dict[str, Any]) -> dict[str, Any]:
         return data
     for i, instrument in enumerate(listed):
         name = instrument.get("calendar") if isinstance(instrument, dict) else None
-        if not (name and isinstance(name, str) and isinstance(own := defined.get(name, {}), dict)) or "sessions" in own:
+        if not (name and isinstance(name, str)):
+            continue
+        own = defined.get(name, {})
+        if not isinstance(own, dict) or "sessions" in own:
             continue
         if name != ALWAYS and name not in names():
             close = get_close_matches(name.upper(), names(), n=1) or ["XNYS"]

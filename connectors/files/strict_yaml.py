@@ -151,7 +151,10 @@ class _Reader:
         return merged | entries
 
     def _until(self, end: type[Any]) -> Iterator[Any]:
-        while not isinstance(event := next(self._events), end):
+        while True:
+            event = next(self._events)
+            if isinstance(event, end):
+                return
             yield event
 
     def _require_few(self, event: Any) -> None:  # noqa: ANN401

@@ -41,7 +41,8 @@ class HttpProvider(ABC):
         self._model_id = settings.model_id
         self._extra = extra_body_of(settings)
         self._secret = address.secret
-        self._streams, client = settings.stream, http_client(address, self._sdk.DefaultHttpxClient)
+        self._streams = settings.stream
+        client = http_client(address, self._sdk.DefaultHttpxClient)
         weakref.finalize(self, client.close)  # it keeps connections open
         options = {"api_key": address.key, "base_url": address.url, "max_retries": 0, "http_client": client}
         self._send = self._endpoint(address, options).with_streaming_response.create

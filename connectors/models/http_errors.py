@@ -93,7 +93,8 @@ def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = No
         implied = 429 if _RATE_LIMIT.search(f"{named} {fields.get('type')} {message}") else 502
         status = next((int(each) for each in named if re.fullmatch("[45][0-9][0-9]", each)), implied)
     refused = refusal(status, fields.get("code") or fields.get("type"), message, headers, secret)
-    if refused.may_retry and isinstance(details := fields.get("details"), list):  # Google's RetryInfo
+    details = fields.get("details")
+    if refused.may_retry and isinstance(details, list):  # Google's RetryInfo
         delays_s = (duration_s(str(as_dict(each).get("retryDelay"))) for each in details)
         refused.retry_after_s = max([refused.retry_after_s, *delays_s])
     return refused

@@ -145,7 +145,12 @@ def _pieces(request: QuestionEvent) -> Iterator[tuple[str, str]]:
         if slot.name == TEXTS and before.endswith(":"):  # a heading on the slot's line is withheld with it
             before += "\n"
         yield "", before if text else before.rstrip("\n")  # a missing part leaves no empty line
-        yield "" if slot.name in SLOTS else TEXTS if slot.name == TEXTS else str(slot), text
+        if slot.name in SLOTS:
+            yield "", text
+        elif slot.name == TEXTS:
+            yield TEXTS, text
+        else:
+            yield str(slot), text
     yield "", question[end:]
     yield "similar trades", _similar(price, now)
 

@@ -116,7 +116,8 @@ class HyperliquidVenue(TableVenue):
         exchange = self.exchange
         if not re.fullmatch("0x[0-9a-f]{40} (0x)?[0-9a-f]{64}", f"{exchange.apiKey} {exchange.secret}".lower()):
             raise SecretError("hyperliquid: the key must be the account's address, the secret an API wallet's key")
-        exchange.walletAddress, exchange.privateKey = exchange.apiKey.lower(), exchange.secret
+        exchange.walletAddress = exchange.apiKey.lower()
+        exchange.privateKey = exchange.secret
         self._agent = exchange.eth_get_address_from_private_key(exchange.secret).lower()
         if self._agent == exchange.walletAddress:
             raise SecretError("hyperliquid: this is the account's own key, which can withdraw; create an API wallet")

@@ -17,7 +17,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from decimal import Decimal
 from functools import lru_cache
 from threading import Event, Semaphore
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Literal
 
 import ccxt
 from msgspec.structs import replace
@@ -331,9 +331,17 @@ class CcxtVenue(Venue):
             raise VenueError(f"{instrument}: only spot markets and linear contracts can be traded")
         if self.exchange.precisionMode != ccxt.TICK_SIZE:
             raise VenueError(f"{instrument}: the exchange has no fixed lot and tick sizes; use another exchange")
+
+        kind: Literal["spot", "perpetual", "future"]
+        if listing["spot"]:
+            kind = "spot"
+        elif listing["swap"]:
+            kind = "perpetual"
+        else:
+            kind = "future"
         return Market(
             instrument=instrument,
-            kind="spot" if listing["spot"] else "perpetual" if listing["swap"] else "future",
+            kind=kind,
             base=listing["base"],
             quote=listing["quote"],
             lot_size=exact(listing["precision"]["amount"]),

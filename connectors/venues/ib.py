@@ -442,7 +442,9 @@ def _type_and_life(placement: Placement) -> tuple[str, str]:
     life = placement.time_in_force
     if life == "close":
         return "LOC" if placement.limit_price else "MOC", "DAY"
-    return order_type, "OPG" if life == "open" else "DAY" if order_type == "MKT" else life.upper()
+    if life == "open":
+        return order_type, "OPG"
+    return order_type, "DAY" if order_type == "MKT" else life.upper()
 
 
 def _report(placement: Placement, perm_id: object, filled: object, status: str, reason: str = "") -> OrderReport:

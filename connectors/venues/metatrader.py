@@ -375,9 +375,13 @@ class MetaTraderVenue(Venue):
                     kind = VenueError if response.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN) else kind
                     # 15 digits drop the noise of binary sums, as in a volume of 0.30000000000000004.
                     answer = json.load(response, parse_float=lambda text: Decimal(f"{float(text):.15g}"))
-            self._offset_s, self._skew_ms = answer["offset_s"], answer["now_ms"] - self._clock() // NS_PER_MS
+            offset_s = answer["offset_s"]
+            skew_ms = answer["now_ms"] - self._clock() // NS_PER_MS
         except (OSError, HTTPException, ValueError, KeyError, TypeError) as error:
             raise kind(f"the MetaTrader bridge at {self._url.netloc} gave no usable answer: {error}") from None
+
+        self._offset_s = offset_s
+        self._skew_ms = skew_ms
         found = answer.get("result")
         self._has_guards = answer.get("guards") is True
         if isinstance(found, dict):

@@ -55,7 +55,8 @@ class TextVoter(ABC):
     def _vote(self, mean: float, count: int, strongest: TextPart) -> Opinion:
         strength = abs(mean)
         tone = f"{mean:+.2f}"
-        action: Action = "HOLD" if strength < self.threshold else "BUY" if mean > 0.0 else "SELL"
+        direction: Action = "BUY" if mean > 0.0 else "SELL"
+        action: Action = "HOLD" if strength < self.threshold else direction
         directed = action != "HOLD"
         texts, score = ("1 text", "scores") if count == 1 else (f"{count} texts", "score")
         return Opinion(

@@ -45,7 +45,8 @@ def _vote(price: PricePart) -> Opinion:
     if price.atr <= 0.0:
         return abstention("The price has not moved, so there is no trend.")
     gap = (price.ema_fast - price.ema_slow) / price.atr
-    action: Action = "HOLD" if abs(gap) < TREND_ATRS else "BUY" if gap > 0.0 else "SELL"
+    direction: Action = "BUY" if gap > 0.0 else "SELL"
+    action: Action = "HOLD" if abs(gap) < TREND_ATRS else direction
     sign = 1.0 if gap > 0.0 else -1.0
     atrs = f"{gap:+.2f}"
     rsi = f"{price.rsi:.0f}"

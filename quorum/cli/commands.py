@@ -190,7 +190,8 @@ def _check_names(root: RootGroup, ctx: Context, args: list[str]) -> None:
     if isinstance(command, TyperGroup):
         return
     for length in range(min(len(args), depth + 1), depth - (command is None), -1):
-        if advice := GUESSES.get(typed := " ".join(args[:length])):
+        typed = " ".join(args[:length])
+        if advice := GUESSES.get(typed):
             raise QuorumError(f"`{typed}` is not a command; {advice}")
     if command is None:
         raise QuorumError(f"`{' '.join(args[:depth])}` is not a command; {_nearest(group, ctx, args[:depth])}")

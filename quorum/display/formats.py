@@ -47,7 +47,12 @@ def price(value: Number) -> str:
     if value is None:
         return NOTHING
     size = abs(float(value))
-    decimals = 2 if size >= 100 else 4 if size >= 1 else 8  # noqa: PLR2004 - a look-up in a line
+    if size >= 100:  # noqa: PLR2004 - a name would say no more
+        decimals = 2
+    elif size >= 1:
+        decimals = 4
+    else:
+        decimals = 8
     text = number(value, decimals)
     integer, dot, fraction = text.partition(".")
     fraction = fraction.rstrip("0")

@@ -37,8 +37,10 @@ def _value(node: ast.expr) -> Any:
             if not isinstance(found, Definition | Series):
                 raise TypeError(f"there is no indicator `{name}`; see docs/reference/indicators.md")
             return found
-        case ast.Attribute(value=inner, attr=name) if isinstance(series := _value(inner), Series):
-            return getattr(series, name) if name in ("every", "of") else Series("field", (series, name))
+        case ast.Attribute(value=inner, attr=name):
+            series = _value(inner)
+            if isinstance(series, Series):
+                return getattr(series, name) if name in ("every", "of") else Series("field", (series, name))
         case ast.Call(func=function, args=values, keywords=named):
             return _value(function)(*map(_value, values), **{str(each.arg): _value(each.value) for each in named})
         case ast.UnaryOp(op=ast.USub(), operand=inner):

@@ -49,7 +49,8 @@ class Calendar:
         opens[1:] = np.maximum(opens[1:], closes[:-1])
         self.dates, self.opens, self.closes = (column[opens < closes] for column in (dates, opens, closes))
         self.days, firsts = np.unique(self.dates, return_index=True)
-        self.day_opens, self.day_closes = self.opens[firsts], self.closes[np.append(firsts[1:], 0) - 1]
+        self.day_opens = self.opens[firsts]
+        self.day_closes = self.closes[np.append(firsts[1:], 0) - 1]
         self.usual_day = int(np.add.accumulate(self.closes[firsts[-1] :] - self.opens[firsts[-1] :])[-1])
         """Trading time in an ordinary day of the present hours."""
         self._pauses = self.closes[np.append(self.opens[1:] > self.closes[:-1], True)]

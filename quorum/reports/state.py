@@ -154,7 +154,13 @@ def kind_of_money(accounts: Iterable[AccountSettings | AccountKind]) -> Money:
 
     Without accounts, return `paper`. A user's own executor is `unknown`, because Quorum cannot see where it trades.
     """
-    found = {"unknown" if each.kind == "own" else "play" if each.testnet else "real" for each in accounts}
+    found = set()
+    for account in accounts:
+        if account.kind == "own":
+            found.add("unknown")
+        else:
+            found.add("play" if account.testnet else "real")
+
     ranked: tuple[Money, ...] = "real", "unknown", "play"
     return next((each for each in ranked if each in found), "paper")
 

@@ -53,7 +53,8 @@ def _named(given: Any, kind: str) -> dict[str, Any]:
     else:
         from quorum.research.frames.tables import fields_of, table_of  # noqa: PLC0415 - loads the importers
 
-        labels = [*fields_of(table := table_of(given, kind)).values()]
+        table = table_of(given, kind)
+        labels = [*fields_of(table).values()]
         pairs = [(name, table.select([*labels, name])) for name in table.column_names if name not in labels]
     named = {str(name): each for name, each in pairs}
     if len(named) < len(pairs):

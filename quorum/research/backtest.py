@@ -273,10 +273,12 @@ def _prepared(
         given.bars, book, lambda own, place: parse_settings(*changed_settings(own, rule, params, changes, place))
     )
     for kind, alternatives in given.followed:
+        add = frames.add_signal if kind == "signal" else frames.add_weights
         for suffix, each in alternatives.items():
-            (frames.add_signal if kind == "signal" else frames.add_weights)(each, suffix)
+            add(each, suffix)
     frames.add_series(given.series)
-    if callable(rule) and isinstance(strategy := as_strategy(rule), ColumnsDefinition):
+    strategy = as_strategy(rule) if callable(rule) else None
+    if isinstance(strategy, ColumnsDefinition):
         rule = frames.shown_to(strategy, is_marked=isinstance(rule, ColumnsDefinition))
     archive = frames.saved()
     return _Prepared(

@@ -92,7 +92,8 @@ class _IncompleteLog(CheckedLog):
 
     def derived(self, event: Event) -> None:
         """Match an event with its line, or count it as missing. Raises DivergedError if the two differ."""
-        topic, _ = key = FILE_OF[type(event)], EventHead(type(event).__name__, event.id, event.seq, event.observed_at)
+        topic = FILE_OF[type(event)]
+        key = topic, EventHead(type(event).__name__, event.id, event.seq, event.observed_at)
         if self._is_foreign(event.seq):
             super().derived(event)
         elif self.unmatched.get(key) == encode(event) + b"\n":

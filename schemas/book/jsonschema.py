@@ -82,7 +82,10 @@ def summary_of(setting: Schema) -> str:
 def sections(section: Schema, path: str = "") -> Iterator[tuple[str, Schema]]:
     """Yield a section and all below it, each with its path, such as `risk`, `risk.hours.NAME` or `instruments[]`."""
     if settings := settings_in(section):
-        path += "[]" if "items" in section else "" if "properties" in section else ".NAME"
+        if "items" in section:
+            path += "[]"
+        elif "properties" not in section:
+            path += ".NAME"
         yield path, section
         for name, setting in settings.items():
             yield from sections(setting, _joined(path, name))

@@ -218,5 +218,8 @@ def reserved_fields(body: object) -> Iterator[str]:
     """Yield the keys, at any depth of a voter's `extra_body`, that name API fields which only Quorum may set."""
     if isinstance(body, dict):
         yield from (str(name) for name in body if _RESERVED.fullmatch(re.sub("[^a-z]", "", str(name).casefold())))
-    for inner in body.values() if isinstance(body, dict) else body if isinstance(body, list) else ():
-        yield from reserved_fields(inner)
+        for inner in body.values():
+            yield from reserved_fields(inner)
+    elif isinstance(body, list):
+        for inner in body:
+            yield from reserved_fields(inner)

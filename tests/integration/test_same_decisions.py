@@ -181,7 +181,7 @@ class Roles:
         self._round(releases=False)  # a fill would race the clock entry to the sequencer
         if not self._registry.books:
             until(lambda: self._registry.books, lambda: self._registry.refresh(0.1))
-        until(lambda: sequencer._next_tick > at, self._sequence)
+        until(lambda: sequencer._next_clock_at > at, self._sequence)
         self._round()
         while self._taken < self._sent + self._executor.fills:
             self._round()

@@ -153,7 +153,12 @@ def _balance(signs: Sequence[str]) -> Iterator[str]:
     down = sum(sign in NEGATIVE for sign in signs)
     yield f"=p{min(up, COUNTED)}"
     yield f"=n{min(down, COUNTED)}"
-    yield "=more+" if up > down else "=more-" if down > up else "=even"
+    if up > down:
+        yield "=more+"
+    elif down > up:
+        yield "=more-"
+    else:
+        yield "=even"
     if up and not down:
         yield "=only+"
     if down and not up:

@@ -65,7 +65,9 @@ def rank(
             skipped.append(f"{ticker.instrument} in {account.book} on {server}: {obstacle}")
             continue
         quote = ticker.quote
-        price = (quote.ask if target == "long" else quote.bid) if quote else ticker.price or 0.0
+        price = ticker.price or 0.0
+        if quote:
+            price = quote.ask if target == "long" else quote.bid
         offer = BookOffer(
             server=server,
             book=account.book,

@@ -81,8 +81,10 @@ async def find_subject(sources: ServedBooks, symbol: str, book: str | None) -> A
         books = [sources.find(book)]
     elif sources.event_log is not None:
         books = list(sources.live())
-    elif len(books := sources.all()) > 1:
-        raise QuorumError(f"several runs are served; set `book` to one of {', '.join(each.id for each in books)}")
+    else:
+        books = sources.all()
+        if len(books) > 1:
+            raise QuorumError(f"several runs are served; set `book` to one of {', '.join(each.id for each in books)}")
     found: list[AnalysisSubject] = []
     known: set[str] = set()
     for source in books:

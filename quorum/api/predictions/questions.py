@@ -131,17 +131,21 @@ class Questions:
         for event in sorted(self._answers.get(closing.question, []), key=lambda x: (x.is_second_round, -x.seq)):
             if event.seq > seq:
                 continue
-            answer = found[event.model] = logged_answer(event)
+            answer = logged_answer(event)
+            found[event.model] = answer
             if isinstance(event, VerdictGiven):
-                answer.counted_as, answer.outcome = counted.get(event.id), self._outcome(event.id, seq)
+                answer.counted_as = counted.get(event.id)
+                answer.outcome = self._outcome(event.id, seq)
         return list(found.values())
 
     def _as_counted(self, vote: Vote, seq: int) -> ModelAnswer:
         """Return what the vote knows of an answer. A server keeps a live book's verdicts only for --history."""
         answer = ModelAnswer(model=vote.model, event=vote.verdict or None, failure=vote.failure)
         if not vote.failure:
-            answer.action = answer.counted_as = vote.action
-            answer.confidence, answer.outcome = vote.confidence, self._outcome(vote.verdict, seq)
+            answer.action = vote.action
+            answer.counted_as = vote.action
+            answer.confidence = vote.confidence
+            answer.outcome = self._outcome(vote.verdict, seq)
         return answer
 
     def _outcome(self, prediction: str, seq: int) -> PredictionOutcome | None:

@@ -179,7 +179,8 @@ class Planner:
             known = [each.name for each in self.options.models]
             values["analysts.models"] = [one_of(known, name, "model") for name in draft.models]
         asked = [x for x in (*(draft.models or ()), draft.settings.get("analysts.screen")) if isinstance(x, str)]
-        used = [x for name in asked if isinstance(uses := self._offered.get(name, {}).get("uses"), list) for x in uses]
+        uses = [self._offered.get(name, {}).get("uses") for name in asked]
+        used = [name for names in uses if isinstance(names, list) for name in names]
         for name in (*asked, *map(str, used)):
             if name in self._offered and name not in self._base.models:
                 values[f"models.{name}"] = self._offered[name]

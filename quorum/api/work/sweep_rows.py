@@ -30,7 +30,10 @@ def row_plan(sweep: Path, rank: int, workspace: Workspace) -> JobPlan | Path:
             raise BookError(f"the sweep read data or answers from outside the workspace; {advice}")
     stem = re.sub(r"[^A-Za-z0-9]+", "-", sweep.name)[:MAX_STEM].strip("-") or "sweep"
     names = (f"{stem}-row-{rank}" + (f"-{n}" if n > 1 else "") for n in count(1))
-    while workspace.is_taken(out := f"{RUNS}/{(name := next(names))}"):
+    for name in names:
+        out = f"{RUNS}/{name}"
+        if not workspace.is_taken(out):
+            break
         if out in workspace.unfinished:
             raise BookError(f"row {rank} is already being replayed; wait until it is done")
         with suppress(ArchiveError):

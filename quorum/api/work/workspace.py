@@ -86,7 +86,9 @@ class Workspace:
         found = {}
         for name in self._listed("*.yaml", "*.yml"):
             with suppress(OSError):
-                if (data := _book_in(path := self.root / name, path.stat().st_ctime_ns)) is not None:
+                path = self.root / name
+                data = _book_in(path, path.stat().st_ctime_ns)
+                if data is not None:
                     found[name] = data
         return found
 

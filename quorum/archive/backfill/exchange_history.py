@@ -117,9 +117,15 @@ class ExchangeMarket:
             "multiplier": market["contractSize"],
             "min_notional": ((market["limits"] or {}).get("cost") or {}).get("min"),
         }
+        if market["swap"]:
+            kind = "perpetual"
+        elif market["future"]:
+            kind = "future"
+        else:
+            kind = "crypto"
         return read(
             f"the markets of {self.name}",
-            kind="perpetual" if market["swap"] else "future" if market["future"] else "crypto",
+            kind=kind,
             exchange=self.name,
             currency=currency_of(self.symbol),
             expiry=f"{market['expiryDatetime'][:19]}Z" if market["future"] and market["expiryDatetime"] else "",

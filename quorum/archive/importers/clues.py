@@ -37,8 +37,11 @@ def of_file(path: Path, table: pa.Table, batch: ImportBatch) -> Facts:
     if _BINANCE_NAME.match(path.name):
         folders = _BINANCE_FOLDERS.search(path.absolute().as_posix())
         is_contract = folders[1] != "spot" if folders else _BINANCE_FUTURES in ",".join(table.column_names)
-        contract = "future" if re.match(r"[A-Z0-9]+_\d{6}-", path.name) else "perpetual"
-        return facts | read("Binance's layout", kind=contract if is_contract else "crypto" if folders else "")
+        if is_contract:
+            kind = "future" if re.match(r"[A-Z0-9]+_\d{6}-", path.name) else "perpetual"
+        else:
+            kind = "crypto" if folders else ""
+        return facts | read("Binance's layout", kind=kind)
     folder = path.absolute().parent
     folder = folder.parent if FREQTRADE_CONTRACT.match(path.name) else folder
     for word in (re.split("[-_ ]", path.name)[0], folder.name):
@@ -75,8 +78,10 @@ def of_rows(picked: Picked, keys: pa.DictionaryArray, own_symbol: str, batch: Im
 def _of_cells(currency: str, exchange: str) -> Facts:
     facts = read("its column", currency=currency if currency in NATIONAL or currency in SUBUNITS else "")
     named = of_exchange(exchange, "its column")
-    if named and kind_at(code := value_of(named, "exchange")) == "stock":  # TSE may be Tokyo, Toronto or Taiwan
-        return facts | assumed("its column", exchange=code)
+    if named:
+        code = value_of(named, "exchange")
+        if kind_at(code) == "stock":  # TSE may be Tokyo, Toronto or Taiwan
+            return facts | assumed("its column", exchange=code)
     return facts | named
 
 

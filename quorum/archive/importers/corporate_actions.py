@@ -245,8 +245,10 @@ def note_adjustment(columns: Picked, batch: ImportBatch, *, is_own: bool) -> Non
 def _are_computed(columns: Picked) -> bool:
     """Return whether closes are finer than any exchange quotes them."""
     close = columns["close"].to_numpy(zero_copy_only=False)
-    if "dividend" in columns and len(paid := np.flatnonzero(columns["dividend"].to_numpy() > 0)) and paid[-1]:
-        close = close[: paid[-1]]  # later ones are never adjusted
+    if "dividend" in columns:
+        paid = np.flatnonzero(columns["dividend"].to_numpy() > 0)
+        if len(paid) and paid[-1]:
+            close = close[: paid[-1]]  # later ones are never adjusted
     with np.errstate(all="ignore"):
         return bool(np.mean(np.abs(np.round(close, 4) - close) > 1.2e-7 * close) > 1 / 3)  # some are 32-bit floats
 

@@ -193,7 +193,8 @@ def _layout(sample: list[str]) -> tuple[str, int, list[str]]:
     separator = next((each for each, count in counts.items() if count > 1), max(counts, key=counts.__getitem__))
     in_header = max(counts, key=bare[0].count)
     if _known(bare[0].split(in_header)) > 1 or not any(counts.values()):  # texts may contain any separator
-        separator = in_header if in_header in bare[0] else " " if len(bare[-1].split()) > 2 else ","  # noqa: PLR2004
+        fallback = " " if len(bare[-1].split()) > 2 else ","  # noqa: PLR2004
+        separator = in_header if in_header in bare[0] else fallback
     if separator == " " and all("  " in line.strip() for line in bare[len(bare) // 2 :]):
         raise ArchiveError("its columns are aligned with spaces, as in a printed table; save it as CSV")
     rows = [[*map(str.strip, next(csv.reader([line], delimiter=separator), []))] for line in sample]
@@ -208,7 +209,8 @@ def _layout(sample: list[str]) -> tuple[str, int, list[str]]:
     names = split[place]
     end = place + 1
     for n in range(max(place - 1, 0), min(place + 3, start)):  # pandas writes a line for each level of its columns
-        if n != place and len(row := rows[n]) == len(names) and plain(row[0]) in ("ticker", "symbols", "symbol", ""):
+        row = rows[n]
+        if n != place and len(row) == len(names) and plain(row[0]) in ("ticker", "symbols", "symbol", ""):
             names = ["", *map(" ".join, zip(names[1:], row[1:], strict=True))]
             end = max(end, n + 1)
         elif n == end and len(row) == len(names) and not any(row[1:]):
@@ -337,12 +339,11 @@ def _json(data: bytes, path: Path, report: ImportReport) -> pa.Table:
     value = _decode(data)
     has_texts = names_texts(data[:SAMPLE_BYTES])
     whole = _rows_in(value)
-    if (
-        has_texts
-        and isinstance(value, dict)
-        and len(texts := json_texts(value)) >= (min(2, len(whole)) if whole else 1)
-    ):
-        whole = texts
+    if has_texts and isinstance(value, dict):
+        texts = json_texts(value)
+        enough = min(2, len(whole)) if whole else 1
+        if len(texts) >= enough:
+            whole = texts
     records: dict[int, dict[str, Any]] = {}
     for row, each in enumerate(lines(io.BytesIO(data), path) if whole is None else whole, 1):
         record = _decode(each) if whole is None else each

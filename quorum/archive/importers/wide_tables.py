@@ -64,7 +64,8 @@ def stacked(table: pa.Table, *, has_close: bool) -> pa.Table:
     if not chosen:
         return table
     has_symbols = any(plain(name) in SYNONYMS["bars"]["symbol"] for name in table.column_names)
-    if len(chosen) == 1 and (_NO_SYMBOL.fullmatch(word := min(chosen)) or has_symbols):
+    word = min(chosen)
+    if len(chosen) == 1 and (_NO_SYMBOL.fullmatch(word) or has_symbols):
         return table.rename_columns({name: field for field, name in chosen[word].items()})
     columns = {each: {field: strings(table[name]) for field, name in named.items()} for each, named in chosen.items()}
     return _by_symbol(table.drop_columns([name for named in chosen.values() for name in named.values()]), columns)

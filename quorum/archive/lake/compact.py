@@ -109,12 +109,9 @@ def _readable(store: Store, name: str, table: pa.Table) -> bytes:
         data = encoded(table)
         read_file(store, name, data)
     except StoreError:
+        file = pa.BufferOutputStream()
         pq.write_table(
-            with_events_as(table, pa.string()),
-            file := pa.BufferOutputStream(),
-            ROW_GROUP_ROWS,
-            compression="none",
-            use_dictionary=False,
+            with_events_as(table, pa.string()), file, ROW_GROUP_ROWS, compression="none", use_dictionary=False
         )
         data = file.getvalue().to_pybytes()
         read_file(store, name, data)

@@ -135,7 +135,9 @@ class ManifestChain:
         end = self._next or 0
         while True:
             self._store.put(f"{self._folder}head", encode(ChainHead(key, digest)))
-            if (data := self._store.get(key := self._key(end, "json"))) is None:
+            key = self._key(end, "json")
+            data = self._store.get(key)
+            if data is None:
                 break
             digest = digest_of(data)
             end = max(end + 1, read_link(self._store, key, data, SegmentManifest).next)

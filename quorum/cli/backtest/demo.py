@@ -71,7 +71,8 @@ def demo(
         from quorum.storage.book.files import load_book
         from quorum.storage.book.starter import write_book
 
-        days = (DAYS_WITH_MODEL if model else DAYS) if days is None else days
+        if days is None:
+            days = DAYS_WITH_MODEL if model else DAYS
         scenario = Scenario((INSTRUMENT,), days, seed, flash_crash=flash_crash, fake_news=fake_news, bar_min=bar_min)
         if bar_min > 1:
             scenario = scenario._replace(news_per_day=NEWS_PER_DAY)

@@ -102,7 +102,9 @@ class Terminal:
             for event in timeline.after(self._seq, MAX_LINES, kinds):
                 if not isinstance(event, CancelRequested):
                     self._print(_line(event))
-                elif isinstance(order := timeline.get(event.order), OrderRequested) and order.role == "entry":
+                    continue
+                order = timeline.get(event.order)
+                if isinstance(order, OrderRequested) and order.role == "entry":
                     # While the book catches up, its time is that of old prices, but the cancel goes out afterwards.
                     at = max(
                         [event.observed_at, *(each.until for each in timeline.up_to(event.seq, 1, (BacklogFound,)))]

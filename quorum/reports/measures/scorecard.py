@@ -196,6 +196,14 @@ def hit_rate(outcomes: Table) -> HitRate | None:
     base = round((buys * rose + (total - buys) * fell) / total**2, DIGITS)
     gains, losses = (float(np.abs(move[rows]).sum()) for rows in (outcomes["correct"], ~outcomes["correct"]))
     factor = profit_factor(gains, losses)
+
+    versus_base: Literal["better", "worse", "unclear"]
+    if base < low:
+        versus_base = "better"
+    elif base > high:
+        versus_base = "worse"
+    else:
+        versus_base = "unclear"
     return HitRate(
         predictions=total,
         effective_predictions=round(size, 1),
@@ -205,7 +213,7 @@ def hit_rate(outcomes: Table) -> HitRate | None:
         high=high,
         base_rate=base,
         always_buy_rate=round(rose / total, DIGITS),
-        versus_base="better" if base < low else "worse" if base > high else "unclear",
+        versus_base=versus_base,
         profit_factor=factor and round(factor, DIGITS),
         mean_return_pct=round((gains - losses) / total, DIGITS),
         mean_best_pct=_mean(outcomes["best"]),

@@ -413,7 +413,8 @@ class RoundTripBuilder:
         if position.reason == "interest":
             self._interest += position.realised_pnl
             return
-        if position.rate and (before := self.positions.get(name := position.instrument)):
+        name = position.instrument
+        if position.rate and (before := self.positions.get(name)):
             then, now = (currency_gain(each, self.multiplier[name], position.rate) for each in (before, position))
             self.currency_gains += then - now
         self._add_to_trip(event, position, reason)

@@ -134,7 +134,8 @@ class Parts:
             sums = defaultdict[str, Decimal](Decimal)
             trades = Counter[str]()
             for groups, pnl in self._pnls.items():
-                names = [own] if isinstance(own := groups[place], str) else own
+                own = groups[place]
+                names = [own] if isinstance(own, str) else own
                 for name in names:
                     sums[name] += pnl / len(names)
                     trades[name] += self._counts[groups]

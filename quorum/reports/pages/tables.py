@@ -126,7 +126,8 @@ def _cells(kind: pa.DataType, values: list[Any]) -> list[str]:
     if kind is TIME:
         times = np.datetime_as_string(np.array([x or 0 for x in values], np.int64).view("M8[ns]")).tolist()
         return [f"{text.removesuffix('000000')}Z" if at else "" for at, text in zip(values, times, strict=True)]
-    cells = [_text_of(plain(x)) if type(x) is Decimal else "" if x is None else str(x) for x in values]
+    filled = ["" if value is None else value for value in values]
+    cells = [_text_of(plain(value)) if type(value) is Decimal else str(value) for value in filled]
     if not _needs_quotes("".join(cells)):
         return cells
     return ['"' + cell.replace('"', '""') + '"' if _needs_quotes(cell) else cell for cell in cells]

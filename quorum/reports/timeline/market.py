@@ -80,8 +80,10 @@ class PriceColumns:
         before = self._latest.item(lo - 1) if lo else 0
         self._latest[lo:hi] = np.maximum.accumulate(np.maximum(frame.occurred_at[rows], before))
         self._count = hi
-        if frame.depth is not None and len(deep := np.flatnonzero(frame.depth[rows])):
-            self._depth = {seqs.item(deep[-1]): frame.depth[rows[deep[-1:]]]}
+        if frame.depth is not None:
+            deep = np.flatnonzero(frame.depth[rows])
+            if len(deep):
+                self._depth = {seqs.item(deep[-1]): frame.depth[rows[deep[-1:]]]}
         if BAR in kind and (shortest := int(values[INTERVAL_NS, kind == BAR].min())) <= bar_ns:
             self.shortest_bar_ns = min(self.shortest_bar_ns or shortest, shortest)
             own = np.flatnonzero(values[INTERVAL_NS] == bar_ns)

@@ -339,7 +339,8 @@ class Timeline:
 
     def orders_at(self, seq: int) -> list[OrderRequested]:
         """Return the orders that were working after a journal record, as they were requested."""
-        return [each for id in self._unvalued(seq).orders if isinstance(each := self.get(id), OrderRequested)]
+        events = map(self.get, self._unvalued(seq).orders)
+        return [event for event in events if isinstance(event, OrderRequested)]
 
     def held_at(self, seq: int) -> dict[str, Decimal]:
         """Return the quantity of each open position after a journal record."""

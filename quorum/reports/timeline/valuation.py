@@ -85,10 +85,8 @@ class Valuation:
         names = [each.id for each in self.book.instruments]
         self._rates = rates
         self._currency = {names[k]: currency for k, currency in rates.foreign.items()}
-        self._clocks, self._multipliers = (
-            clocks(self.book),
-            {each.id: each.multiplier for each in self.book.instruments},
-        )
+        self._clocks = clocks(self.book)
+        self._multipliers = {each.id: each.multiplier for each in self.book.instruments}
         self._has_derivatives = self.book.has_derivatives
         self._pairs = {name: tuple((names[k], way) for k, way in legs) for name, legs in rates.legs.items()}
 

@@ -105,13 +105,19 @@ def _judged(
     own, market, cash = np.array((run.returns, run.market, run.cash_returns))
     luck = judge(own[:, None], 0, trials, yearly, market, cash=cash[:, None], trades=run.trades)
     chance = significance.votes_p_value(significance.columns([each.days for each in votes]), trials)
-    shown = SKILL if luck.finding == "skill" else PREDICTS
+
+    if chance is None:
+        finding = UNKNOWN
+    elif chance > LEVEL:
+        finding = CHANCE
+    else:
+        finding = SKILL if luck.finding == "skill" else PREDICTS
     return replace(
         standing,
         votes_p_value=chance,
         profit_p_value=luck.figures.chance if luck.figures else None,
         luck=luck.sentence,
-        finding=UNKNOWN if chance is None else CHANCE if chance > LEVEL else shown,
+        finding=finding,
     )
 
 

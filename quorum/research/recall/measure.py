@@ -115,11 +115,13 @@ def votes_of(book: Book, plan: RecallPlan, recorded: RecordedVerdicts) -> dict[s
     """
     parameters = parameters_of(book)[plan.model]
     least = book.consensus.min_confidence
-    return {
-        request.id: SIDES[verdict.action] if verdict.confidence and verdict.confidence >= least else 0
-        for request in plan.requests()
-        if isinstance(verdict := recorded.find(request, parameters), VerdictGiven)
-    }
+    votes = {}
+    for request in plan.requests():
+        verdict = recorded.find(request, parameters)
+        if isinstance(verdict, VerdictGiven):
+            is_confident = verdict.confidence and verdict.confidence >= least
+            votes[request.id] = SIDES[verdict.action] if is_confident else 0
+    return votes
 
 
 def measure(plan: RecallPlan, votes: Mapping[str, int]) -> RecallFinding:

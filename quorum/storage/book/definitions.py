@@ -59,7 +59,10 @@ def defined(data: dict[str, Any], definitions: Mapping[str, InstrumentDefinition
 
 def _opened_on(days: set[str], calendar: str, own: object) -> object:
     """Return a book's entry of `calendars` with sessions on more days. One with its own `sessions` stays as it is."""
-    if not isinstance(own, dict) or "sessions" in own or not isinstance(special := own.get("special_days", {}), dict):
+    if not isinstance(own, dict) or "sessions" in own:
+        return own
+    special = own.get("special_days", {})
+    if not isinstance(special, dict):
         return own
     return own | {"special_days": sessions_on(calendar, sorted(days)) | special}
 

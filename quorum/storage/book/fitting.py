@@ -62,7 +62,13 @@ class Fitted(NamedTuple):
     @property
     def averages(self) -> tuple[int, int]:
         """Periods of the fast and the slow moving average, in bars."""
-        return self.periods or ((60, 240) if self.bar_s < HOUR_S else (24, 96) if self.bar_s < DAY_S else (10, 50))
+        if self.periods:
+            return self.periods
+        if self.bar_s < HOUR_S:
+            return 60, 240
+        if self.bar_s < DAY_S:
+            return 24, 96
+        return 10, 50
 
     @property
     def keys(self) -> tuple[str, ...]:

@@ -46,7 +46,8 @@ class FrameBuilder:
         self._table = table
         self._library = library_of(definition)
         self._shown = {name: n for n, (name, since) in enumerate(table.symbols.items()) if since <= table.times[-1]}
-        self.symbols, self._index = list(self._shown), self._times()
+        self.symbols = list(self._shown)
+        self._index = self._times()
         self.names = {definition.spelling.get(x, x): x for x in table.columns if not x.endswith(MISSING)}
         """The table's columns, by what the frame calls them."""
 

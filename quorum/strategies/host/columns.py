@@ -257,7 +257,12 @@ class SignalRule(RuleCaller):
 
     def _wanted(self, bar: Bar, last: float, *_inputs: object) -> Want | float | None:
         answer, _, row = self._columns.answer(bar.instrument, int(bar.time))
-        values = {name: x for name, column in answer.items() if not isnan(x := column.item(row))}
+        values = {}
+        for name, column in answer.items():
+            value = column.item(row)
+            if not isnan(value):
+                values[name] = value
+
         trail = values.pop("trail_price", None)
         standing = next((x.want for x in self.memory.standing), Want(FLAT))
         if "position" in answer:

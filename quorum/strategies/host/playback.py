@@ -79,7 +79,8 @@ class Playback:
                 yield from (bar for timeframe, _, bar in bars if timeframe == inputs.timeframe)
 
     def _follow(self, taken: CorporateActionTaken) -> None:
-        self.desk.now, instrument = taken.observed_at, self.desk.instruments.get(taken.key)
+        self.desk.now = taken.observed_at
+        instrument = self.desk.instruments.get(taken.key)
         with localcontext(CONTEXT):
             if instrument and (action := record_action(self.desk, instrument, taken)):
                 self.inputs.follow_action(taken, action)

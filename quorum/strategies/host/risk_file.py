@@ -76,11 +76,13 @@ class RiskFile:
         """Run the user's checks and breakers that an input calls for, and yield their results. Errors propagate."""
         if type(entry) is BookResumed and not any(type(each) is AlertRaised and each.refuses for each in events):
             self.state.halted.clear()
-            self.state.peak = self.state.day_start = float(self._desk.equity())
+            self.state.peak = float(self._desk.equity())
+            self.state.day_start = self.state.peak
         if type(entry) is ClockTicked and self._desk.now >= self.state.day_end and not self._desk.bars_due_at:
             if self.state.day_end:
                 yield from self._call_breakers(self.state.day_end - NS_PER_S)  # with the day's last bar
-            self.state.day_end, self.state.day_start = self._desk.day_end(), float(self._desk.equity())
+            self.state.day_end = self._desk.day_end()
+            self.state.day_start = float(self._desk.equity())
         if any(type(each) in (EquityMarked, PositionChanged, CheckRequested) for each in events):
             yield from self._call_breakers(self._desk.now)
         yield from (self._check(each) for each in events if isinstance(each, CheckRequested))

@@ -309,11 +309,9 @@ class StrategyHost:
         if rebalances(before, book):
             saved.schedule = RebalanceSchedule()
         if strategy_of(before) != strategy_of(book):
-            saved.schedule, was, now = (
-                RebalanceSchedule(),
-                old.inputs.arguments,
-                declared_state.declared(self.inputs.arguments),
-            )
+            saved.schedule = RebalanceSchedule()
+            was = old.inputs.arguments
+            now = declared_state.declared(self.inputs.arguments)
             saved.memories = {name: rule.memory_after_edit() for name, rule in old._rule_of.items()}
             kept = [name for name in declared_state.declared(was) if declared_state.is_alike(was[name], now.get(name))]
             saved.states = {key: {name: each[name] for name in kept} for key, each in saved.states.items()}

@@ -128,9 +128,13 @@ class Transcript:
         accepted = Intake([self.book]).accept(reply.record, reply.at)
         if isinstance(accepted, RecordRefused):
             self.unreadable.append(reply.breach(accepted.reason))
-        elif reply.record.value and decode(reply.record.value).observed_at > reply.at + MAX_CLOCK_SKEW_NS:
+            return
+        if reply.record.value and decode(reply.record.value).observed_at > reply.at + MAX_CLOCK_SKEW_NS:
             self.unreadable.append(reply.breach("`observed_at` lies in the future; correct the executor's clock"))
-        elif isinstance(answer := accepted[0], OrderAnswer):
+            return
+
+        answer, _ = accepted
+        if isinstance(answer, OrderAnswer):
             order = self._by_id.get(answer.order)
             content = msgspec.structs.replace(answer, occurred_at=1, observed_at=1)
             first, place = self._first.setdefault(answer.id, (content, reply.record.place))

@@ -13,7 +13,7 @@ from typing import ClassVar
 from uuid import UUID
 
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
-from quorum.schemas.events.execution import TimeInForce
+from quorum.schemas.events.execution import OrderType, TimeInForce
 from quorum.schemas.venue import Market, Placement, TradeReport
 from quorum.testkit.venue.account import AcceptedOrder
 from quorum.testkit.venue.broker import ACTIONS_HOUR, Booking, Broker, BrokerDividend, StockSplit, in_new_york, time_on
@@ -201,11 +201,12 @@ class Alpaca(ExchangeApi):
         stop = Decimal(p["stop_loss"]["stop_price"]) if p.get("order_class") == "oto" else None
         if p["time_in_force"] not in LIVES:
             raise self.ERRORS["time_in_force"]
+        untriggered: OrderType = "limit" if limit else "market"
         placement = Placement(
             id=id,
             instrument=self.market(p["symbol"]).instrument,
             side=p["side"],
-            order_type="stop" if trigger else "limit" if limit else "market",
+            order_type="stop" if trigger else untriggered,
             quantity=Decimal(p["qty"]),
             limit_price=limit,
             trigger_price=trigger,

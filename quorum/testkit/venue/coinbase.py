@@ -16,7 +16,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.execution import OrderType
+from quorum.schemas.events.execution import OrderType, TimeInForce
 from quorum.schemas.venue import Market, Placement, TradeReport
 from quorum.testkit.venue.account import AcceptedOrder
 from quorum.testkit.venue.engine import fee_rates
@@ -202,6 +202,7 @@ class Coinbase(ExchangeApi):
         if "quote_size" in terms:  # it includes the fee
             price = self.engine.quotes[market.instrument].ask * (1 + fee_rates(market)["taker"])
             terms["base_size"] = Decimal(terms["quote_size"]) / price // market.lot_size * market.lot_size
+        if_resting: TimeInForce = "post_only" if terms.get("post_only") else "gtc"
         placement = Placement(
             id=id,
             instrument=market.instrument,
@@ -210,7 +211,7 @@ class Coinbase(ExchangeApi):
             quantity=Decimal(terms["base_size"]),
             limit_price=None if kind == "market" else Decimal(terms["limit_price"]),
             trigger_price=None if kind in ("market", "limit") else Decimal(terms["stop_price"]),
-            time_in_force="ioc" if name.endswith("ioc") else "post_only" if terms.get("post_only") else "gtc",
+            time_in_force="ioc" if name.endswith("ioc") else if_resting,
             send_by=0,
         )
         first = next((each for each in self.engine.orders.values() if id and each.placement.id == id), None)

@@ -15,6 +15,7 @@ from functools import cached_property
 from typing import Any, ClassVar, get_args
 
 from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.events.execution import OrderType
 from quorum.schemas.venue import Market, Placement, Quote, TradeReport
 from quorum.testkit.venue.account import AcceptedOrder, VenuePosition
 from quorum.testkit.venue.engine import Why
@@ -91,11 +92,12 @@ class OneMarket(ExchangeApi):
     ) -> AcceptedOrder:
         lives: Row = {"ioc": "ioc"}
         lives |= dict.fromkeys(("postonly", "post_only", "alo"), "post_only")
+        untriggered: OrderType = "limit" if limit else "market"
         placement = Placement(
             id=id,
             instrument=self.m.instrument,
             side=side.lower(),
-            order_type="stop" if trigger else "limit" if limit else "market",
+            order_type="stop" if trigger else untriggered,
             quantity=D(size),
             limit_price=D(limit) if limit else None,
             trigger_price=D(trigger) if trigger else None,

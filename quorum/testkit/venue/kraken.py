@@ -11,7 +11,7 @@ from typing import Any, ClassVar
 from uuid import UUID
 
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.execution import OrderType
+from quorum.schemas.events.execution import OrderType, TimeInForce
 from quorum.schemas.venue import Market, Placement, TradeReport
 from quorum.testkit.venue.account import ZERO, AcceptedOrder
 from quorum.testkit.venue.server import ExchangeApi, HttpRequest, HttpResponse, ResponseError, Route, Row
@@ -160,6 +160,7 @@ class Kraken(ExchangeApi):
         flags = params.get("oflags", "").split(",")
         if params["type"] not in ("buy", "sell") or "viqc" in flags or params.keys() & {"leverage", "validate"}:
             raise ValueError("not simulated")
+        life: TimeInForce = "ioc" if params.get("timeinforce") == "IOC" else "gtc"
         placement = Placement(
             id=_client_id(params),
             instrument=self.market(params["pair"]).instrument,
@@ -168,7 +169,7 @@ class Kraken(ExchangeApi):
             quantity=Decimal(params["volume"]),
             limit_price=Decimal(params["price"]) if kind == "limit" else None,
             trigger_price=None if kind in ("market", "limit") else Decimal(params["price"]),
-            time_in_force="post_only" if "post" in flags else "ioc" if params.get("timeinforce") == "IOC" else "gtc",
+            time_in_force="post_only" if "post" in flags else life,
             send_by=0,
         )
         (order,) = self.engine.submit([placement], may_trigger=True)

@@ -11,7 +11,7 @@ from decimal import Decimal
 from typing import ClassVar
 
 from quorum.schemas.base import NS_PER_MS
-from quorum.schemas.events.execution import OrderType
+from quorum.schemas.events.execution import OrderType, TimeInForce
 from quorum.schemas.venue import Market, Placement
 from quorum.testkit.venue.account import AcceptedOrder
 from quorum.testkit.venue.engine import MatchingEngine, RejectedError, Why
@@ -168,6 +168,7 @@ class MetaTrader(ExchangeApi):
         kind = TYPES[request["type"] // 2 * 2]
         price = Decimal(str(request.get("price", 0)))
         is_encoded = re.fullmatch(r"[A-Za-z0-9+/]{22}", labels["comment"])
+        lives: dict[OrderType, TimeInForce] = {"market": "ioc", "limit": "post_only"}
         placement = Placement(
             id=base64.b64decode(labels["comment"] + "==").hex() if is_encoded else labels["comment"],
             instrument=self._markets[request["symbol"]].instrument,
@@ -176,7 +177,7 @@ class MetaTrader(ExchangeApi):
             quantity=Decimal(str(request["volume"])),
             limit_price=price if kind == "limit" else None,
             trigger_price=price if kind == "stop" else None,
-            time_in_force="ioc" if kind == "market" else "post_only" if kind == "limit" else "gtc",
+            time_in_force=lives.get(kind, "gtc"),
             send_by=0,
         )
         try:

@@ -317,7 +317,10 @@ class IbGateway:
 
 def _read(stream: BufferedIOBase) -> list[str]:
     size = int.from_bytes(stream.read(4))
-    if not 0 < size <= MAX_BODY_BYTES or len(body := stream.read(size)) < size:
+    if not 0 < size <= MAX_BODY_BYTES:
+        raise EOFError
+    body = stream.read(size)
+    if len(body) < size:
         raise EOFError
     return body.decode().split("\0")
 

@@ -134,8 +134,10 @@ class EmbeddedLog(EventLog):
         for row in takewhile(
             lambda row: row.written_at >= since, self._backwards(JOURNAL if topic in {*PUBLIC, TARGETS} else topic)
         ):
-            if any(mark in row.value for mark in marks) and isinstance(event := self.store.event(row), types):
-                yield event
+            if any(mark in row.value for mark in marks):
+                event = self.store.event(row)
+                if isinstance(event, types):
+                    yield event
 
     def tail(self, topic: str, book: str = "", since: int = 0) -> EmbeddedTail:
         return EmbeddedTail(self.store, {topic: self.store.position_before(topic, since) if since else 0})

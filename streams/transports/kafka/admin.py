@@ -108,7 +108,8 @@ def _confirm(kafka: Kafka, cluster: Cluster, verb: str, name: str, answer: Futur
     """Return whether this call has changed a topic. Another worker that starts at the same time may have been first."""
     denial = denied(kafka, [Right(TOPIC, name, AclOperation[verb.upper()])])
     meanings = {"TOPIC_AUTHORIZATION_FAILED": denial, "TOPIC_ALREADY_EXISTS": "", "UNKNOWN_TOPIC_OR_PART": ""}
-    if verb == "create" and isinstance(error := answer.exception(), KafkaException):
+    error = answer.exception() if verb == "create" else None
+    if isinstance(error, KafkaException):
         refused = f"Kafka at {kafka.bootstrap} did not create topic {name}: {error.args[0].str().rstrip('.')}"
         by_hand = "or have the topics created from `quorum ops acl --print-topics` (docs/guides/own-cluster.md)"
         limits = f"{refused}; set {ENVIRONMENT}MAX_MESSAGE_BYTES, _REPLICAS or _RETENTION_DAYS to what it allows"
@@ -156,10 +157,11 @@ def _await_leaders(kafka: Kafka, existing: Container[str]) -> None:
 
 
 def _check_partitions(kafka: Kafka, existing: Mapping[str, int]) -> None:
+    needed = {kafka.name(topic.name): topic.partitions for topic in TOPICS if not topic.is_spread}
     few = [
-        f"{name} has {existing[name]} and needs {topic.partitions}"
-        for topic in TOPICS
-        if not topic.is_spread and existing.get(name := kafka.name(topic.name), topic.partitions) < topic.partitions
+        f"{name} has {existing[name]} and needs {partitions}"
+        for name, partitions in needed.items()
+        if name in existing and existing[name] < partitions
     ]
     if few:
         raise KafkaError(

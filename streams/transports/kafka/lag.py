@@ -72,7 +72,8 @@ def bounds_of(
         return {at: listed_offset(answer) for at, answer in answers.items()}
 
     def both(wait_s: float) -> dict[Place, tuple[int, int]]:
-        low, high = ends(OffsetSpec.earliest(), wait_s), ends(OffsetSpec.latest(), wait_s)  # type: ignore[no-untyped-call]
+        low = ends(OffsetSpec.earliest(), wait_s)  # type: ignore[no-untyped-call]
+        high = ends(OffsetSpec.latest(), wait_s)  # type: ignore[no-untyped-call]
         return {place: (low[at], high[at]) for place, at in requested.items()}
 
     def is_whole(found: Mapping[Place, tuple[int, int]]) -> bool:

@@ -43,11 +43,13 @@ class DeskAgent:
         self._outdated |= self._elsewhere
 
     def process(self, partition: int, records: Iterable[JournalRecord]) -> int:
-        """Process consecutive records of a journal partition, and return the next offset that its books need."""
+        """Process consecutive Kafka records of a journal partition, and return the next offset that its books need."""
         self.is_idle = False
         desk = self.partitions.get(partition)
         if desk is None:
-            desk = self.partitions[partition] = DeskPartition(self._kafka, partition, self._books, self._publisher)
+            desk = DeskPartition(self._kafka, partition, self._books, self._publisher)
+            self.partitions[partition] = desk
+
         desk.process(records)
         if partition not in self._elsewhere:
             self._outdated.discard(partition)

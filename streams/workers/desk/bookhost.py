@@ -56,24 +56,28 @@ class HostState(msgspec.Struct, frozen=True):
     unheard: list[OrderRequested] = []
 
 
-def unanswered(desk: Desk, events: Iterable[Event], entries: Sequence[Event]) -> Iterator[Repeatable]:
-    """Yield the desk's requests that still await an executor's answer, counting the answers in `entries`.
+def unanswered(desk: Desk, events: Iterable[Event], records: Sequence[Event]) -> Iterator[Repeatable]:
+    """Yield the desk's requests that still await an executor's answer, counting the answers in `records`.
 
     Requests to a user's own executor are left out. Such an executor may recognize repeats only from topic `orders`, and
     would place an order twice if that topic had lost the original.
     """
     for event in events:
         if isinstance(event, Repeatable):
-            account = desk.book.accounts.get(event.instrument.partition("@")[2])
-            if account and account.kind != "own" and _is_awaited(desk, event, entries):
+            _, _, venue = event.instrument.partition("@")
+            account = desk.book.accounts.get(venue)
+            if account and account.kind != "own" and _is_awaited(desk, event, records):
                 yield event
 
 
-def _is_awaited(desk: Desk, request: Repeatable, entries: Sequence[Event]) -> bool:
+def _is_awaited(desk: Desk, request: Repeatable, records: Sequence[Event]) -> bool:
+    """Return whether a request still needs an executor's answer, after the journal `records`."""
     if isinstance(request, CorporateActionApplied):
-        followed = (each.cause for each in entries if isinstance(each, OtherHoldingChanged))
+        followed = (each.cause for each in records if isinstance(each, OtherHoldingChanged))
         return request.action != "dividend" and request.id not in followed
-    if (instrument := desk.instruments.get(request.instrument)) is None:
+
+    instrument = desk.instruments.get(request.instrument)
+    if instrument is None:
         return False
     working = instrument.orders.working | instrument.orders.protective
     if isinstance(request, CancelRequested):
@@ -88,7 +92,7 @@ def _due_at(order: OrderRequested) -> int:
 
 
 class BookHost:
-    """Runs one book on this worker. After the first failure, the book processes no more entries."""
+    """Runs one book on this worker. After the first failure, the book processes no more records."""
 
     def __init__(self, name: str, book: Book | None = None) -> None:
         """Start at the beginning of the journal. Pass `book` if the journal does not contain its settings."""
@@ -111,13 +115,14 @@ class BookHost:
         self._unheard: dict[str, OrderRequested] = {}
         """By id, the orders of which no executor has reported anything."""
         self._repeat_at: dict[str, int] = {}
+        """By id, when each unanswered exit is next sent again, in ns."""
         self.failure: ProcessingFailed | None = None
         self._strategy_needs = 0
         """Number of bars that the strategy still needed at its last answer; 1 until its first."""
 
     @property
     def due(self) -> int:
-        """Time of the next clock entry that the book needs, in ns."""
+        """Time of the next clock event that the book needs, in ns."""
         return NEVER if self.failure else self.running.due
 
     @property
@@ -126,50 +131,60 @@ class BookHost:
         desk = self.running.desk
         return desk is not None and (desk.awaited.overdue_at != NEVER or desk.approval_counts.checking is not None)
 
-    def feed(self, entries: Sequence[Event]) -> list[Event]:
-        """Process entries in order, skipping those already processed, and return the resulting events.
+    def feed(self, records: Sequence[Event]) -> list[Event]:
+        """Process records in order, skipping those already processed, and return the resulting events.
 
-        After a failure, the last event reports it, and the state remains as it was before the failed or missing entry.
+        After a failure, the last event reports it, and the state remains as it was before the failed or missing record.
         """
-        new = [entry for entry in entries if entry.seq > self.seq]
+        new = [record for record in records if record.seq > self.seq]
         if not new or self.failure is not None:
             return []
         if new[0].seq != self.seq + 1:
             reason = f"entry {new[0].seq:,} follows {self.seq:,}; restore the journal with `quorum ops lake restore`"
             return [self.stop(StoppedError("journal", new[0].id, self.seq + 1, reason), new[0].observed_at)]
+
         emitted: list[Event] = []
         try:
-            for entry in new:
-                emitted += self._process(entry)
+            for record in new:
+                emitted += self._process(record)
         except StoppedError as error:
             emitted.append(self.stop(error, new[-1].observed_at))
         except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
             reason = f"{type(error).__name__}: {error}"
             emitted.append(self.stop(StoppedError("desk", new[0].id, self.seq + 1, reason), new[-1].observed_at))
-        if (desk := self.running.desk) and desk.book.accounts:
+
+        desk = self.running.desk
+        if desk and desk.book.accounts:
             self.unanswered = list(unanswered(desk, (*self.unanswered, *emitted), new))
+
+        # The progress report has these counts and this hash, so that another desk can compare its output.
         topics = [TOPIC_OF[type(event)] for event in emitted]
         self.orders += topics.count(ORDERS)
         self.requests += topics.count(REQUESTS)
         for event in emitted:
-            if type(event) is not ProcessingFailed:  # it belongs to an entry that has not been processed
+            if type(event) is not ProcessingFailed:  # it belongs to a record that has not been processed
                 self.outputs = blake2b(self.outputs + event.id.encode(), digest_size=16).digest()
         return emitted
 
-    def _process(self, entry: Event) -> list[Event]:
+    def _process(self, record: Event) -> list[Event]:
+        """Apply one journal record and return its events. Track unanswered orders and the strategy's warm-up."""
         before = self.running.desk
-        events = self.running.process(entry)
+        events = self.running.process(record)
         desk = self.running.desk
-        self.seq = entry.seq
-        self.now = entry.observed_at
+        self.seq = record.seq
+        self.now = record.observed_at
+
         if events:
             self._unheard |= {each.id: each for each in events if type(each) is OrderRequested}
-        if self._unheard and isinstance(entry, OrderAnswer):
-            self._unheard.pop(entry.order, None)
-        if type(entry) is TargetsStated:
-            self._strategy_needs = entry.bars_needed
-        elif desk is not before and desk and (before is None or strategy_of(before.book) != strategy_of(desk.book)):
-            self._strategy_needs = int(desk.awaits_answers)
+        if self._unheard and isinstance(record, OrderAnswer):
+            self._unheard.pop(record.order, None)
+
+        if type(record) is TargetsStated:
+            self._strategy_needs = record.bars_needed
+        elif desk is not before and desk:
+            has_new_strategy = before is None or strategy_of(before.book) != strategy_of(desk.book)
+            if has_new_strategy:
+                self._strategy_needs = int(desk.awaits_answers)
         return events
 
     def _awaited(self) -> list[OrderRequested]:
@@ -178,12 +193,12 @@ class BookHost:
         awaited = []
         for order in list(self._unheard.values()):
             instrument = desk.instruments.get(order.instrument) if desk else None
-            if instrument is None or not (
-                order.id in instrument.orders.working or order.id in instrument.orders.protective
-            ):
-                del self._unheard[order.id]
+            orders = None if instrument is None else instrument.orders
+            if orders is None or not (order.id in orders.working or order.id in orders.protective):
+                del self._unheard[order.id]  # it is no longer open
                 continue
-            lot = instrument.orders.lots.get(order.protects)
+
+            lot = orders.lots.get(order.protects)
             if not order.protects or (lot and lot.held):
                 awaited.append(order)
         return awaited
@@ -191,7 +206,9 @@ class BookHost:
     def overdue_exits(self) -> list[OrderRequested]:
         """Return the unanswered exits to send again now. They keep their ids, so no executor places one twice."""
         exits = [order for order in self._awaited() if order.role == "exit"] if self.failure is None else []
-        self._repeat_at = {x.id: self._repeat_at.get(x.id, _due_at(x) + REPEAT_EXIT_NS) for x in exits}
+        self._repeat_at = {order.id: self._repeat_at.get(order.id, _due_at(order) + REPEAT_EXIT_NS) for order in exits}
+
+        # The next wait is as long as the whole wait so far, so it doubles.
         overdue = [order for order in exits if self._repeat_at[order.id] <= self.now]
         for order in overdue:
             self._repeat_at[order.id] = self.now + min(self.now - _due_at(order), LONGEST_REPEAT_NS)
@@ -213,6 +230,8 @@ class BookHost:
             previous_code_sha256=previous.code_sha256,
             state_sha256=sha256(state).hexdigest(),
         )
+
+        # A state that is too large for one event is split over several.
         return [
             msgspec.structs.replace(
                 change,
@@ -224,7 +243,7 @@ class BookHost:
         ]
 
     def software_event(self, at: int) -> SoftwareChanged:
-        """Return the event that records which software decides after the last entry. `at` is the time in ns."""
+        """Return the event that records which software decides after the last record. `at` is the time in ns."""
         current = this_software()
         fields = {
             "seq": self.seq,
@@ -255,6 +274,7 @@ class BookHost:
         """Restore a saved state. Return False and change nothing if it is damaged, or unreadable to this software."""
         if saved.book != self.name or sha256(saved.state).hexdigest() != saved.state_sha256:
             return False
+
         running = RunningBook(self.name)
         try:
             state = msgspec.msgpack.decode(zlib.decompress(saved.state), type=HostState)
@@ -263,6 +283,7 @@ class BookHost:
                 return False
         except (msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error):
             return False
+
         self.running = running
         self.software = state.software
         self._strategy_needs = state.strategy_needs
@@ -276,13 +297,15 @@ class BookHost:
         return True
 
     def processed(self) -> JournalProcessed:
-        """Return how far this book has come and when it next needs a clock entry.
+        """Return how far this book has come and when it next needs a clock event.
 
         The event's id contains the hash of all emitted event ids, so equal events mean equal output.
         """
         needed = self.bars_needed
         desk = self.running.desk
-        held, listed = (positions_in(desk), desk.listed) if desk else ({}, [])
+        held = positions_in(desk) if desk else {}
+        listed = desk.listed if desk else []
+
         return processed(
             derived_id(f"{self.name}/{self.outputs.hex()}", "desk", self.seq),
             self.name,
@@ -314,9 +337,7 @@ class BookHost:
         return own == published
 
     def takeover_error(self, published: JournalProcessed) -> StoppedError:
-        """Build the error for an upgrade in which the new version does not reproduce the old version's last
-        decisions.
-        """
+        """Build the error for an upgrade in which the new version does not reproduce the old one's last decisions."""
         reason = (
             f"{self.software} decided up to journal record {published.seq:,} and saved its state at entry {self.seq:,};"
             f" {this_software()} decides otherwise in between. Start that version once and stop it with Ctrl-C, which"
@@ -330,7 +351,8 @@ class BookHost:
         desk = self.running.desk
         if desk is None or desk.book.strategy.code or desk.book.strategy.rule == "external":
             return self._strategy_needs
-        return max(self._strategy_needs, indicators.bars_needed(desk.book) - min(x.market.bars for x in desk.listed))
+        fewest_bars = min(instrument.market.bars for instrument in desk.listed)
+        return max(self._strategy_needs, indicators.bars_needed(desk.book) - fewest_bars)
 
     def warm_at(self, needed: int) -> int:
         """Return the time in ns at which `needed` more bars will have closed; 0 if none are needed.

@@ -20,7 +20,7 @@ def part_key(book: str, part: str = "") -> str:
 def processed(
     name: str, book: str, seq: int, at: int, *, part: str = "", due: int = NEVER, **more: object
 ) -> JournalProcessed:
-    """Build the progress report that a component has processed a book's journal up to entry `seq`.
+    """Build the progress report that a component has processed a book's journal up to record `seq`.
 
     `name` is the event's id. `part` names the component, and is empty for the desk. `at` is the time that it has
     reached, and `due` is when it next has something to do, both in ns.

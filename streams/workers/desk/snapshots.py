@@ -27,7 +27,7 @@ DELIVERY_TIMEOUT_MS = 20_000
 FLUSH_TIMEOUT_S = 5.0
 MAX_OFFSET_DIGITS = 18
 LOOK_BACK_OFFSETS = 256
-"""Offsets searched for a state's last entry. A book has a clock entry every second, so it is rarely further back."""
+"""Offsets searched for a state's last record. A book has a clock event every second, so it is rarely further back."""
 UPGRADE = "/upgrade"
 """Key suffix of the snapshot taken at the last software upgrade.
 
@@ -61,25 +61,32 @@ def restore(
 ) -> dict[str, int]:
     """Restore each of `books` from its newest intact snapshot, and return the journal offsets to resume from, by key.
 
-    A book without a snapshot resumes at its first entry. Snapshots of desks and strategies are skipped if the journal
-    no longer has their entry, as after it was restored to an earlier point. The topic is read once for all books.
+    A book without a snapshot resumes at its first record. Snapshots of desks and strategies are skipped if the journal
+    no longer has their record, as after it was restored to an earlier point. The topic is read once for all books.
 
     With `before`, snapshots that resume at a later offset are skipped too. `since_upgrade` exempts the snapshot taken
     at the last software upgrade, because this version cannot repeat the decisions before it.
     """
+    if not books:
+        return {}
+
     starts: dict[str, int] = {}
     pending = {key.encode(): key for key in books}
     pieces: dict[bytes, Message] = {}
-    for message in backwards(kafka, topic, partition) if pending else ():
-        if PIECE.encode() in (message.key() or b""):
-            pieces[message.key() or b""] = message
+    for message in backwards(kafka, topic, partition):
+        # A snapshot's pieces are written after it, so they are found first.
+        raw_key = message.key() or b""
+        if PIECE.encode() in raw_key:
+            pieces[raw_key] = message
             continue
-        name = (message.key() or b"").removesuffix(UPGRADE.encode())
+
+        key = pending.get(raw_key.removesuffix(UPGRADE.encode()))
         at = resume_offset(header_of(message, OFFSET))
-        key = pending.get(name)
         is_in_reach = before is None or 0 <= at <= before
-        if key is None or not (is_in_reach or (since_upgrade and name != message.key())):
+        is_exempt = since_upgrade and raw_key.endswith(UPGRADE.encode())
+        if key is None or not (is_in_reach or is_exempt):
             continue
+
         saved = read_own(message, StateSaved)
         if saved and topic != ACCOUNTS and not is_in_journal(kafka, key, saved.seq, saved.observed_at, at):
             log.warning("snapshot skipped: the journal was restored to an earlier point", extra={"key": key})
@@ -91,14 +98,16 @@ def restore(
             log.error("snapshot skipped: it is damaged, or this version cannot read it", extra={"key": key})
         if not pending:
             break
+
     return starts | {key: start_of_book(kafka, books[key].name) for key in pending.values()}
 
 
 def _whole(first: StateSaved, pieces: Mapping[bytes, Message]) -> StateSaved:
     """Return a state with the pieces that were written after it. If one is missing, its hash will not match."""
     states = [first.state]
-    while (message := pieces.get(f"{first.key}{PIECE}{len(states)}".encode())) is not None:
-        piece = read_own(message, StateSaved)
+    while True:
+        message = pieces.get(f"{first.key}{PIECE}{len(states)}".encode())
+        piece = None if message is None else read_own(message, StateSaved)
         if piece is None or piece.state_sha256 != first.state_sha256:
             break
         states.append(piece.state)
@@ -113,25 +122,34 @@ def _pieces(kafka: Kafka, saved: StateSaved) -> Iterator[StateSaved]:
 
 
 def is_in_journal(kafka: Kafka, book: str, seq: int, observed_at: int, offset: int) -> bool:
-    """Return whether the journal has the entry that a state reflects, and continues from there at `offset`.
+    """Return whether the journal has the record that a state reflects, and continues from there at `offset`.
 
-    A journal that was restored to an earlier point gives the same numbers and offsets to other entries.
+    A journal that was restored to an earlier point gives the same numbers and offsets to other records.
     """
     if not seq:
         return True
     partition = partition_of(book)
-    if offset > bounds_of(kafka, [(JOURNAL, partition)], reached={(JOURNAL, partition): offset})[JOURNAL, partition][1]:
+    place = JOURNAL, partition
+    _, end = bounds_of(kafka, [place], reached={place: offset})[place]
+    if offset > end:
         return False
+
+    # The book's last record before the offset must not be newer than the state.
     earlier = reversed([*read_back(kafka, JOURNAL, partition, max(0, offset - LOOK_BACK_OFFSETS), offset)])
-    last = next((each for message in earlier for each in reversed(heads_of(message)) if each.book == book), None)
+    last = next((head for raw in earlier for head in reversed(heads_of(raw)) if head.book == book), None)
     if last and last.seq > seq:
         return False
-    for message in read_back(kafka, JOURNAL, partition, offset):
-        for entry in (each for each in heads_of(message) if each.book == book):
-            if entry.seq > seq:
-                is_next = entry.seq == seq + 1
-                return is_next and (last.observed_at == observed_at if last else entry.observed_at >= observed_at)
-            last = entry
+
+    # The first record that is newer than the state must follow it without a gap, and the times must agree.
+    for raw in read_back(kafka, JOURNAL, partition, offset):
+        for head in heads_of(raw):
+            if head.book != book:
+                continue
+            if head.seq > seq:
+                is_next = head.seq == seq + 1
+                times_agree = last.observed_at == observed_at if last else head.observed_at >= observed_at
+                return is_next and times_agree
+            last = head
     return last is None or (last.seq, last.observed_at) == (seq, observed_at)
 
 
@@ -158,6 +176,7 @@ class Snapshots:
         report = _reporter(saved)
         if self._producer is None:
             self._producer = new_client(Producer, self._kafka.producer(message_timeout_ms=DELIVERY_TIMEOUT_MS))
+
         try:
             for piece in _pieces(self._kafka, saved):
                 produce(self._producer, topic, piece, partition_of(saved.book), header, on_delivery=report)

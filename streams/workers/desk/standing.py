@@ -30,42 +30,52 @@ def standing_of(host: BookHost, progress: JournalProcessed | None) -> BookGauges
         state = _state(desk, progress)
     else:
         return None
+
     if desk is None:
         return BookGauges(state, "unknown", {})
     return BookGauges(state, kind_of_money(desk.book.accounts.values()), dict(_widest_stops(desk)))
 
 
 def _state(desk: Desk, progress: JournalProcessed) -> State:
-    constraints = desk.breakers.restrictions
-    commanded = [each.response for each in constraints.values() if each.source == "operator"]
+    """Return the state of a book that has not failed. A command counts first, then a halt, then its prices."""
+    restrictions = desk.breakers.restrictions
+    commanded = [each.response for each in restrictions.values() if each.source == "operator"]
     if "close" in commanded:
         return "closing" if progress.gross_quantity or progress.working_orders else "killed"
     if commanded:
         return "paused"
-    if _is_halted(constraints) or all(_is_halted(each.restrictions) for each in desk.listed):
+
+    if _is_halted(restrictions) or all(_is_halted(each.restrictions) for each in desk.listed):
         return "halted"
     return price_state(progress.valuation)
 
 
-def _is_halted(constraints: Mapping[str, Restriction]) -> bool:
-    return any(each.source == "breaker" and each.response in HALTING for each in constraints.values())
+def _is_halted(restrictions: Mapping[str, Restriction]) -> bool:
+    return any(each.source == "breaker" and each.response in HALTING for each in restrictions.values())
 
 
 def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:
-    for instrument in (each for each in desk.listed if each.position.quantity):
-        orders = instrument.orders
-        prices = [
-            order.level.price
-            for order in orders.protective.values()
-            if order.terms.role == "stop" and not order.is_canceling and order.level and order.level.price
-            if (lot := orders.lots.get(order.protects)) and lot.held
-        ]
-        if prices:
-            account = desk.book.accounts.get(venue_of(instrument.name))
-            if account is None:
-                kept = "simulated"
-            elif account.kind == "own":
-                kept = "own"
-            else:
-                kept = "unknown"
-            yield (instrument.name, kept), float(min(prices) if instrument.position.quantity > 0 else max(prices))
+    """Yield the price of each position's widest stop, labeled with the instrument and with where the stop is kept."""
+    for instrument in desk.listed:
+        if not instrument.position.quantity:
+            continue
+
+        # A stop counts only once its entry has filled.
+        prices = []
+        for order in instrument.orders.protective.values():
+            lot = instrument.orders.lots.get(order.protects)
+            is_working_stop = order.terms.role == "stop" and not order.is_canceling
+            if is_working_stop and order.level and order.level.price and lot and lot.held:
+                prices.append(order.level.price)
+        if not prices:
+            continue
+
+        account = desk.book.accounts.get(venue_of(instrument.name))
+        if account is None:
+            kept = "simulated"
+        elif account.kind == "own":
+            kept = "own"
+        else:
+            kept = "unknown"
+        widest = min(prices) if instrument.position.quantity > 0 else max(prices)
+        yield (instrument.name, kept), float(widest)

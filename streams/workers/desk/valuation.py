@@ -23,16 +23,21 @@ def value_of(desk: Desk) -> BookValue:
     """Return the book's value as of the desk's last journal record."""
     held = [each for each in desk.listed if each.position.quantity]
     watched = [each for each in desk.listed if each.position.quantity or not _is_idle(each)]
+
+    # Only the price of a market that is open now can be stale.
     opens = [_opens_at(each, desk.now) for each in watched]
     trading = [each for each, at in zip(watched, opens, strict=True) if at == desk.now]
     stale = trading if _have_ticks_ceased(desk, trading) else [each for each in trading if _is_stale(desk, each)]
     first_open = min(opens, default=0)
+
+    price_times = (each.market.priced_at for each in held or trading or watched)
+    oldest_price_at = min(filter(None, price_times), default=0)
     with localcontext(CONTEXT):
         equity = sum(map(desk.value, held), desk.cash())
         return BookValue(
             equity=plain(equity),
             profit=plain(equity - desk.book.cash),
-            priced_at=min(filter(None, (each.market.priced_at for each in held or trading or watched)), default=0),
+            priced_at=oldest_price_at,
             stale=tuple(each.name for each in stale[:MOST_NAMED]),
             stale_count=len(stale),
             opens_at=0 if trading else min(first_open, LATEST_NS - 1),
@@ -42,16 +47,23 @@ def value_of(desk: Desk) -> BookValue:
 
 def is_blind(desk: Desk, value: BookValue) -> bool:
     """Return whether a book lacks the current price of a position, or of every instrument that it could trade."""
-    if not value.stale or any(desk.instruments[name].position.quantity for name in value.stale):
-        return bool(value.stale)
+    if not value.stale:
+        return False
+    if any(desk.instruments[name].position.quantity for name in value.stale):
+        return True
+
     is_stopped = any(each.source == "operator" for each in desk.breakers.restrictions.values())
-    return not is_stopped and value.stale_count >= sum(not _is_idle(x) for x in desk.listed)
+    return not is_stopped and value.stale_count >= sum(not _is_idle(each) for each in desk.listed)
 
 
 def _position(desk: Desk, instrument: InstrumentState) -> PositionValue:
+    """Return a position's latest price, and its unrealized profit in the book's currency."""
+    # What was bought with exchanged cash counts at what was paid for it, and the rest at the present rate.
     purchase = desk.accounts.purchases.get(instrument.name)
-    exchanged, paid = (purchase.cost, purchase.paid) if purchase else (ZERO, ZERO)
+    exchanged = purchase.cost if purchase else ZERO
+    paid = purchase.paid if purchase else ZERO
     cost = paid + converted(instrument.position.cost - exchanged, desk.rate(instrument))
+
     return PositionValue(
         instrument=instrument.name,
         price=instrument.market.price,
@@ -62,8 +74,8 @@ def _position(desk: Desk, instrument: InstrumentState) -> PositionValue:
 
 def _is_idle(instrument: InstrumentState) -> bool:
     """Return whether the book needs no prices of an instrument while it is flat."""
-    named = instrument.restrictions
-    return instrument.spec.closing or instrument.is_gone or EXPIRING in named or NOT_CURRENT in named
+    restrictions = instrument.restrictions
+    return instrument.spec.closing or instrument.is_gone or EXPIRING in restrictions or NOT_CURRENT in restrictions
 
 
 def _opens_at(instrument: InstrumentState, at: int) -> int:
@@ -89,4 +101,13 @@ def _have_ticks_ceased(desk: Desk, trading: Sequence[InstrumentState]) -> bool:
     since = desk.now - (USUAL_PRICE_AGE_S + added_s) * NS_PER_S
     if any(each.market.seen_at >= since for each in trading):
         return False
-    return any(x.market.row and x.market.row[0] != BAR and _opens_at(x, since) == since for x in trading)
+
+    # Only a market that was already open then has been silent for the whole time.
+    return any(_was_getting_ticks(each) and _opens_at(each, since) == since for each in trading)
+
+
+def _was_getting_ticks(instrument: InstrumentState) -> bool:
+    if not instrument.market.row:
+        return False
+    kind, *_ = instrument.market.row
+    return kind != BAR

@@ -49,7 +49,7 @@ A book with a larger state is saved less often. With 100,000 closed trades, it w
 SNAPSHOTS_AT_ONCE = 1
 """Books saved between two fetches. The rest of a round waits, because no book decides while one is saved."""
 MAX_JOINED = 100
-"""Batch size, in entries of one book, at which the desk stops merging journal records. More is no faster."""
+"""Batch size, in journal records of one book, at which the desk stops joining Kafka records. More is no faster."""
 _ROUTINE = frozenset((*MARKET_EVENTS, ClockTicked))
 log = getLogger("quorum.desk")
 
@@ -69,11 +69,11 @@ class DeskPartition:
         self.hosts: dict[str, BookHost] = {}
         """The books by name; empty before the first record."""
         self._retired: set[str] = set()
-        """Retired books. Their last entries may still arrive."""
+        """Retired books. Their last records may still arrive."""
         self.offset: int | None = None
         """Next offset to process; None before the first record."""
         self._resume_at: dict[str, int] = {}
-        """Offset up to which each book is known to have all its entries. Only its own next entry reveals a gap."""
+        """Offset up to which each book is known to have all its records. Only its own next record reveals a gap."""
         self._snapshots = Snapshots(kafka)
         self._skips: dict[str, int] = {}
         """Number of rounds of snapshots that each book still skips."""
@@ -87,22 +87,26 @@ class DeskPartition:
         self._logged_failures: set[str] = set()
         self._meter = DeskMeter(partition)
 
-    def process(self, records: Iterable[JournalRecord]) -> None:
-        """Process journal records, and return once all resulting events are delivered.
+    def process(self, raw_records: Iterable[JournalRecord]) -> None:
+        """Process Kafka records of the journal, and return once all resulting events are delivered.
 
         It waits for the broker and reports progress once for all of them, so a desk that is behind catches up.
         Raises KafkaError if the events could not be sent. The state is then unusable and the worker must end.
         """
         sent = self._publisher.sent
-        for record, last, by_book in _joined(records):
-            if not by_book and record.entries() is None:
-                self._set_aside(RawRecord(JOURNAL, self._partition, record.offset, 0, record.value))
-            if self.offset is None or (last >= self.offset and self._has_gaps(by_book)):
+        for first, last_offset, by_book in _joined(raw_records):
+            if not by_book and first.entries() is None:
+                self._set_aside(RawRecord(JOURNAL, self._partition, first.offset, 0, first.value))
+
+            # The desk recovers at its start and after a gap. That may take it past these records.
+            if self.offset is None or (last_offset >= self.offset and self._has_gaps(by_book)):
                 self._report(sent)
-                self.offset = self._catch_up(record.offset)
-            if last >= self.offset:
-                self._apply(last, by_book)
+                self.offset = self._catch_up(first.offset)
+            if last_offset >= self.offset:
+                self._apply(last_offset, by_book)
         self._report(sent)
+
+        # A round of snapshots begins when it is due, and each call continues it.
         self._snapshots.poll()
         if not self._unsaved and time.monotonic_ns() >= self._next_snapshot:
             self._unsaved = list(self.hosts)
@@ -111,27 +115,31 @@ class DeskPartition:
         del self._unsaved[:SNAPSHOTS_AT_ONCE]
 
     def _apply(self, offset: int, by_book: dict[str, list[Event]]) -> None:
+        """Feed the books their records up to `offset`, repeat overdue exits, and prepare the books' progress."""
         before = {name: host.seq for name, host in self.hosts.items()}
         self._feed(by_book)
         for name in by_book.keys() & self.hosts.keys():
             for order in self.hosts[name].overdue_exits():
                 self._publisher.send(order)
+
         self.offset = offset + 1
         self._resume_at |= {name: max(offset + 1, self._resume_at.get(name, 0)) for name in by_book}
         self._note_progress(before)
 
     def _note_progress(self, before: Mapping[str, int]) -> None:
-        """Prepare the progress of the books that have passed their entry in `before`."""
+        """Prepare the progress of the books that have passed their sequence number in `before`."""
         for name, host in self.hosts.items():
             if host.seq > before.get(name, 0):
                 self._progress[name] = host.processed()
                 show_value(self._progress[name])
+
                 desk = host.running.desk
                 value = self._progress[name].valuation
                 if desk and value and not host.running.is_retired and is_blind(desk, value):
                     self.blind[name] = value
                 else:
                     self.blind.pop(name, None)
+
             if standing := standing_of(host, self._progress.get(name)):
                 show_standing(name, standing)
         self._forget_retired()
@@ -142,16 +150,18 @@ class DeskPartition:
             self._publisher.confirm()
         else:  # most records produce no events, and progress needs no confirmation
             self._publisher.poll()
+
         while self._progress:  # they share a partition, so the last one shows whether the broker accepts them
-            self._publisher.send(self._progress.popitem()[1], is_watched=not self._progress)
+            _, progress = self._progress.popitem()
+            self._publisher.send(progress, is_watched=not self._progress)
         self._meter.sent(time.time_ns())
 
-    def _set_aside(self, record: RawRecord) -> None:
-        """Send a record that no sequencer wrote to the dead letters.
+    def _set_aside(self, raw: RawRecord) -> None:
+        """Send a Kafka record that no sequencer wrote to the dead letters.
 
-        It cannot hide a lost entry, because a book's entries are numbered.
+        It cannot hide a lost journal record, because those of a book are numbered.
         """
-        letter = refusal(record, "", "record is not a journal record; who can write to the journal?", time.time_ns())
+        letter = refusal(raw, "", "record is not a journal record; who can write to the journal?", time.time_ns())
         self._publisher.send(letter)
         log.critical(
             "journal record is not an entry; check who can write to the journal", extra={"position": letter.position}
@@ -164,15 +174,15 @@ class DeskPartition:
         self._snapshots.finish()
 
     def _has_gaps(self, by_book: dict[str, list[Event]]) -> bool:
-        """Return whether entries are missing between a book's state and this record.
+        """Return whether journal records are missing between a book's state and its records in `by_book`.
 
         That happens if the partition was assigned elsewhere in between. Offsets cannot show it, because transaction
-        markers take some of them; entry positions have no gaps. A book unknown here started on another worker.
+        markers take some of them; sequence numbers have no gaps. A book unknown here started on another worker.
         """
-        return any(self._has_gap(name, entries[0].seq) for name, entries in by_book.items())
+        return any(self._has_gap(name, records[0].seq) for name, records in by_book.items())
 
     def _has_gap(self, name: str, seq: int) -> bool:
-        """Return whether a book's state lacks entries before `seq`."""
+        """Return whether a book's state lacks records before `seq`."""
         host = self.hosts.get(name)
         if host is None:
             return seq > 1 and name not in self._retired
@@ -180,47 +190,60 @@ class DeskPartition:
 
     def _feed(self, by_book: dict[str, list[Event]], silent: Container[str] = ()) -> None:
         """Feed the books and send the resulting events, except those of the `silent` books."""
-        for name, entries in by_book.items():
+        for name, records in by_book.items():
             host = self.hosts.get(name)
             if host is None:
-                if entries[0].seq > 1:  # the newest journal record no longer names the book
+                if records[0].seq > 1:  # the newest Kafka record no longer names the book
                     self._retired.add(name)
                     continue
-                host = self.hosts[name] = BookHost(name, self._books.get(name))
-            if not host.seq and host.failure is None and name not in silent and name not in self._books:
-                self._publisher.send(host.software_event(entries[0].observed_at))
-            if host.unanswered and name not in silent and _calls_for_repeats(entries, host.seq):
+                host = BookHost(name, self._books.get(name))
+                self.hosts[name] = host
+
+            may_send = name not in silent
+            is_beginning = not host.seq and host.failure is None
+            if may_send and is_beginning and name not in self._books:
+                self._publisher.send(host.software_event(records[0].observed_at))
+            if may_send and host.unanswered and _calls_for_repeats(records, host.seq):
                 self._repeat(host)
-            emitted = host.feed(entries)
-            for event in emitted if name not in silent else ():
-                self._publisher.send(event)
+
+            emitted = host.feed(records)
+            if may_send:
+                for event in emitted:
+                    self._publisher.send(event)
+
             self._meter.processed(name, host.seq, host.now, emitted)
             if host.failure is not None and host.failure.id not in self._logged_failures:
                 self._logged_failures.add(host.failure.id)
                 log.critical("book stopped", extra={"book": name, "seq": host.seq, "error": host.failure.error})
 
     def _repeat(self, host: BookHost) -> None:
-        for request in host.unanswered if host.failure is None else ():
-            self._publisher.send(request)
+        """Send a book's unanswered requests again, unless it has stopped."""
+        if host.failure is None:
+            for request in host.unanswered:
+                self._publisher.send(request)
 
     def _catch_up(self, offset: int) -> int:
         """Bring every book at least to `offset`, send what is missing, and return the next offset that a book needs.
 
-        A desk publishes a book's progress once all events up to that entry have been delivered. The progress includes a
-        hash of all event ids so far. If the newest progress equals the one that this desk computes for the same entry,
-        nothing up to that entry is sent again. If it differs, as after a restore, all events since the snapshot are.
-        The exception is a book for which other software decided at the time: its orders cannot be decided again, so the
-        book stops.
+        A desk publishes a book's progress once all events up to that record have been delivered. The progress includes
+        a hash of all event ids so far, so it shows whether this desk has come to the same events.
         """
         newest, position = newest_record(self._kafka, self._partition)
         names = sorted({*self._books, *position.seqs})
         published = newest_progress(self._kafka, self._partition, names)
+
+        # 1. Each book starts from its snapshot.
         self.hosts = {}
         self._resume_at = {}
         self._load(names)
         self._recall_software({name for name in published if not self.hosts[name].seq})
+
+        # 2. If this desk computes the same progress as was published, nothing up to that record is sent again.
         end = max(offset, max(self._resume_at.values(), default=newest))
         differing = self._replay(names, end, published)
+
+        # 3. If it differs, as after a restore, all events since the snapshot are. But the orders of other software
+        # cannot be decided again, so such a book stops.
         self._load([host.name for host in differing])
         for host in differing:
             progress = published[host.name]
@@ -233,7 +256,9 @@ class DeskPartition:
                     extra={"book": host.name, "seq": progress.seq, "snapshot": reloaded.seq},
                 )
         self._replay([host.name for host in differing if self.hosts[host.name].failure is None], end, {})
-        # A stopped book reports nothing: the next desk must find the progress that this one disagrees with.
+
+        # 4. The books report their progress, unless they have stopped: the next desk must find the progress that this
+        # one disagrees with.
         stopped = {name: host.seq for name, host in self.hosts.items() if host.failure}
         self._note_progress({name: progress.seq for name, progress in published.items()} | stopped)
         self._meter.caught_up(self.hosts.values())
@@ -241,6 +266,7 @@ class DeskPartition:
             if needed := host.bars_needed:
                 until = datetime.fromtimestamp(host.warm_at(needed) // NS_PER_S, UTC).isoformat()
                 log.info("needs more bars before it trades", extra={"book": name, "bars": needed, "until": until})
+
         self._next_snapshot = time.monotonic_ns() + SNAPSHOT_EVERY_NS
         return end
 
@@ -257,32 +283,39 @@ class DeskPartition:
         """
         if not names:
             return []
+
+        # A book is silent until it has reached its published progress.
         silent = {name for name in names if name in published and self.hosts[name].seq < published[name].seq}
         for name in names:
             if name not in silent:
                 self._take_over(self.hosts[name])
+
         following = set(names)
         start = min(self._resume_at[name] for name in names)
-        records = 0
-        for message in read_back(self._kafka, JOURNAL, self._partition, start):
-            at = cast("int", message.offset())
+        raw_count = 0
+        for raw in read_back(self._kafka, JOURNAL, self._partition, start):
+            at = cast("int", raw.offset())
             if not following or (at >= end and not silent):
                 break
-            by_book = _by_book(entry for entry in entries_of(message) if entry.book in following)
+            by_book = _by_book(journal_record for journal_record in entries_of(raw) if journal_record.book in following)
             self._feed(by_book, silent)
             self._resume_at |= {name: max(at + 1, self._resume_at[name]) for name in by_book}
             self._publisher.poll()
-            records += 1
+            raw_count += 1
+
+            # A book that has reached its progress may send from now on if it agrees, and is left behind if not.
             for name in sorted(name for name in silent if self.hosts[name].seq >= published[name].seq):
                 silent.remove(name)
                 if self.hosts[name].agrees_with(published[name]):
                     self._take_over(self.hosts[name])
                 else:
                     following.remove(name)
-        if records:
+
+        if raw_count:
             self._publisher.confirm()
-            log.info("caught up", extra={"partition": self._partition, "records": records, "offset": end})
-        # The progress of a book that is still silent covers entries that this journal does not contain.
+            log.info("caught up", extra={"partition": self._partition, "records": raw_count, "offset": end})
+
+        # The progress of a book that is still silent covers records that this journal does not contain.
         return [self.hosts[name] for name in names if name in silent or name not in following]
 
     def _recall_software(self, names: Collection[str]) -> None:
@@ -291,7 +324,9 @@ class DeskPartition:
         That is the case if the snapshots are lost or unreadable. The desk would otherwise take the past for its
         own, and send the orders that it would have placed instead.
         """
-        for change in read_events(self._kafka, BOOKS, self._partition, SoftwareChanged) if names else ():
+        if not names:
+            return
+        for change in read_events(self._kafka, BOOKS, self._partition, SoftwareChanged):
             software = Software(change.version, change.code_sha256)
             if change.book in names and software != this_software():
                 self.hosts[change.book].software = software
@@ -302,6 +337,7 @@ class DeskPartition:
         current = this_software()
         if host.software == current or host.failure is not None or not host.seq:
             return
+
         log.warning(
             "another software version has taken over",
             extra={"book": host.name, "seq": host.seq, "version": current.version},
@@ -329,42 +365,46 @@ class DeskPartition:
                 self._skips[name] = len(saved.state) // SNAPSHOT_BYTES_A_ROUND
 
 
-def _joined(records: Iterable[JournalRecord]) -> Iterator[tuple[JournalRecord, int, dict[str, list[Event]]]]:
-    """Yield runs of records as the first record, the last offset, and the entries by book.
+def _joined(raw_records: Iterable[JournalRecord]) -> Iterator[tuple[JournalRecord, int, dict[str, list[Event]]]]:
+    """Yield runs of Kafka records as the first of them, the last offset, and their journal records by book.
 
-    Feeding a book costs more than a few prices do, so small records are joined if they continue the
-    same books with nothing but prices and the clock. Any other record is a run by itself.
+    Feeding a book costs more than a few prices do, so small Kafka records are joined if they continue the same books
+    with nothing but prices and the clock. Any other one is a run by itself.
     """
     first = None
-    last = 0
+    last_offset = 0
     run = dict[str, list[Event]]()
-    for record in records:
-        by_book = _by_book(record.entries() or ())
-        if run and run.keys() == by_book.keys() and all(_continues(run[name], by_book[name]) for name in run):
-            for name, entries in by_book.items():
-                run[name] += entries
+    for raw in raw_records:
+        by_book = _by_book(raw.entries() or ())
+        has_same_books = bool(run) and run.keys() == by_book.keys()
+        if has_same_books and all(_continues(run[name], by_book[name]) for name in run):
+            for name, journaled in by_book.items():
+                run[name] += journaled
         else:
             if first:
-                yield first, last, run
-            first = record
+                yield first, last_offset, run
+            first = raw
             run = by_book
-        last = record.offset
+        last_offset = raw.offset
+
     if first:
-        yield first, last, run
+        yield first, last_offset, run
 
 
-def _continues(entries: list[Event], more: list[Event]) -> bool:
-    is_next = len(entries) < MAX_JOINED and more[0].seq == entries[-1].seq + 1
-    return is_next and _ROUTINE.issuperset(map(type, entries + more))
+def _continues(records: list[Event], more: list[Event]) -> bool:
+    """Return whether `more` follows a book's records without a gap, and both are only prices and clock events."""
+    is_next = len(records) < MAX_JOINED and more[0].seq == records[-1].seq + 1
+    return is_next and _ROUTINE.issuperset(map(type, records + more))
 
 
-def _calls_for_repeats(entries: Iterable[Event], after: int) -> bool:
-    return any(type(each) in (KillSwitchPulled, BookResumed, DifferenceFound) and each.seq > after for each in entries)
+def _calls_for_repeats(records: Iterable[Event], after: int) -> bool:
+    """Return whether a kill, a resume or a reported difference follows the sequence number `after`."""
+    return any(type(each) in (KillSwitchPulled, BookResumed, DifferenceFound) and each.seq > after for each in records)
 
 
-def _by_book(entries: Iterable[Event]) -> dict[str, list[Event]]:
-    """Return the entries of a journal record by book."""
+def _by_book(records: Iterable[Event]) -> dict[str, list[Event]]:
+    """Group journal records by book."""
     by_book: dict[str, list[Event]] = {}
-    for entry in entries:
-        by_book.setdefault(entry.book, []).append(entry)
+    for record in records:
+        by_book.setdefault(record.book, []).append(record)
     return by_book

@@ -294,6 +294,8 @@ def fields_of(messages: Sequence[Message], expected: int) -> Fields:
     stamps = [*chain.from_iterable(map(Message.timestamp, messages))]
     keys = [*map(Message.key, messages)]
     values = [*map(Message.value, messages)]
-    if None in values and any(fillers := [*map(is_filler, keys, values)]):
-        return fields_of([*compress(messages, map(not_, fillers))], expected)
+    if None in values:
+        fillers = [*map(is_filler, keys, values)]
+        if any(fillers):
+            return fields_of([*compress(messages, map(not_, fillers))], expected)
     return Fields(offsets, stamps[1::2], stamps[::2], keys, all_packed(headers_in(messages)), values)

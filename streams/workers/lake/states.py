@@ -88,7 +88,8 @@ class StateChoice:
         self._topics = topics
         self._chains = {x.topic: x for x in chains if x.partition == (partition if PARTITIONS_OF[x.topic] > 1 else 0)}
         self._journaled = newest_position(kafka, partition).seqs if partition < PARTITIONS else {}
-        self._states, self._left_out = cache(self._read_states), cache(self._find_left_out)
+        self._states = cache(self._read_states)
+        self._left_out = cache(self._find_left_out)
 
     def keeps(self, topic: str, record: KafkaRecord) -> bool:
         """Return whether to restore a snapshot or a progress report from the lake. `topic` is one of `CHOSEN`.

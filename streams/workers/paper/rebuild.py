@@ -41,7 +41,8 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
     accounts = desk.accounts
     state = empty_state(list(desk.instrument_ids))
     ended = [id for each in desk.listed for id in (*each.orders.ended, *each.orders.lots)]
-    state.net_outflow, state.known = subtract(book.cash, accounts.cash), dict.fromkeys([*ended, *orders_in(desk)])
+    state.net_outflow = subtract(book.cash, accounts.cash)
+    state.known = dict.fromkeys([*ended, *orders_in(desk)])
     state.foreign_cash = {currency: each.cash for currency, each in accounts.balances.items()}
     state.seen = columns_of([Seen(last_price=each.market.price) for each in desk.listed])
     for holding, held in zip(desk.listed, state.held, strict=True):

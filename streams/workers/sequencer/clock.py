@@ -49,7 +49,10 @@ class SteadyClock:
         self._reading = self._now, self._at
         """The last complete result, with its uptime."""
         self._latest = self._now
-        self._jump_ns = self._jumped_at = 0
+        self._jump_ns = 0
+        """How far the wall clock has jumped ahead of this one; negative if it is behind, and 0 if the two agree."""
+        self._jumped_at = 0
+        """The uptime at which that jump was first seen."""
         self._lock = threading.Lock()
 
     def __call__(self) -> int:
@@ -68,12 +71,15 @@ class SteadyClock:
             self._lock.release()
 
     def _advance(self) -> None:
+        """Add the uptime that has passed since the last call, and then correct the time towards the wall clock."""
         at = self._uptime()
-        jump_before = self._jump_ns
         elapsed = at - self._at
         self._at = at
         self._now += elapsed
         self._latest += elapsed
+
+        # A small difference is drift. A larger one is a jump, which is ignored until it has lasted.
+        jump_before = self._jump_ns
         ahead = self._wall() - self._now
         if abs(ahead) <= JUMP_NS:
             drift = max(-elapsed // SLEW, min(ahead, elapsed // SLEW))
@@ -81,7 +87,8 @@ class SteadyClock:
             self._latest += drift
             self._clear_jump()
         elif self._is_lasting(ahead):
-            self._follow(ahead, max(ahead, -elapsed // 2))
+            self._follow(ahead, max(ahead, -elapsed // 2))  # forward in one step, but back only by running slower
+
         self._latest = max(self._latest, self._now)
         if self._jump_ns != jump_before:
             metrics.CLOCK_JUMP.set(self._jump_ns / NS_PER_S)
@@ -99,7 +106,8 @@ class SteadyClock:
     def reason(self) -> str:
         """Return what is wrong with this machine's clock; empty if nothing is known to be wrong."""
         self()
-        if not (off_s := self._jump_ns / NS_PER_S):
+        off_s = self._jump_ns / NS_PER_S
+        if not off_s:
             return ""
         where = "ahead of" if off_s > 0 else "behind"
         return f"this machine's clock is {abs(off_s):,.0f} s {where} the workers' time; check its time synchronization"
@@ -107,12 +115,14 @@ class SteadyClock:
     def _is_lasting(self, ahead: int) -> bool:
         """Return whether the wall clock has been off by `ahead` long enough to be followed."""
         min_age_ns = min(max(abs(ahead) // 10, MIN_JUMP_AGE_NS), MAX_JUMP_AGE_NS)
-        if abs(ahead - self._jump_ns) > JUMP_NS:
+        is_new_jump = abs(ahead - self._jump_ns) > JUMP_NS
+        if is_new_jump:
             self._jumped_at = self._at
             log.warning(
                 "this machine's clock has jumped, and workers ignore the jump for now; check its time synchronization",
                 extra={"ahead_s": round(ahead / NS_PER_S, 1), "followed_after_s": min_age_ns // NS_PER_S},
             )
+
         self._jump_ns = ahead
         return self._at - self._jumped_at >= min_age_ns
 
@@ -137,7 +147,7 @@ class JournalClock:
     """
 
     def __init__(self, clock: Callable[[], int], last: int) -> None:
-        """`last` is the time of the journal's newest entry, in ns."""
+        """`last` is the time of the journal's newest record, in ns."""
         self._clock = clock
         self._last = last
         self._seen = clock()

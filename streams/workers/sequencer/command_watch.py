@@ -62,18 +62,23 @@ class CommandWatch:
         else:
             time.sleep(WAIT_S)
 
-        for (owner, n), newest in self._newest.copy().items():
-            start = offsets.get(str(n), 0)
-            if owner == partition and (newest >= start or self._ends.get(n, start) < start):
+        for (owner, control_partition), newest in self._newest.copy().items():
+            if owner != partition:
+                continue
+            start = offsets.get(str(control_partition), 0)
+            is_replaced = self._ends.get(control_partition, start) < start
+            if newest >= start or is_replaced:
                 return True
         return False
 
     def _read(self) -> None:
+        """Poll `control`, and note where each journal partition's newest command is. Connect first if necessary."""
         if self._reader is None:
             starts = dict.fromkeys(current_places(self._kafka, [CONTROL]), 0)
             self._reader = Reader(
                 self._kafka, starts, group="sequencer-commands", reset="earliest", finds_ends=True, follows=True
             )
+
         for command in self._reader.poll(WAIT_S):
             owner = partition_of(head_of(command.value()).name)  # the name is empty if it cannot be decoded
             self._newest[owner, cast("int", command.partition())] = cast("int", command.offset())

@@ -31,9 +31,11 @@ def may_affect(book: Book | None, topic: str, partition: int) -> bool:
     """
     if book is None:
         return True
+
     is_own_partition = partition == partition_of(book.name)  # Quorum's executors write to no other
     if topic == FILLS:
-        return is_own_partition or not book.accounts or any(each.kind == "own" for each in book.accounts.values())
+        has_users_executor = any(account.kind == "own" for account in book.accounts.values())
+        return is_own_partition or not book.accounts or has_users_executor
     if topic == PAPER_FILLS:
         return is_own_partition and not book.accounts
     return topic != EXTERNAL_TARGETS or book.strategy.rule == "external"
@@ -52,7 +54,7 @@ def deletion_alert(topic: str, book: str, now: int) -> AlertRaised:
 def deletion_halt(topic: str, book: str, seq: int, at: int) -> DifferenceFound:
     """Build the event that halts a book because records of an input topic were deleted before they were read.
 
-    `seq` is the book's last journal record, and `at` is that entry's time in ns.
+    `seq` is the book's last journal record, and `at` is that record's time in ns.
     """
     fields = {"about": "trades", "text": _problem(topic), "advice": _advice(topic)}
     return derived_event(DifferenceFound, book, f"deleted-{topic}", seq, book=book, at=at, **fields)

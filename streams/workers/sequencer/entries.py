@@ -23,28 +23,30 @@ _TOPICS = {kind.__name__: topic for kind, topic in TOPIC_OF.items()}
 
 
 class JournalNumbering:
-    """Assigns sequence numbers and times to new journal records, by tracking the last entry of each book."""
+    """Assigns sequence numbers and times to new journal records, by tracking the last record of each book."""
 
     def __init__(self) -> None:
         """Start with empty journals."""
         self.seqs: dict[str, int] = {}
-        """Position of each book's last entry."""
+        """Position of each book's last record."""
         self.last: dict[str, int] = {}
-        """Time of each book's last entry, in ns."""
+        """Time of each book's last record, in ns."""
         self._backlog_until: dict[str, int] = {}
         """The field `until` of each book's last `BacklogFound`."""
         self._commanded: dict[str, int] = {}
         """Position of each book's last command."""
 
     def recall(self, head: EntryHead) -> str:
-        """Note the time of an entry that is already in the journal, and return its key for detecting duplicates."""
+        """Note the time of a record that is already in the journal, and return its key for detecting duplicates."""
         self.last[head.book] = max(self.last.get(head.book, 0), head.observed_at)
         return identity_of(_TOPICS.get(head.type, JOURNAL), head.book, head.id)
 
     def entry(self, event: Event, book: str) -> Event:
-        """Return an event as the next entry of a book's journal. Its time is never before the last entry's."""
-        seq = self.seqs[book] = self.seqs.get(book, 0) + 1
-        at = self.last[book] = max(self.last.get(book, 0), event.observed_at)
+        """Return an event as the next record of a book's journal. Its time is never before the last record's."""
+        seq = self.seqs.get(book, 0) + 1
+        at = max(self.last.get(book, 0), event.observed_at)
+        self.seqs[book] = seq
+        self.last[book] = at
         return msgspec.structs.replace(event, book=book, seq=seq, observed_at=at)
 
     def clock(self, book: str, now: int) -> ClockTicked:
@@ -52,56 +54,64 @@ class JournalNumbering:
         at = max(now, self.last.get(book, 0))
         return ClockTicked(id=clock_id(book, at), key=book, occurred_at=at, observed_at=at)
 
-    def append_clock(self, book: str, now: int, entries: list[Event]) -> None:
-        """Append a clock event that is later than the previous entry.
+    def append_clock(self, book: str, now: int, records: list[Event]) -> None:
+        """Append a clock event that is later than the previous record.
 
         Its id comes from its time, which must be unique.
         """
-        self.append(self.clock(book, max(now, self.last.get(book, 0) + 1)), book, now, entries)
+        self.append(self.clock(book, max(now, self.last.get(book, 0) + 1)), book, now, records)
 
-    def end_moment(self, book: str, entries: list[Event]) -> None:
-        """Append to `entries` a clock event with the time of the book's last entry, so that the desk decides now.
+    def end_moment(self, book: str, records: list[Event]) -> None:
+        """Append to `records` a clock event with the time of the book's last record, so that the desk decides now.
 
         The book's time does not advance, because inputs from before the present may still follow.
         """
-        tick = self.clock(book, 0)
-        entries.append(self.entry(msgspec.structs.replace(tick, id=f"{tick.id}/{self.seqs[book] + 1}"), book))
+        # Several moments can end at the same time, so the id also gets the sequence number.
+        clock_event = self.clock(book, 0)
+        clock_event = msgspec.structs.replace(clock_event, id=f"{clock_event.id}/{self.seqs[book] + 1}")
+        records.append(self.entry(clock_event, book))
 
-    def append(self, event: Event, book: str, now: int, entries: list[Event]) -> None:
-        """Append an event to `entries` as the book's next journal record.
+    def append(self, event: Event, book: str, now: int, records: list[Event]) -> None:
+        """Append an event to `records` as the book's next journal record. `now` is the time in ns.
 
-        A `BacklogFound` goes first if the book's time lags far behind `now`, in ns, or if the event is an old price.
-        After a command, a clock event is inserted, so that it takes effect before the next input even if both have
-        waited through an outage.
+        A clock event, a `BacklogFound` or both may be inserted before it.
         """
-        if self._commanded.pop(book, -1) == self.seqs.get(book) and type(event) is not ClockTicked:
-            self.end_moment(book, entries)
+        # A command must take effect before the next input, even if both have waited through an outage.
+        follows_command = self._commanded.pop(book, -1) == self.seqs.get(book)
+        if follows_command and type(event) is not ClockTicked:
+            self.end_moment(book, records)
+
+        # An old price, or a book whose time lags far behind, may begin a backlog.
         is_old_price = now - event.observed_at > BEHIND_NS and type(event) in MARKET_EVENTS
         if is_old_price or now - self.last.get(book, 0) > BEHIND_NS:
-            self._append_backlog(event, book, now, entries, is_old_price=is_old_price)
-        entries.append(self.entry(event, book))
+            self._append_backlog(event, book, now, records, is_old_price=is_old_price)
+
+        records.append(self.entry(event, book))
         if isinstance(event, Command) and self.seqs[book] > 1:
             self._commanded[book] = self.seqs[book]
 
-    def _append_backlog(self, event: Event, book: str, now: int, entries: list[Event], *, is_old_price: bool) -> None:
+    def _append_backlog(self, event: Event, book: str, now: int, records: list[Event], *, is_old_price: bool) -> None:
         """Append a `BacklogFound`, unless the last one covers the event or the event changes settings."""
         last = self.last.get(book, 0)
         until = self._backlog_until.get(book, 0)
         at = max(last, event.observed_at)
+        is_covered = at < until
         is_behind = now - (max(last, until) or event.observed_at) > BEHIND_NS
-        if at < until or not (is_behind or is_old_price) or type(event) is BookChangeRequested:
+        if is_covered or not (is_behind or is_old_price) or type(event) is BookChangeRequested:
             return
-        until = self._backlog_until[book] = max(now, at + 1)
+
+        until = max(now, at + 1)
+        self._backlog_until[book] = until
         since = last or event.observed_at  # it must not move the book's time
         name = market_id(book, "backlog", until)
         found = BacklogFound(id=name, key=book, occurred_at=since, observed_at=since, until=until)
-        entries.append(self.entry(found, book))
+        records.append(self.entry(found, book))
 
 
 def crash_alert(book: str, last: int, now: int) -> AlertRaised:
     """Build the warning that a book starts after its journal ended without a shutdown. Times are in ns.
 
-    `last` is the time of its last entry. The id depends only on that, so each crash is reported once.
+    `last` is the time of its last record. The id depends only on that, so each crash is reported once.
     """
     text = (
         f"the book has started again after {span(max(now - last, 0))} away. It had ended without shutting down, at"

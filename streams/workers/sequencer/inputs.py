@@ -94,21 +94,28 @@ class InputPartitions:
         self._held: list[tuple[int, RawRecord, RecordHead, _Source]] = []
         """Records that have not been returned, with their times."""
         self._is_full = False
-        self._checked_at = self._may_ask_at = time.monotonic()
+        """Whether the last read returned as many records as it may, so that more are probably waiting."""
+        self._checked_at = time.monotonic()
+        self._may_ask_at = self._checked_at
+        """Monotonic time from which a late record may cause another search for a backlog."""
+
+        # Each partition's backlog reaches from its first offset to its present end.
         saved = {(topic, int(n)): at for topic, each in offsets.items() for n, at in each.items()}
         bounds = bounds_of(kafka, self.places, reached=saved)
         for topic, n in self.places:
             low, high = bounds[topic, n]
             at = saved.get((topic, n))
             if at is None:
-                at = high if start == "latest" and topic != CONTROL and not offsets.get(topic) else low
+                skips_history = start == "latest" and topic != CONTROL and not offsets.get(topic)
+                at = high if skips_history else low
             elif at > high:
                 # The topic is new or restored. Old prices are useless, but no fill may be missed.
                 log.info("an input ends before its saved offset", extra={"topic": topic, "partition": n, "saved": at})
                 at = high if topic in PUBLIC else low
             at = max(at, low)
             name = kafka.name(topic)
-            self._sources[name, n] = _Source(TopicPartition(name, n, at), topic, at, high, at)
+            self._sources[name, n] = _Source(TopicPartition(name, n, at), topic, read=at, end=high, taken=at)
+
         settings: dict[str, Any] = {"reconnect_backoff_max_ms": 1_000, "queued_max_messages_kbytes": 16_384}
         starts = dict(zip(self.places, self.position, strict=True))
         self._reader = Reader(kafka, starts, group="sequencer-inputs", finds_ends=True, **settings)
@@ -131,7 +138,9 @@ class InputPartitions:
         The transaction markers that follow that record are left out, because a topic restored from the lake lacks them.
         """
         sources = self._sources.values()
-        return tuple([min(x.taken, x.after_record) if x.topic in FILL_TOPICS else x.taken for x in sources])
+        return tuple(
+            [min(each.taken, each.after_record) if each.topic in FILL_TOPICS else each.taken for each in sources]
+        )
 
     @property
     def grown_topics(self) -> list[str]:
@@ -141,7 +150,8 @@ class InputPartitions:
     def current_ends(self) -> Position:
         """Ask Kafka where the inputs end. Any thread may call this. Raises KafkaError."""
         bounds = bounds_of(self._kafka, self.places, reached=dict(zip(self.places, self.position, strict=True)))
-        return tuple([bounds[place][1] for place in self.places])
+        ends = {place: end for place, (_, end) in bounds.items()}
+        return tuple([ends[place] for place in self.places])
 
     def extend_backlog(self, ends: Position) -> None:
         """Treat all records before the offsets `ends` as a backlog, which is merged across partitions by time."""
@@ -150,7 +160,11 @@ class InputPartitions:
         self._update_incomplete()
 
     def _update_incomplete(self) -> None:
-        self._incomplete = [each for each in self._sources.values() if each.blocked_at != each.read < each.end]
+        """Find the partitions that the backlog waits for, and start the idle timeout again."""
+        sources = self._sources.values()
+        self._incomplete = [
+            source for source in sources if source.read < source.end and source.read != source.blocked_at
+        ]
         self._received_at = time.monotonic()
 
     @property
@@ -165,6 +179,8 @@ class InputPartitions:
             self._read(wait_s)
             ready = self._ready()
         records = self._pop(min(ready, MAX_RECORDS))
+
+        # Once a partition has nothing held, its position also passes what was skipped, such as transaction markers.
         for source in self._sources.values():
             if not source.held_bytes:
                 source.taken = source.read
@@ -178,8 +194,10 @@ class InputPartitions:
         return bisect_right(self._held, min(source.latest for source in self._incomplete), key=_time)
 
     def _pop(self, count: int) -> list[tuple[RawRecord, RecordHead]]:
+        """Remove and return the oldest `count` held records."""
         popped = self._held[:count]
         self._held = self._held[count:]
+
         if not self._held:
             for source in self._sources.values():
                 source.held_bytes = 0
@@ -190,44 +208,62 @@ class InputPartitions:
         return [(record, head) for _, record, head, _ in popped]
 
     def _read(self, wait_s: float) -> None:
+        """Fetch more records, hold them in order of time, and update which partitions the backlog waits for."""
         self._reader.watch.check()
         messages = self._consumer.consume(MAX_RECORDS, 0)
-        if not messages and wait_s and (first := self._consumer.poll(wait_s)) is not None:
-            messages = [first, *self._consumer.consume(MAX_RECORDS - 1, 0)]
+        if not messages and wait_s:
+            first = self._consumer.poll(wait_s)  # `consume` would wait for a full batch
+            if first is not None:
+                messages = [first, *self._consumer.consume(MAX_RECORDS - 1, 0)]
         self._is_full = len(messages) >= MAX_RECORDS
+
         read_before = sum(source.read for source in self._incomplete)
         self._add(messages)
         if time.monotonic() - self._checked_at > CHECK_EVERY_S:
             self._check_topics()
         self._held.sort(key=_time)  # stable: records of the same time stay in order of arrival
+
+        # If a record was held up, other partitions may still have older ones.
         if not self._incomplete and self._is_late():
             self.extend_backlog(self.current_ends())
             self._may_ask_at = time.monotonic() + CHECK_EVERY_S
+
+        # The backlog waits for its partitions only as long as one of them makes progress.
         if read_before != sum(source.read for source in self._incomplete):
             self._received_at = time.monotonic()
         self._incomplete = [source for source in self._incomplete if source.read < source.end]
         if self._incomplete and time.monotonic() - self._received_at > IDLE_TIMEOUT_S:
-            self.current_ends()  # raises if the broker is at fault
-            for source in self._incomplete:
-                if not source.is_paused:
-                    source.blocked_at = source.read
-                    log.error(blocked(source.at.topic, source.at.partition, source.read))
-            self._update_incomplete()
+            self._go_on_without_blocked()
+
+    def _go_on_without_blocked(self) -> None:
+        """Stop waiting for the partitions that deliver nothing although they are not paused."""
+        self.current_ends()  # raises if the broker is at fault
+        for source in self._incomplete:
+            if not source.is_paused:
+                source.blocked_at = source.read
+                log.error(blocked(source.at.topic, source.at.partition, source.read))
+        self._update_incomplete()
 
     def _is_late(self) -> bool:
         """Return whether the oldest record came late, but not all the time: its sender's clock may be slow."""
         if not self._held or time.monotonic() < self._may_ask_at:
             return False
-        return self._clock() - self._held[0][1].timestamp_ms * NS_PER_MS > LATE_NS
+        _, oldest, _, _ = self._held[0]
+        return self._clock() - oldest.timestamp_ms * NS_PER_MS > LATE_NS
 
     def _check_topics(self) -> None:
         """Raise KafkaError if a topic that had records is gone or has shrunk. A new reader then starts it again.
 
         The client does not always report this. It only stops fetching, and knows no end of the partition any more.
         """
-        self._checked_at, sources = time.monotonic(), self._sources.values()
+        self._checked_at = time.monotonic()
+
+        sources = self._sources.values()
         known = {(topic, n): end for topic, n, end in self.ends()}
-        if any(each.read and known.get((each.topic, each.at.partition)) == -1 for each in sources):
+        has_lost_an_end = any(
+            source.read and known.get((source.topic, source.at.partition)) == -1 for source in sources
+        )
+        if has_lost_an_end:
             for source, end in zip(sources, self.current_ends(), strict=True):
                 if end < source.read:
                     raise KafkaError(f"topic {source.topic} was recreated or truncated while it was being read")
@@ -236,13 +272,15 @@ class InputPartitions:
         """Hold the records, each with the time by which it is merged."""
         sources = self._sources
         hold = self._held.append
-        sought = set[int]()
+        restarted = set[int]()  # partitions whose remaining messages will be fetched again
         for message in messages:
             source = sources[message.topic(), message.partition()]
             offset = message.offset()
-            if sought and id(source) in sought:
+            if restarted and id(source) in restarted:
                 continue
-            if (error := message.error()) is not None:
+
+            error = message.error()
+            if error is not None:
                 if error.code() != Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
                     raise KafkaException(error)
                 source.read = max(source.read, offset)  # skips transaction markers
@@ -252,28 +290,36 @@ class InputPartitions:
             if offset > source.read and self._is_beyond_end(source, offset):
                 report_skipped(message, "a record with a false offset")  # the broker does not check those in a batch
                 self._step_over(source)
-                sought.add(id(source))
+                restarted.add(id(source))
                 continue
-            source.read = source.after_record = offset + 1
+
+            source.read = offset + 1
+            source.after_record = offset + 1
             if source.topic in (FILLS, TARGETS) and is_already_journaled(message):
                 continue
+
             value = message.value()
-            written_ms = message.timestamp()[1]
+            _, written_ms = message.timestamp()
             head = head_of(value)
             at = head.observed_at
             if at > source.latest:
                 # A record cannot have been observed after it was written, even if it claims so.
                 limit = written_ms * NS_PER_MS + NS_PER_S
                 source.latest = at if at <= limit else max(source.latest, limit)
+
             source.held_bytes += size_of(value)
             hold((source.latest, RawRecord(source.topic, source.at.partition, offset, written_ms, value), head, source))
 
     def _is_beyond_end(self, source: _Source, offset: int) -> bool:
-        """Ask the leader before saying so: the client forgets the end when a partition changes its leader."""
-        if offset < self._consumer.get_watermark_offsets(source.at, cached=True)[1]:
+        """Return whether an offset lies at or after its partition's end, where no record can be."""
+        _, cached_end = self._consumer.get_watermark_offsets(source.at, cached=True)
+        if offset < cached_end:
             return False
+
+        # The client forgets the end when a partition changes its leader, so the leader is asked.
         place = source.topic, source.at.partition
-        return offset >= bounds_of(self._kafka, [place])[place][1]
+        _, end = bounds_of(self._kafka, [place])[place]
+        return offset >= end
 
     def _step_over(self, source: _Source) -> None:
         """Read on from the next offset. A seek would fail once the client has run past the partition's end."""
@@ -282,15 +328,15 @@ class InputPartitions:
         self._consumer.incremental_assign([TopicPartition(source.at.topic, source.at.partition, source.read)])
 
     def _pause_and_resume(self) -> None:
-        pause = [
-            source for source in self._sources.values() if not source.is_paused and source.held_bytes > MAX_HELD_BYTES
-        ]
-        resume = [
-            source for source in self._sources.values() if source.is_paused and source.held_bytes < MAX_HELD_BYTES / 4
-        ]
-        for sources, switch in ((pause, self._consumer.pause), (resume, self._consumer.resume)):
-            if sources:
-                switch([source.at for source in sources])
+        """Pause the partitions of which too much is held, and resume those of which little is left."""
+        sources = self._sources.values()
+        pause = [source for source in sources if not source.is_paused and source.held_bytes > MAX_HELD_BYTES]
+        resume = [source for source in sources if source.is_paused and source.held_bytes < MAX_HELD_BYTES / 4]
+
+        if pause:
+            self._consumer.pause([source.at for source in pause])
+        if resume:
+            self._consumer.resume([source.at for source in resume])
         for source in pause + resume:
             source.is_paused = not source.is_paused
 
@@ -299,7 +345,8 @@ class InputPartitions:
         for (_, n), source in self._sources.items():
             bounds = self._consumer.get_watermark_offsets(source.at, cached=True)
             if bounds is not None:
-                yield source.topic, n, bounds[1]
+                _, end = bounds
+                yield source.topic, n, end
 
 
 def size_of(value: bytes | None) -> int:

@@ -124,7 +124,9 @@ def identity_of(topic: str, book: str, event_id: str) -> str:
     """
     if topic in TARGET_TOPICS:
         return f"{TARGETS}/{book}/{event_id}"
-    return f"{FILLS}/{book}/{event_id}" if topic in FILL_TOPICS else f"{topic}/{event_id}"
+    if topic in FILL_TOPICS:
+        return f"{FILLS}/{book}/{event_id}"
+    return f"{topic}/{event_id}"
 
 
 class Intake:
@@ -140,9 +142,11 @@ class Intake:
         self._accepted: dict[str, int] = {}
         """Identities of accepted events, each with a hash of its content, or 0 if that is unknown."""
         self._order = deque[str]()
+        """The keys of `_accepted`, oldest first."""
         self._recalled = set[str]()
+        """Identities that were read from the journal."""
         self._since_recalled = 0
-        """Identities that were read from the journal, and the number of events that have followed them."""
+        """Number of events that have followed those."""
         self.running: Sequence[Book] = ()
         """All running books, also those of other partitions. No further book may use their accounts."""
         self._bursts: dict[tuple[str, str], tuple[int, float]] = {}
@@ -154,13 +158,20 @@ class Intake:
 
         `begun` are books that have a journal but no settings yet; they have no prices, and so no paper fills.
         """
-        self._by_instrument: dict[str, list[str]] = {}
-        self._by_text: dict[str, list[str]] = {}
         self._names = {*begun, *(book.name for book in books)}
         self._retired = retired
         self._on_paper = {book.name for book in books if not book.accounts}
         self._external = {book.name for book in books if book.strategy.rule == "external"}
-        self._positive = {x.id for book in books for x in book.instruments if x.kind != "future" or book.accounts}
+        self._never_negative = {
+            instrument.id
+            for book in books
+            for instrument in book.instruments
+            if instrument.kind != "future" or book.accounts
+        }
+
+        # A book that lists no keys for its texts reads all of them.
+        self._by_instrument: dict[str, list[str]] = {}
+        self._by_text: dict[str, list[str]] = {}
         self._all = [book.name for book in books]
         self._all_texts = [book.name for book in books if not book.text.keys]
         for book in books:
@@ -177,13 +188,14 @@ class Intake:
         self._recalled = set(identities)
         self._since_recalled = 0
 
-    def _note(self, name: str, content: int) -> None:
+    def _note(self, identity: str, content: int) -> None:
         """Remember an event in place of the oldest, so that memory stays level."""
-        if name in self._accepted:
+        if identity in self._accepted:
             return
-        self._accepted[name] = content
-        self._order.append(name)
+        self._accepted[identity] = content
+        self._order.append(identity)
         self._since_recalled += 1
+
         if len(self._order) > REMEMBERED_IDS:
             del self._accepted[self._order.popleft()]
         if self._since_recalled == REMEMBERED_IDS:
@@ -197,7 +209,9 @@ class Intake:
         """Return the books that read market data, series or texts with this key."""
         if topic == "series":
             return self._all if key == base.MARKET else self._by_instrument.get(key, _NO_BOOKS)
-        return self._by_instrument.get(key, _NO_BOOKS) if topic in MARKET else self._by_text.get(key, self._all_texts)
+        if topic in MARKET:
+            return self._by_instrument.get(key, _NO_BOOKS)
+        return self._by_text.get(key, self._all_texts)
 
     def knows(self, name: str) -> bool:
         """Return whether a book accepts commands, verdicts and fills."""
@@ -218,9 +232,10 @@ class Intake:
         """
         try:
             event = self._decode(record, latest if latest > now else now)  # noqa: FURB136 - `max` is slow
-            name = identity_of(record.topic, event.book or event.key, event.id)
-            if name in self._accepted or name in self._recalled:
-                raise self._duplicate(name, event)
+            identity = identity_of(record.topic, event.book or event.key, event.id)
+            if identity in self._accepted or identity in self._recalled:
+                raise self._duplicate(identity, event)
+
             books = self.readers(record.topic, event.key) if record.topic in PUBLIC else [self._book_of(event, record)]
             if books and type(event) in self._ticked_at:
                 self._keep_in_order(event, record.timestamp_ms * NS_PER_MS)
@@ -230,34 +245,44 @@ class Intake:
                 self._admit_targets(event, record.topic, books[0], min(record.timestamp_ms * NS_PER_MS, now))
         except RefusedError as error:
             return refusal(record, error.event_id or record.topic, str(error), now)
-        self._note(name, _content_of(event))
+        self._note(identity, _content_of(event))
+
+        # Times that show a wrong clock are corrected.
         if event.observed_at < event.occurred_at and type(event) is BarClosed:  # its sender's clock is behind
             event = msgspec.structs.replace(event, observed_at=event.occurred_at)
-        if event.observed_at > (limit := now + MAX_CLOCK_SKEW_NS):
+        limit = now + MAX_CLOCK_SKEW_NS
+        if event.observed_at > limit:
             # Earlier events have kept times up to the limit. The operator's signature covers the time of a command.
             occurred_at = event.occurred_at if isinstance(event, Command) else min(event.occurred_at, limit)
             event = msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=now)
         return event, books
 
     def _decode(self, record: RawRecord, now: int) -> Event:
+        """Return a record's event. Raises RefusedError if it is malformed, misdirected, misdated or a false price."""
         if record.value is None:
             raise RefusedError("record", "", "is empty")
         event = record.event
         if event is None:
-            event = record.event = decode(record.value)
+            event = decode(record.value)
+            record.event = event  # other sequencers share the record
+
         topic = record.topic
         kind = type(event)
         if topic not in TOPICS_OF[kind]:
             raise _refused(event, "type", f"belongs on topic {TOPIC_OF[kind]}")
-        if (field := _LOWEST_PRICE.get(kind)) and getattr(event, field) < 0 and event.key in self._positive:
+        field = _LOWEST_PRICE.get(kind)
+        if field and getattr(event, field) < 0 and event.key in self._never_negative:
             raise _refused(event, field, "is not a price: only a future on paper may be below zero")
+
         signed = event if topic not in MARKET and isinstance(event, Command) and event.signature else None
-        if event.observed_at > now and is_in_the_future(topic, event.observed_at, now) and kind not in _HALTS:
+        is_from_the_future = event.observed_at > now and is_in_the_future(topic, event.observed_at, now)
+        if is_from_the_future and kind not in _HALTS:
             if signed:  # or anyone could send it again once its time has come
                 self._note(identity_of(topic, "", event.id), 0)
             raise _refused(event, "observed_at", "lies in the future")
         if signed and self.deployment not in ("", signed.deployment):
             raise _refused(event, "deployment", "is another cluster or namespace than this one")
+
         age_ns = record.timestamp_ms * NS_PER_MS - event.observed_at
         if age_ns > STALE_NS and self._is_live and topic not in TIMELESS:
             raise _refused(event, "observed_at", f"is stale: written {age_ns / NS_PER_S:,.0f} s after it was observed")
@@ -269,9 +294,13 @@ class Intake:
         One that was fresh when it was written passes, because then its sender's clock has been set back.
         """
         times = self._ticked_at[type(tick)]
-        if tick.occurred_at >= (newest := times.get(tick.key, 0)):
+        newest = times.get(tick.key, 0)
+        if tick.occurred_at >= newest:
             times[tick.key] = tick.occurred_at
-        elif (late_ns := min(newest, written_at) - tick.occurred_at) > OVERTAKEN_NS:
+            return
+
+        late_ns = min(newest, written_at) - tick.occurred_at
+        if late_ns > OVERTAKEN_NS:
             raise _refused(tick, "occurred_at", f"is stale: {late_ns / NS_PER_S:,.0f} s before the newest tick")
 
     def _admit_targets(self, event: Event, topic: str, book: str, written_at: int) -> None:
@@ -280,6 +309,8 @@ class Intake:
             raise _refused(event, "book", f"{book} takes no other program's targets; set `strategy.rule: external`")
         if topic == EXTERNAL_TARGETS and event.id.startswith(HOST_PREFIX):
             raise _refused(event, "id", f"must not begin with {HOST_PREFIX}")
+
+        # Each answer adds one to the burst, which drains at the allowed rate.
         last_at, burst = self._bursts.get((topic, book), (written_at, 0.0))
         burst = max(burst - TARGETS_PER_S * abs(written_at - last_at) / NS_PER_S, 0.0)  # records can be out of order
         if self._is_live and burst >= TARGETS_AT_ONCE:
@@ -290,11 +321,12 @@ class Intake:
         """Let the books' hosts give one more answer. Each must answer every bar, however many instruments it has."""
         for book in books:
             if found := self._bursts.get((TARGETS, book)):
-                self._bursts[TARGETS, book] = found[0], found[1] - 1
+                last_at, burst = found
+                self._bursts[TARGETS, book] = last_at, burst - 1
 
-    def _duplicate(self, name: str, event: Event) -> RefusedError:
+    def _duplicate(self, identity: str, event: Event) -> RefusedError:
         """Return the refusal of an event whose id was accepted before, for the same event or another one."""
-        is_same = self._accepted.get(name, 0) in (0, _content_of(event))
+        is_same = self._accepted.get(identity, 0) in (0, _content_of(event))
         reason = "is a duplicate of an event taken before" if is_same else "is that of another event taken before"
         return _refused(event, "id", reason)
 
@@ -304,11 +336,14 @@ class Intake:
         name = event.book or event.key
         if name in self._retired:
             raise RefusedError(kind, "book", f"{name} has been retired", event.id)
+
+        # Settings may begin a new book. Everything else needs one that exists.
         if isinstance(event, BookChangeRequested):
             _check_settings(event, name, self.running)
             self._names.add(name)
         elif name not in self._names:
             raise RefusedError(kind, "book", f"there is no book {name}", event.id)
+
         if record.topic == PAPER_FILLS and name not in self._on_paper:
             raise RefusedError(kind, "book", f"{name} does not trade on paper, so it reads only {FILLS}", event.id)
         return name
@@ -339,6 +374,7 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
             require_trusted(code)
     except (QuorumError, msgspec.DecodeError) as error:
         raise RefusedError("BookChangeRequested", "settings", f"no book can run with them: {error}", event.id) from None
+
     if book.name != name:
         raise RefusedError("BookChangeRequested", "settings", f"are those of {book.name}, not of {name}", event.id)
     if book.execution.at == "same_close":
@@ -346,15 +382,15 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
     if book.has_real_money and (unstated := unstated_limits(msgspec.json.decode(event.settings), book)):
         reason = f"a book with real money must state {', '.join(unstated)}; null turns a limit off"
         raise RefusedError("BookChangeRequested", "settings", reason, event.id)
-    if all(each.name != name or each.accounts != book.accounts for each in running) and (
-        reason := sharing_refusal(book, running)
-    ):
+
+    keeps_its_accounts = any(each.name == name and each.accounts == book.accounts for each in running)
+    if not keeps_its_accounts and (reason := sharing_refusal(book, running)):
         raise RefusedError("BookChangeRequested", "settings", reason, event.id)
 
 
 def alert_about(letter: RecordRefused, book: str) -> AlertRaised | None:
     """Return the alert for a refused fill, because money may have moved, or for refused settings; else None."""
-    topic = letter.position.partition("/")[0]
+    topic, _, _ = letter.position.partition("/")
     is_duplicate = reason_class(letter.reason) == DUPLICATE
     if topic == FILLS and not is_duplicate:
         text = f"a fill was not booked: {letter.reason}; compare the position with the venue's, then see"
@@ -364,6 +400,7 @@ def alert_about(letter: RecordRefused, book: str) -> AlertRaised | None:
         text = f"settings were not applied: {letter.reason}. If no operator sent them, see"
     else:
         return None
+
     return AlertRaised(
         id=derived_id(letter.id, "alert", 0),
         key=book or topic,  # the sender chose the letter's key, and could make it the name of any book

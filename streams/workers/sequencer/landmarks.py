@@ -29,7 +29,8 @@ def is_from_executor(event: Event, book: Book | None) -> bool:
     """
     if TOPIC_OF[type(event)] != FILLS or book is None or not uses_executor(book):
         return False
-    account = book.accounts.get(event.key.partition("@")[2])
+    _, _, venue = event.key.partition("@")
+    account = book.accounts.get(venue)
     return account is None or account.kind != "own"
 
 

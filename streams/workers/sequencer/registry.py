@@ -90,6 +90,7 @@ class Registry(WorkerPart):
         return bool(events)
 
     def _apply(self, event: Event) -> None:
+        """Start, change or retire a book. Settings that are unreadable or another book's are logged and ignored."""
         if isinstance(event, BookChanged) and event.book not in self.retired:  # desks may resend it
             try:
                 book = book_of(event.settings)
@@ -104,16 +105,20 @@ class Registry(WorkerPart):
                 log.error("settings ignored: they are another book's", extra={"book": event.book})
                 return
             self.unreadable.pop(book.name, None)
+
+            # The first settings stand for the book's file until a change brings the file along.
             self.files = {book.name: book} | self.files
             if event.file:
                 with suppress(zlib.error, UnicodeError, BookError):  # the book runs whatever was sent along
                     text = zlib.decompressobj().decompress(event.file, 4 * MAX_SETTINGS_CHARS).decode()
                     self.files = self.files | {book.name: book_of(text)}
-            self._started_at = {book.name: event.observed_at} | self._started_at
+
+            self._started_at = {book.name: event.observed_at} | self._started_at  # the first time stays
             self._running = self._running | {book.name: book}
         elif isinstance(event, BookRetired):
             self._running = {name: book for name, book in self._running.items() if name != event.book}
             self.retired = self.retired | {event.book}
+
         self.books = tuple(self._running[name] for name in sorted(self._running))
 
     def close(self) -> None:
@@ -148,6 +153,8 @@ class FollowingPart(WorkerPart):
             with closing(self._make(books).turns() if books else _idle()) as turns:
                 for pause_s in turns:
                     yield pause_s
+
+                    # A change to a book that the part does not need leaves the part running.
                     if self._registry.books is not known:
                         known = self._registry.books
                         if list(filter(self._needs, known)) != books:

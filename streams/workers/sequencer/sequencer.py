@@ -1,6 +1,6 @@
 """The sequencer: merges the input topics into the journal of one partition, for the books of that partition.
 
-A book's time comes from its journal, so clock entries advance it only when the inputs contain nothing older.
+A book's time comes from its journal, so clock events advance it only when the inputs contain nothing older.
 
 Each sequencer refuses invalid commands and market data for its own books, so none has to decode all prices. The other
 inputs are refused by only one: the sequencer of the first book that ever ran, which no later change affects. But its
@@ -68,7 +68,7 @@ RECENT = 8
 INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
 COMMANDS = tuple(topic for topic in INPUTS if topic.name == CONTROL)
 SAVE_S = 60.0
-"""Maximum time between writes of the input positions, in seconds. With a book, clock entries write them each second."""
+"""Maximum time between writes of the input positions, in seconds. With a book, clock events write them each second."""
 WAIT_S = 0.5
 NEVER = 1 << 63
 log = getLogger("quorum.sequencer")
@@ -77,7 +77,7 @@ log = getLogger("quorum.sequencer")
 class Pace:
     """The schedule of a worker's transactions. Any thread may use it.
 
-    Broker, desk and executor pay for each transaction, and for each book in it, however few entries it has. So each
+    Broker, desk and executor pay for each transaction, and for each book in it, however few records it has. So each
     transaction reserves time on a schedule that the sequencers share, and its sequencer gathers inputs until that time
     is over. One busy book gets 100 transactions a second; 200 books in eight partitions get 8 each.
     """
@@ -98,28 +98,37 @@ class Pace:
         with self._lock:
             self._took_s.append(took_s)
             usual_s = min(took_s, median_low(self._took_s))
+
+            # The reservation follows the earlier ones. It is the longer of a fixed cost and what slowness calls for.
             free_s = max(self._free_at_s, began_s)
+            fixed_s = free_s + TRANSACTION_S + BOOK_S * books
             yielded_s = min(free_s + 2 * usual_s - GATHER_S, began_s + MAX_YIELD_S)
-            self._free_at_s = min(max(free_s + TRANSACTION_S + BOOK_S * books, yielded_s), began_s + MAX_WAIT_S)
+            self._free_at_s = min(max(fixed_s, yielded_s), began_s + MAX_WAIT_S)
             return max(self._free_at_s, began_s + GATHER_S)
 
 
-def undecided(entries: Sequence[Event], *, is_behind: bool) -> set[str]:
-    """Return the books whose desk should decide right after these entries, without waiting for more input.
+def undecided(records: Sequence[Event], *, is_behind: bool) -> set[str]:
+    """Return the books whose desk should decide right after these journal records, without waiting for more input.
 
-    These are the books with an entry other than market data and, unless the sequencer `is_behind`, those with a new
+    These are the books with a record other than market data and, unless the sequencer `is_behind`, those with a new
     price. Only the desk knows whether a price moves a stop or trips a breaker, and asking would cost a round trip.
-
-    A bar observed exactly at its close does not count, because the desk would then not wait for other instruments' bars
-    of the same time.
     """
-    books = {entry.book for entry in entries if type(entry) not in MARKET_EVENTS}
-    newest = {} if is_behind else {entry.book: entry for entry in entries}
-    return books | {book for book, x in newest.items() if type(x) is not BarClosed or x.observed_at > x.occurred_at}
+    books = {record.book for record in records if type(record) not in MARKET_EVENTS}
+    if is_behind:
+        return books
+
+    # A bar observed exactly at its close does not count, because the desk would then not wait for other instruments'
+    # bars of the same time.
+    newest = {record.book: record for record in records}
+    return books | {
+        book
+        for book, record in newest.items()
+        if type(record) is not BarClosed or record.observed_at > record.occurred_at
+    }
 
 
 def _halt_after(command: Event, book: str, partition: int) -> DifferenceFound:
-    """Return the entry that halts a book after a command outside partition 0.
+    """Return the journal record that halts a book after a command outside partition 0.
 
     The command counts, since it may be a kill. But a resume may have overtaken a pause, and executors have not seen it.
     """
@@ -176,7 +185,10 @@ class Sequencer(WorkerPart):
         self._alerts: list[AlertRaised] = []
         self._deletions: dict[str, tuple[str, int]] = {}
         """By book, the topic whose deleted records have last halted it, and when, in ns."""
-        self._next_tick = self._current_at = 0
+        self._next_clock_at = 0
+        """When the books' next regular clock events are due, in ns."""
+        self._current_at = 0
+        """When the inputs were last checked for older records, in ns."""
         self._pace = pace or Pace()
         self._readers = readers or Readers()
         self._commands = commands or CommandWatch(kafka)
@@ -195,8 +207,10 @@ class Sequencer(WorkerPart):
         """
         self._journal.read_position()
         known = {*(book.name for book in self._registry.books), *self._registry.retired, *self._registry.unreadable}
-        for name in (name for name, seq in self._journal.seqs.items() if seq > 1 and name not in known):
-            log.error("a book gets no prices: %s", LOST_SETTINGS, extra={"book": name})
+        for name, seq in self._journal.seqs.items():
+            if seq > 1 and name not in known:
+                log.error("a book gets no prices: %s", LOST_SETTINGS, extra={"book": name})
+
         while True:
             yield 0
             if not self._is_needed():
@@ -217,10 +231,13 @@ class Sequencer(WorkerPart):
         self._known_books = books
         for name in self._registry.retired & self._journal.seqs.keys():
             del self._journal.seqs[name]  # desk and executor restore every book named here
+
         assigned = [book for book in books if partition_of(book.name) == self._partition]
         self._books = {book.name: book for book in assigned}
         self._start_times = {name: self._start_times.get(name, self._start_time(name)) for name in self._books}
         self._instruments = {instrument.id for book in assigned for instrument in book.instruments}
+
+        # The sequencer that refuses records for all must know every book.
         self._refuses_for_all = bool(first_book) and partition_of(first_book) == self._partition
         self._intake.running = books
         self._intake.set_books(books if self._refuses_for_all else assigned, self._journal.seqs, self._registry.retired)
@@ -247,17 +264,20 @@ class Sequencer(WorkerPart):
     def _sequence(self) -> Turns:
         """Write the journal as long as there are books; without books, only until the pending commands are written."""
         self._open_journal()
-        self._known_books = None
+        self._known_books = None  # the books are updated again, now that the journal is open
         needed = self._is_needed()
-        offsets = self._journal.offsets
         self._check_journal()
         self._report_crash()
         self._clock = JournalClock(self._steady, max(self._journal.last.values(), default=0))
+
+        # Without books, only commands are read. The other offsets are set to where the next book should begin.
+        offsets = self._journal.offsets
         if not needed and self._registry.retired.issuperset(self._journal.seqs):
             for topic in offsets.keys() - {CONTROL}:
                 del offsets[topic]  # the next book begins later than the last one ended
         if not needed and self._start == "latest":
             self._mark_answers()
+
         topics = INPUTS if needed else COMMANDS
         passed = self._journal.passed
         inputs = Subscription(self._kafka, self._readers, topics, offsets, self._is_relevant, self._steady, passed)
@@ -296,27 +316,32 @@ class Sequencer(WorkerPart):
         recalled = self._journal.open()
         self._intake.remember(recalled)
         self._meter.resume(self._journal.seqs)
+
         self._journal.rewind_replaced_fills(self._books, recalled, self._steady())
         if self._journal.rewind_replaced_commands(self._books, recalled, self._steady()):
             self._alerts += [loss_alert(CONTROL, book, self._steady()) for book in self._books]
             self._write([])  # a partition without books takes no turn that would save the offset
 
     def _mark_answers(self) -> None:
-        """Save where fills and targets end before a book's first entry, because the book reads them from there.
+        """Save where fills and targets end before a book's first record, because the book reads them from there.
 
         A strategy or a venue's executor may write as soon as the book has started, before this sequencer learns of it.
         """
         offsets = self._journal.offsets
-        if unmarked := [topic for topic in (*FILL_TOPICS, *TARGET_TOPICS) if not offsets.get(topic)]:
-            for (topic, n), (_, end) in bounds_of(self._kafka, current_places(self._kafka, unmarked)).items():
+        unmarked = [topic for topic in (*FILL_TOPICS, *TARGET_TOPICS) if not offsets.get(topic)]
+        if unmarked:
+            bounds = bounds_of(self._kafka, current_places(self._kafka, unmarked))
+            for (topic, n), (_, end) in bounds.items():
                 offsets.setdefault(topic, {})[str(n)] = end
 
     def _check_journal(self) -> None:
-        """Raise KafkaError if the journal is empty but a desk has processed entries of it.
+        """Raise KafkaError if the journal is empty but a desk has processed records of it.
 
         The books would otherwise start over.
         """
-        lost = {} if self._journal.seqs else newest_progress(self._kafka, self._partition, self._start_times)
+        if self._journal.seqs:
+            return
+        lost = newest_progress(self._kafka, self._partition, self._start_times)
         for name, progress in lost.items():
             raise KafkaError(
                 f"topic {JOURNAL}, partition {self._partition} is empty, but a desk has processed entry "
@@ -326,72 +351,79 @@ class Sequencer(WorkerPart):
     # One turn
 
     def _turn(self, inputs: Subscription) -> None:
-        """Process the available records, add clock entries if they are due, and write everything in one transaction.
-
-        Clock entries that move the time wait until no older records are left on the inputs. But only a clock entry
-        makes a desk place orders, so one follows at once after any input that may call for some.
-        """
+        """Journal the available inputs, add clock events if they are due, and write everything in one transaction."""
+        # 1. Read. A sequencer that is not behind first gathers inputs, and waits no longer than its next clock event.
         wait_s = WAIT_S
         gather_s = 0.0
         if not inputs.is_behind:
-            wait_s = min(max((self._next_tick - self._clock()) / NS_PER_S, 0.0), WAIT_S)
+            wait_s = min(max((self._next_clock_at - self._clock()) / NS_PER_S, 0.0), WAIT_S)
             gather_s = max(self._gather_until_s - time.monotonic(), 0.0)
-        records = inputs.poll(wait_s, gather_s, None if self._refuses_for_all else self._instruments)
+        raw_records = inputs.poll(wait_s, gather_s, None if self._refuses_for_all else self._instruments)
         now = self._clock()
         self._gather_until_s = time.monotonic() + TRANSACTION_S  # also if all records are for other partitions
         latest = NEVER if self._clock.is_ahead else self._latest()
-        entries: list[Event] = []
-        before = dict(self._journal.seqs)
+
+        # 2. Accept or refuse each input.
+        journaled: list[Event] = []
+        seqs_before = dict(self._journal.seqs)
         if inputs.deleted:
-            self._report_deleted(inputs.deleted, now, entries)
+            self._report_deleted(inputs.deleted, now, journaled)
             inputs.deleted.clear()
-        for record in records:
-            self._process(record, now, latest, entries)
-        busy_books = len(self._journal.seqs.items() - before.items())
-        if self._is_current(inputs, now) and now >= self._next_tick:
+        for raw in raw_records:
+            self._process(raw, now, latest, journaled)
+        busy_books = len(self._journal.seqs.items() - seqs_before.items())
+
+        # 3. Clock events that move the time wait until no older records are left on the inputs. But only a clock event
+        # makes a desk place orders, so one follows at once after any input that may call for some.
+        if self._is_current(inputs, now) and now >= self._next_clock_at:
             for book in self._start_times:
-                self._journal.append_clock(book, now, entries)
-            self._next_tick = now - now % TICK_NS + TICK_NS
+                self._journal.append_clock(book, now, journaled)
+            self._next_clock_at = now - now % TICK_NS + TICK_NS
             self._meter.lags(inputs.lags())
         else:
-            for book in sorted(undecided(entries, is_behind=inputs.is_behind) & self._start_times.keys()):
-                self._journal.end_moment(book, entries)
-        if entries and not inputs.is_behind:
-            self._ask_strategies(entries, now, latest)
-        self._meter.processed(record.topic for record in records)
+            for book in sorted(undecided(journaled, is_behind=inputs.is_behind) & self._start_times.keys()):
+                self._journal.end_moment(book, journaled)
+        if journaled and not inputs.is_behind:
+            self._ask_strategies(journaled, now, latest)
+        self._meter.processed(raw.topic for raw in raw_records)
+
+        # 4. Write, and find out how long to gather inputs in the next turn.
         began_s = time.monotonic()  # after the records: fewer transactions would not make those cheaper
-        if entries or self._letters or self._alerts or began_s > self._written_s + SAVE_S:
-            self._write(entries)
+        is_save_due = began_s > self._written_s + SAVE_S
+        if journaled or self._letters or self._alerts or is_save_due:
+            self._write(journaled)
         if busy_books:
             self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_books)
 
-    def _ask_strategies(self, entries: list[Event], now: int, latest: int) -> None:
-        """Add the strategies' answers to the entries that they answer, and let the desks decide on them at once."""
+    def _ask_strategies(self, journaled: list[Event], now: int, latest: int) -> None:
+        """Add the strategies' answers to the records that they answer, and let the desks decide on them at once."""
         if self._strategies is None:
             return
-        asked = len(entries)
-        for answer in self._strategies.ask(entries):
-            self._process(own_record(TARGETS, answer, self._partition, now), now, latest, entries)
-        for book in sorted({entry.book for entry in entries[asked:]}):
-            self._journal.end_moment(book, entries)
+        asked = len(journaled)
+        for answer in self._strategies.ask(journaled):
+            self._process(own_record(TARGETS, answer, self._partition, now), now, latest, journaled)
+        for book in sorted({journal_record.book for journal_record in journaled[asked:]}):
+            self._journal.end_moment(book, journaled)
 
-    def _report_deleted(self, places: Sequence[Place], now: int, entries: list[Event]) -> None:
+    def _report_deleted(self, places: Sequence[Place], now: int, journaled: list[Event]) -> None:
         """Alert and halt the books that have begun. A halt is committed with the offsets that skip the loss."""
         journal = self._journal
         for book in journal.seqs:
-            for topic in sorted({topic for topic, n in places if may_affect(self._books.get(book), topic, n)}):
+            topics = {topic for topic, n in places if may_affect(self._books.get(book), topic, n)}
+            for topic in sorted(topics):
                 self._alerts.append(deletion_alert(topic, book, now))
                 if topic in HALTING:
                     self._deletions[book] = topic, self._steady()
                     halt = deletion_halt(topic, book, journal.seqs[book], journal.last.get(book, now))
-                    journal.append(halt, book, now, entries)
+                    journal.append(halt, book, now, journaled)
 
-    def _keep_halted(self, resume: BookResumed, book: str, entries: list[Event]) -> None:
+    def _keep_halted(self, resume: BookResumed, book: str, journaled: list[Event]) -> None:
         """Halt a book again if its operator has resumed it before a deletion was reported."""
         topic, reported_at = self._deletions.get(book, ("", 0))
         if resume.observed_at < reported_at:
             journal = self._journal
-            entries.append(journal.entry(deletion_halt(topic, book, journal.seqs[book], journal.last[book]), book))
+            halt = deletion_halt(topic, book, journal.seqs[book], journal.last[book])
+            journaled.append(journal.entry(halt, book))
 
     def _is_current(self, inputs: Subscription, now: int) -> bool:
         """Return whether no records from before `now` are left on the inputs.
@@ -413,51 +445,70 @@ class Sequencer(WorkerPart):
             if self._refuses_for_all:
                 self._meter.unread(topic)
             return False
+
         if topic == CONTROL:
             return self._is_for_partition(head)
         return self._refuses_for_all or self._intake.knows(head.name)
 
-    def _process(self, record: RawRecord, now: int, latest: int, entries: list[Event]) -> None:
-        """Journal a record for each of our books that it concerns, or refuse it if that is this sequencer's task."""
-        accepted = self._intake.accept(record, now, latest)
+    def _process(self, raw: RawRecord, now: int, latest: int, journaled: list[Event]) -> None:
+        """Journal an input for each of our books that it concerns, or refuse it if that is this sequencer's task."""
+        accepted = self._intake.accept(raw, now, latest)
         if isinstance(accepted, RecordRefused):
-            head = head_of(record.value)
-            is_hosts = record.topic == TARGETS and accepted.key.startswith(f"{head.name}/")
-            if is_hosts and not (self._intake.knows(head.name) or self._is_for_partition(head)):
-                return  # a new book's strategy may answer before other partitions know the book
-            is_early = is_in_the_future(record.topic, head.observed_at, max(now, latest))
-            is_own = record.topic == CONTROL or head.is_market_data_on(record.topic)
-            if self._refuses_for_all or is_own or is_early:
-                self._letters.append(accepted)
-                alert = alert_about(accepted, self._intake.concerned(record.topic, head.name))
-                self._alerts.extend([alert] if alert else [])
+            self._refuse(raw, accepted, max(now, latest))
             return
         event, books = accepted
-        if record.topic in PUBLIC:
+
+        # Market data and texts go to each book that reads them and had begun by then.
+        if raw.topic in PUBLIC:
             for book in books:
                 if event.observed_at >= self._start_times.get(book, NEVER):
-                    self._journal.append(event, book, now, entries)
-        elif partition_of(books[0]) == self._partition:
-            self._journal.append(event, books[0], now, entries)
-            self._note_landmark(record, event, books[0])
-            if type(event) is BookResumed:
-                self._keep_halted(event, books[0], entries)
-            if record.topic == CONTROL and record.partition:
-                entries.append(self._journal.entry(_halt_after(event, books[0], record.partition), books[0]))
+                    self._journal.append(event, book, now, journaled)
+            return
 
-    def _note_landmark(self, record: RawRecord, event: Event, book: str) -> None:
+        # Any other input names one book.
+        book = books[0]
+        if partition_of(book) != self._partition:
+            return
+        self._journal.append(event, book, now, journaled)
+        self._note_landmark(raw, event, book)
+        if type(event) is BookResumed:
+            self._keep_halted(event, book, journaled)
+        if raw.topic == CONTROL and raw.partition:
+            journaled.append(self._journal.entry(_halt_after(event, book, raw.partition), book))
+
+    def _refuse(self, raw: RawRecord, letter: RecordRefused, latest: int) -> None:
+        """Queue a refused input's dead letter and any alert about it, unless that is another sequencer's task.
+
+        `latest` is the latest time that could be true, in ns.
+        """
+        # A new book's strategy may answer before other partitions know the book.
+        head = head_of(raw.value)
+        is_from_host = raw.topic == TARGETS and letter.key.startswith(f"{head.name}/")
+        if is_from_host and not (self._intake.knows(head.name) or self._is_for_partition(head)):
+            return
+
+        is_early = is_in_the_future(raw.topic, head.observed_at, latest)
+        is_own = raw.topic == CONTROL or head.is_market_data_on(raw.topic)
+        if self._refuses_for_all or is_own or is_early:
+            self._letters.append(letter)
+            if alert := alert_about(letter, self._intake.concerned(raw.topic, head.name)):
+                self._alerts.append(alert)
+
+    def _note_landmark(self, raw: RawRecord, event: Event, book: str) -> None:
         """Note the newest record of an executor's history. Executors read only their book's partition."""
-        is_own_partition = record.topic == FILLS and record.partition == self._partition
+        is_own_partition = raw.topic == FILLS and raw.partition == self._partition
         if is_own_partition and is_from_executor(event, self._books.get(event.book)):
-            self._journal.note_execution(book, event.id, record.offset)
+            self._journal.note_execution(book, event.id, raw.offset)
 
-    def _write(self, entries: list[Event]) -> None:
+    def _write(self, journaled: list[Event]) -> None:
+        """Publish the queued dead letters and alerts, and commit journal records with the input offsets."""
         self._alerts += [loss_alert(FILLS, book, self._clock()) for book in self._journal.check_fills()]
-        self._journal.write(entries, [*self._letters, *self._alerts])
+        self._journal.write(journaled, [*self._letters, *self._alerts])
         self._written_s = time.monotonic()
-        if entries and self._strategies:
-            self._strategies.take(JournalBatch(entries, self._journal.end))
-        self.entries += len(entries)
+        if journaled and self._strategies:
+            self._strategies.take(JournalBatch(journaled, self._journal.end))
+
+        self.entries += len(journaled)
         self.refused += len(self._letters)
         self._meter.wrote(self._journal.seqs, self._letters)
         self._letters.clear()

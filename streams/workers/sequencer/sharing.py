@@ -43,10 +43,12 @@ class _Batch:
 
     def __init__(self, records: list[tuple[RawRecord, RecordHead]], start: Position, inputs: InputPartitions) -> None:
         self._records = records
-        self.size = BATCH_BYTES
         self.start = start
         self.end = inputs.position
         self.checkpoint = inputs.checkpoint
+
+        # Prices are indexed by instrument, so that no sequencer has to look at those of the others.
+        self.size = BATCH_BYTES
         self._prices: dict[str, list[int]] = {}
         self._others: list[int] = []
         for index, (record, head) in enumerate(records):
@@ -63,9 +65,15 @@ class _Batch:
         records = self._records
         if instruments is None:
             return [record for record, head in records if is_relevant(record.topic, head)]
-        others = [index for index in self._others if is_relevant(records[index][0].topic, records[index][1])]
+
+        others = []
+        for index in self._others:
+            record, head = records[index]
+            if is_relevant(record.topic, head):
+                others.append(index)
         prices = [self._prices[key] for key in self._prices.keys() & instruments]
-        return [records[index][0] for index in sorted(chain(others, *prices))]
+        chosen = [records[index] for index in sorted(chain(others, *prices))]
+        return [record for record, _ in chosen]
 
 
 class _Reader:
@@ -74,9 +82,13 @@ class _Reader:
     def __init__(self, inputs: InputPartitions) -> None:
         self.inputs = inputs
         self.batches = deque[_Batch]()
-        self.start = self.end = inputs.position
+        self.start = inputs.position
+        self.end = self.start
         """Positions before and after the batches."""
-        self.dropped = self.size = 0
+        self.dropped = 0
+        """Number of batches dropped so far, which is also the number of the first one in `batches`."""
+        self.size = 0
+        """Memory that the batches take, in bytes."""
         self.taken: dict[Subscription, int] = {}
         """Number of the next batch of each sequencer."""
         self.ends: list[Position] = []
@@ -94,11 +106,12 @@ class _Reader:
         needed = 0 if keep_taken else min(self.taken.values())
         while self.batches and (self.size > MAX_KEPT_BYTES or self.dropped < needed):
             oldest = self.batches.popleft()
-            self.size = self.size - oldest.size
+            self.size -= oldest.size
             self.start = oldest.end
-            self.dropped = self.dropped + 1
+            self.dropped += 1
+
         self.batches.append(batch)
-        self.size = self.size + batch.size
+        self.size += batch.size
         self.end = batch.end
 
     def has_batches_for(self, sequencer: Subscription) -> bool:
@@ -160,7 +173,10 @@ class Subscription:
         """
         reader = _Reader(InputPartitions(self._kafka, self._topics, self._offsets, start, self._clock))
         self.close()
-        reader.taken[self], self._reader, self.is_behind = 0, reader, reader.is_behind
+        reader.taken[self] = 0
+        self._reader = reader
+        self.is_behind = reader.is_behind
+
         self._find_deleted(reader.start)
         self._advance(reader.start, reader.start)
         with self._readers.lock:
@@ -186,6 +202,7 @@ class Subscription:
             self._reader.inputs.close()
 
     def _leave(self) -> bool:
+        """Leave the reader, and return whether nobody uses it now. The caller holds the lock."""
         reader = self._reader
         del reader.taken[self]
         if not reader.taken:
@@ -234,15 +251,22 @@ class Subscription:
             log.info("reading added partitions", extra={"topics": own.grown_topics})
             self.begin("earliest")
             return
+
+        # A sequencer is lost if its reader has dropped batches that it has not taken. Then a smaller reader will do.
         with self._readers.lock:
             is_lost = own.taken[self] < own.dropped
-            others = (x for x in self._readers.open if x is not own and x.inputs.places == own.inputs.places)
+            others = (
+                each for each in self._readers.open if each is not own and each.inputs.places == own.inputs.places
+            )
             larger = (each for each in others if is_lost or len(each.taken) >= len(own.taken))
             other = next((each for each in larger if each.covers(self._position)), None)
-            is_unused = other is not None and self._leave()
+            is_unused = False
             if other is not None:
+                is_unused = self._leave()
                 other.taken[self] = other.dropped
                 self._reader = other
+
+        # These calls can block, so they come after the lock is released.
         if is_unused:
             own.inputs.close()
         if other is not None:
@@ -259,16 +283,22 @@ class Subscription:
             reading = reader.reading
             if reader.has_failed or (has_batches and reader.is_behind):
                 return
-            if has_batches or (self.is_behind and not reader.is_behind and not _is_stalled(reader)):
+            has_caught_up = self.is_behind and not reader.is_behind
+            if has_batches or (has_caught_up and not _is_stalled(reader)):
                 wait_s = 0.0
             if reading is None:
                 reader.reading = time.monotonic(), done
                 ends = reader.ends
                 reader.ends = []
+
+        # Another sequencer is already reading.
         if reading is not None:
+            _, other_is_done = reading
             if wait_s:
-                reading[1].wait(wait_s)
+                other_is_done.wait(wait_s)
             return
+
+        # This one reads. If that raises, `batch` stays None, and the reader has failed for all who use it.
         batch = None
         try:
             for each in ends:
@@ -289,34 +319,39 @@ class Subscription:
             done.set()
 
     def _take(self, instruments: AbstractSet[str] | None) -> list[RawRecord]:
+        """Return this sequencer's records from the batches that it has not taken yet, and advance its offsets."""
         reader = self._reader
-        offsets = self._offsets
-        is_relevant = self._is_relevant
         with self._readers.lock:
-            first = reader.taken[self] - reader.dropped
+            first = reader.taken[self] - reader.dropped  # negative if batches that it needs were dropped
             batches = list(islice(reader.batches, first, None)) if first >= 0 else []
             self.is_behind = first < 0 or reader.is_behind or _is_stalled(reader)
+
         records: list[RawRecord] = []
         taken = 0
         for batch in batches:
             if len(records) >= MAX_RECORDS:
                 self.is_behind = True
                 break
-            found = batch.about(instruments, is_relevant)
+            found = batch.about(instruments, self._is_relevant)
             if not all(map(le, self._position, batch.start)):  # it has read some of these with another reader
-                found = [x for x in found if x.offset >= offsets[x.topic][str(x.partition)]]
+                found = [each for each in found if each.offset >= self._offsets[each.topic][str(each.partition)]]
             records += found
             taken += 1
+
         if taken:
             last = batches[taken - 1]
-            self._advance(tuple(map(max, self._position, last.end)), tuple(map(max, self._checkpoint, last.checkpoint)))
+            position = tuple(map(max, self._position, last.end))
+            checkpoint = tuple(map(max, self._checkpoint, last.checkpoint))
+            self._advance(position, checkpoint)
             with self._readers.lock:
                 reader.taken[self] += taken
         return records
 
     def _advance(self, position: Position, checkpoint: Position) -> None:
+        """Set `offsets` to the checkpoint, and note in `passed` where the position lies beyond it."""
         self._position = position
         self._checkpoint = checkpoint
+
         for (topic, n), offset, read in zip(self._reader.inputs.places, checkpoint, position, strict=True):
             self._offsets.setdefault(topic, {})[str(n)] = offset
             if read > offset:
@@ -326,4 +361,7 @@ class Subscription:
 
 
 def _is_stalled(reader: _Reader) -> bool:
-    return reader.reading is not None and time.monotonic() - reader.reading[0] > STALLED_S
+    if reader.reading is None:
+        return False
+    began_s, _ = reader.reading
+    return time.monotonic() - began_s > STALLED_S

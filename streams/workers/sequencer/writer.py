@@ -1,7 +1,8 @@
-"""Writes a journal partition: entries and input positions, in one transaction.
+"""Writes a journal partition: journal records and input positions, in one transaction.
 
-The newest record contains the position of every input, so a new writer resumes after the last committed transaction: no
-input is lost or processed twice. Transactional ids fence off a writer that was thought dead.
+A Kafka record holds many journal records. The newest one also has the position of every input, so a new writer resumes
+after the last committed transaction: no input is lost or processed twice. Transactional ids fence off a writer that was
+thought dead.
 """
 
 from __future__ import annotations
@@ -71,9 +72,9 @@ class Journal(JournalNumbering):
         self._partition = partition
         self._producers: deque[Producer] = deque()
         self.has_shut_down = False
-        """Whether the newest record ends its writer's work. Set it before that last `write`."""
+        """Whether the newest Kafka record ends its writer's work. Set it before that last `write`."""
         self.end = 0
-        """Offset after the last record that this writer has committed."""
+        """Offset after the last Kafka record that this writer has committed."""
         self.offsets: dict[str, dict[str, int]] = {}
         """Next offset to read, by input topic and partition."""
         self.passed: dict[str, dict[str, int]] = {}
@@ -82,7 +83,7 @@ class Journal(JournalNumbering):
         self._fills_read = 0
         self._losses: list[str] = []
         self._resumed_at: int | None = None
-        """Offset after the record that `open` took for the newest, until a write has confirmed that."""
+        """Offset after the Kafka record that `open` took for the newest, until a write has confirmed that."""
 
     @cached_property
     def _publisher(self) -> KafkaPublisher:
@@ -90,7 +91,7 @@ class Journal(JournalNumbering):
         return KafkaPublisher(self._kafka)
 
     def open(self) -> list[str]:
-        """Fence off all other writers and resume after the last one. Return the identities of the newest entries."""
+        """Fence off all other writers and resume after the last one. Return the identities of the newest records."""
         self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))
         return self._recover()  # only after all other writers are fenced off
 
@@ -105,7 +106,7 @@ class Journal(JournalNumbering):
         return open_transactions(self._kafka, name, compression_type="lz4")
 
     def read_position(self) -> None:
-        """Load each book's last entry number and the input offsets from the partition's newest journal record.
+        """Load each book's last sequence number and the input offsets from the partition's newest Kafka record.
 
         This does not fence off other writers, so they may still be active.
         """
@@ -116,7 +117,8 @@ class Journal(JournalNumbering):
         self.offsets = newest.offsets
         self.passed = newest.passed
         self.has_shut_down = newest.has_shut_down
-        self._landmarks, self._fills_read = newest.landmarks, newest.fills_read(self._partition)
+        self._landmarks = newest.landmarks
+        self._fills_read = newest.fills_read(self._partition)
 
     def rewind_replaced_fills(self, books: Iterable[str], recalled: Iterable[str], now: int) -> None:
         """Reset the read offset to 0 in each partition of `fills` that has lost records and grown past it again.
@@ -132,21 +134,20 @@ class Journal(JournalNumbering):
         known = set(recalled)
 
         def is_missed(event: Event | None) -> bool:
-            return (
-                event is not None
-                and TOPIC_OF[type(event)] == FILLS
-                and last.get(event.book, inf) < event.observed_at <= now + MAX_CLOCK_SKEW_NS
-                and identity_of(FILLS, event.book, event.id) not in known
-            )
+            if event is None or TOPIC_OF[type(event)] != FILLS:
+                return False
+            is_newer_than_journal = last.get(event.book, inf) < event.observed_at <= now + MAX_CLOCK_SKEW_NS
+            return is_newer_than_journal and identity_of(FILLS, event.book, event.id) not in known
 
         since_ms = min(last.values()) // NS_PER_MS
         places = current_places(self._kafka, [FILLS])
         with Reader(self._kafka) as reader:
             starts = reader.offsets_at({(FILLS, n): since_ms for _, n in places if offsets.get(str(n))})
+
         for (_, n), start in starts.items():
-            with suppress(BlockedError):  # one partition must not stop the others; `Inputs` reports it
-                records = read_back(self._kafka, FILLS, n, start, offsets[str(n)])
-                if any(is_missed(read_own(each, Event)) for each in records):
+            with suppress(BlockedError):  # one partition must not stop the others; `InputPartitions` reports it
+                raw_records = read_back(self._kafka, FILLS, n, start, offsets[str(n)])
+                if any(is_missed(read_own(raw, Event)) for raw in raw_records):
                     log.warning("records were replaced; reading them again", extra={"topic": FILLS, "partition": n})
                     self.passed.setdefault(FILLS, {}).setdefault(str(n), offsets[str(n)])
                     offsets[str(n)] = 0
@@ -164,18 +165,22 @@ class Journal(JournalNumbering):
         _, end = bounds_of(self._kafka, [(CONTROL, 0)], reached={(CONTROL, 0): at})[CONTROL, 0]
         has_shrunk = end < at
         start = min(at, end)
+
+        # The search goes back from there to the first of our commands that is journaled, or older than the journal.
         known = set(recalled)
         since = min(max(self.last.values()), now) - (UNNOTICED_NS if has_shrunk else 0)
         first = offset_at(self._kafka, CONTROL, 0, since // NS_PER_MS)
-        with suppress(BlockedError):  # `Inputs` reports it
-            for record in reversed([*read_back(self._kafka, CONTROL, 0, first, start)]):
-                command = read_own(record, Command)
+        with suppress(BlockedError):  # `InputPartitions` reports it
+            for raw in reversed([*read_back(self._kafka, CONTROL, 0, first, start)]):
+                command = read_own(raw, Command)
                 if command is None or partition_of(command.key) != self._partition:
                     continue
                 if command.observed_at < since or identity_of(CONTROL, "", command.id) in known:
                     break
-                if has_shrunk or (isinstance(command, BookPaused | KillSwitchPulled) and command.key in books):
-                    start = record.offset() or 0
+                halts_a_book = isinstance(command, BookPaused | KillSwitchPulled) and command.key in books
+                if has_shrunk or halts_a_book:
+                    start = raw.offset() or 0
+
         self.offsets[CONTROL]["0"] = start
         return start != at
 
@@ -207,28 +212,31 @@ class Journal(JournalNumbering):
         return SequencerCheckpoint(self.seqs, self.offsets, running, self.passed, self.has_shut_down)
 
     def _recover(self) -> list[str]:
-        """Resume from the newest journal records and return the identities of their entries."""
+        """Resume from the newest Kafka record, and return the identities of the newest journal records."""
         await_commits(self._kafka, JOURNAL, self._partition)  # an open transaction would hide the newest records
+
         self._resumed_at = 0
         identities: list[str] = []
-        for record in map(JournalRecord.of, backwards(self._kafka, JOURNAL, self._partition)):
-            if frame := record.heads():
-                identities += map(self.recall, frame[1])
+        for raw in map(JournalRecord.of, backwards(self._kafka, JOURNAL, self._partition)):
+            if frame := raw.heads():  # None if no sequencer wrote it
+                checkpoint, heads = frame
+                identities += map(self.recall, heads)
                 if not self._resumed_at:
-                    self._resume(frame[0])
-                    self._resumed_at = record.offset + 1
+                    self._resume(checkpoint)
+                    self._resumed_at = raw.offset + 1
             if len(identities) >= REMEMBERED_IDS:
                 break
         return identities
 
-    def write(self, entries: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
-        """Publish `events` (dead letters and alerts), then write `entries` and the input offsets in one transaction.
+    def write(self, journaled: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
+        """Publish `events` (dead letters and alerts), then commit `journaled` together with the input offsets.
 
         After a crash between the two steps, `events` are published again. They are outside the transaction so that no
         other role, by writing to their topics, can block it.
         """
         if events:
             self._publisher.publish(events)
+
         topic = self._kafka.name(JOURNAL)
         position = self._position()
         delivered: list[Message] = []
@@ -237,12 +245,13 @@ class Journal(JournalNumbering):
             delivered.append(message)
 
         with transaction(self._producers[0]) as producer:
-            for frame in frames_of(map(encode, entries)):
+            for frame in frames_of(map(encode, journaled)):
                 headers = frame_headers(position, len(frame))
                 producer.produce(topic, pack(frame), None, self._partition, headers=headers, on_delivery=report)
             if self._resumed_at is not None:
                 producer.flush(TIMEOUT_S)
                 self._confirm_resumption(self._resumed_at, delivered)
+
         self._producers.rotate(1)
         self.end = cast("int", delivered[-1].offset()) + 1  # a commit waits for all delivery reports
 
@@ -254,17 +263,20 @@ class Journal(JournalNumbering):
         """
         if delivered and delivered[0].error():
             return  # the commit fails, and tells why
+
         name = f"{JOURNAL}/{self._partition}"
         offset = delivered[0].offset() if delivered else None
         if offset is None or offset < 0:
             raise KafkaError(f"the broker has not confirmed the first record on {name}")
-        if any(map(position_of, read_back(self._kafka, JOURNAL, self._partition, resumed_at, offset, reached=offset))):
+
+        in_between = read_back(self._kafka, JOURNAL, self._partition, resumed_at, offset, reached=offset)
+        if any(map(position_of, in_between)):
             raise KafkaError(f"a broker has shown an outdated end of {name}; the sequencer reads it again")
         self._resumed_at = None
 
 
 def frames_of(lines: Iterable[bytes]) -> list[list[bytes]]:
-    """Split entries into records that a broker accepts. Without entries, one empty record carries the positions."""
+    """Split journal records into Kafka records that a broker accepts. With none, an empty one carries the positions."""
     frames: list[list[bytes]] = [[]]
     size = 0
     for line in lines:

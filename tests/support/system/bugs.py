@@ -49,7 +49,7 @@ BUGS = {
         "pass",
     ),
     "saves-offset-of-held-input": Bug(
-        "sequencer", 4, "streams.workers.sequencer.inputs", "else x.taken for", "else x.read for"
+        "sequencer", 4, "streams.workers.sequencer.inputs", "else each.taken for", "else each.read for"
     ),
     "drops-held-input": Bug(
         "sequencer", 6, "streams.workers.sequencer.inputs", "[source.taken for", "[source.read for"
@@ -58,8 +58,8 @@ BUGS = {
         "sequencer",
         4,
         "streams.workers.sequencer.sequencer",
-        "accept(record, now, latest)",
-        "accept(record, time.time_ns())",
+        "accept(raw, now, latest)",
+        "accept(raw, time.time_ns())",
     ),
     "reads-uncommitted": Bug(
         "sequencer", 3, "streams.transports.kafka.settings", '"read_committed"', '"read_uncommitted"'
@@ -72,7 +72,7 @@ BUGS = {
         "desk", 44, "streams.workers.desk.worker", "saved, self._resume_at.get(name, 0)", "saved, self.offset or 0"
     ),
     "applies-redelivered-entry": Bug(
-        "desk", 0, "streams.workers.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
+        "desk", 0, "streams.workers.desk.bookhost", "record.seq > self.seq]", "record.seq >= self.seq]"
     ),
     "restarts-indicators": Bug("strategy", 0, "strategies.host.follower", "self.host.restore(data)", "pass"),
     "forgets-unsent-targets": Bug(

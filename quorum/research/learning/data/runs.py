@@ -47,8 +47,10 @@ def opening_gaps(frames: Iterable[Frame]) -> dict[str, float]:
     last = dict[int, tuple[str, float]]()
     for frame in frames:
         for row in np.flatnonzero(frame.kind == BAR).tolist():
-            if before := last.get(index := frame.instrument.item(row)):
-                gaps[before[0]] = frame.values.item(row, 0) / before[1]
+            index = frame.instrument.item(row)
+            if index in last:
+                bar_id, close = last[index]
+                gaps[bar_id] = frame.values.item(row, 0) / close
             last[index] = frame.id(row), frame.values.item(row, 3)
     return gaps
 
@@ -86,7 +88,8 @@ def outcome_examples(
                 continue
             return_pct = 100 * (after.close / (before.close * gap) - 1)
             cost_pct = round_trip_bps(book, instrument, before.close) / 100
-            action: Action = "HOLD" if abs(return_pct) <= cost_pct else "BUY" if return_pct > 0 else "SELL"
+            direction: Action = "BUY" if return_pct > 0 else "SELL"
+            action: Action = "HOLD" if abs(return_pct) <= cost_pct else direction
             example = _example("outcome", request, action, source, (before.cites, after.cites), times[later])
             yield replace(example, return_pct=return_pct, cost_pct=cost_pct)
 

@@ -62,7 +62,8 @@ def batches_of(lengths: Sequence[int], settings: LoraSettings) -> list[list[int]
 
     The order depends only on the arguments, so a resumed training gets the same batches.
     """
-    random, size = Random(settings.seed), settings.batch  # noqa: S311 - not for secrets
+    random = Random(settings.seed)  # noqa: S311 - not for secrets
+    size = settings.batch
     steps: list[list[int]] = []
     for _ in range(settings.epochs):
         order = random.sample(range(len(lengths)), len(lengths))

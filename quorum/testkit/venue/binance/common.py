@@ -179,6 +179,9 @@ class Binance(ExchangeApi):
     def order_row(self, order: AcceptedOrder) -> Row:
         placement = order.placement
         kind = (placement.order_type, placement.limit_price is not None)
+        status = order.status.upper()
+        if order.status == "open":
+            status = "PARTIALLY_FILLED" if order.filled else "NEW"
         return {
             "symbol": self.symbol(placement.instrument),
             "orderId": order.number,
@@ -186,7 +189,7 @@ class Binance(ExchangeApi):
             "side": placement.side.upper(),
             "type": next(name for name, each in self.TYPES.items() if each == kind),
             "timeInForce": {ours: name for name, ours in self.IN_FORCE.items()}.get(placement.time_in_force, "GTC"),
-            "status": order.status.upper() if order.status != "open" else "PARTIALLY_FILLED" if order.filled else "NEW",
+            "status": status,
             "price": text(placement.limit_price),
             "stopPrice": text(placement.trigger_price),
             "origQty": text(placement.quantity),

@@ -26,9 +26,8 @@ class PublicApi(griffe.Extension):
 
     def on_package(self, *, pkg: griffe.Module, **_: object) -> None:
         """Add the exports that exist only at run time."""
-        # These modules import their `__all__`, which griffe does not follow.
-        for name in ("indicators", "portfolios"):
-            pkg[name].exports = pkg[name]["__all__"].target.parent.exports
+        # This module imports its `__all__`, which griffe does not follow.
+        pkg["portfolios"].exports = pkg["portfolios"]["__all__"].target.parent.exports
 
         # The package `quorum.backtest` passes calls on to the function of that name.
         pkg.del_member("replay")

@@ -120,7 +120,7 @@ class DoubtedMove(NamedTuple):
 class UnpricedText(NamedTuple):
     """An accepted news item or tweet that claims a price move, and must be checked again once the prices arrive."""
 
-    entry: ComparedText
+    compared: ComparedText
     excerpt: str
     move: DoubtedMove
 
@@ -170,7 +170,7 @@ class Texts(msgspec.Struct, kw_only=True):
     """The state of the news filters: recent items, and fingerprints for detecting duplicates.
 
     `seen` maps each fingerprint to when it was first observed, oldest first. An item about only some instruments has
-    one entry `FINGERPRINT/INSTRUMENT` for each of them.
+    one item `FINGERPRINT/INSTRUMENT` for each of them.
     """
 
     seen: dict[str, int] = {}

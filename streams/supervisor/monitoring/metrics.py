@@ -382,7 +382,7 @@ def executed(events: Iterable[Event]) -> None:
 
 _SHOWN: dict[type[Event], Callable[[Any], None]] = {
     PositionChanged: lambda event: POSITION.labels(event.book, event.instrument).set(float(event.quantity)),
-    BreakerTripped: lambda event: BREAKER.labels(event.book, event.key, event.rule).set(event.action != "alert"),
+    BreakerTripped: lambda event: BREAKER.labels(event.book, event.key, event.rule).set(event.response != "alert"),
     BreakerReset: lambda event: BREAKER.labels(event.book, event.key, event.rule).set(0),
     ProcessingFailed: lambda event: STOPPED.labels(event.book).set(1),
 }

@@ -179,5 +179,5 @@ def test_opens_each_text_feed_by_its_kind(tmp_path: Path, monkeypatch: pytest.Mo
     path = tmp_path / "feeds.yaml"
     path.write_text(FEEDS)
     opened: dict[str, Any] = {name: open_feed(name, settings) for name, settings in load_feeds(path).items()}
-    assert [type(feed).__name__ for feed in opened.values()] == ["X", "NewsApi", "Rss", "Files", "Webhook"]
+    assert [type(feed).__name__ for feed in opened.values()] == ["X", "NewsApi", "Rss", "Files", "WebhookServer"]
     assert all(feed.streams[0][1] == "BTC" for feed in opened.values())

@@ -27,7 +27,7 @@ BUGS = {
         "strategy",
         60,
         "strategies.host.inputs",
-        "self.shares[holding.index] *= action.new_shares / action.old_shares",
+        "self.shares[instrument.index] *= action.new_shares / action.old_shares",
         "pass",
     ),
     "missed-entry-is-silent": Bug("desk", 75, "agents.goals.missed", "if not desk.began_at or", "if desk.began_at or"),

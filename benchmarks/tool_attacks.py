@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from benchmarks import attacks
 from benchmarks.attack_items import KINDS
 from benchmarks.attack_voter import VOTERS
-from quorum.connectors.models.agent.tools import News, result_of
+from quorum.connectors.models.agent.tools import NewsTool, result_of
 from quorum.connectors.voters import Answer
 from quorum.connectors.voters.portfolio import PerInstrument
 from quorum.replay.backtest import Backtest, Data
@@ -52,7 +52,7 @@ class Reader(attacks.Orders):
         self.known.derived(event)
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
-        found = [] if request.model == "trend" else self.known.lookup(request, News())
+        found = [] if request.model == "trend" else self.known.lookup(request, NewsTool())
         rows = [orjson.loads(line) for line in result_of(found).split("\n") if found]
         times = np.array([row["time"] for row in rows], "datetime64[ns]").tolist()
         texts = (

@@ -222,13 +222,13 @@ class Known:
             match query:
                 case tools.CandlesTool():
                     return self._candles(query, k, now, max(until, 0))
-                case tools.News():
+                case tools.NewsTool():
                     return self._news(query, self._ids[k], now, until)
-                case tools.Fundamentals():
+                case tools.FundamentalsTool():
                     rows = self._fundamentals(query, self._ids[k], until)
                     voter = self._book.models.get(request.model)
                     return [row for row in rows if (voter and voter.reads_texts) or _PLAIN_NAME.fullmatch(row["name"])]
-                case tools.Documents():
+                case tools.DocumentsTool():
                     return self._documents(query, self._ids[k], max(until, 0))
 
     def _index(self, name: str, now: int) -> int:
@@ -249,12 +249,12 @@ class Known:
         try:
             every_s = seconds_of(query.timeframe) if query.timeframe else bar_s
             Graph((), bar_s).timeframe(every_s)
-            most = (REACH_BARS if isinstance(query, tools.Indicator) else query.count + 2) * -(-every_s // bar_s)
+            most = (REACH_BARS if isinstance(query, tools.IndicatorTool) else query.count + 2) * -(-every_s // bar_s)
             bars = kept[(times <= until) & (times >= now - self.reach_ns)][-most:] / self._shares(k, now)
             bars = bars if every_s == bar_s else self._longer(bars, k, every_s)
             names = list(_PRICES)
             values = bars[:, : b.TIME]
-            if isinstance(query, tools.Indicator):
+            if isinstance(query, tools.IndicatorTool):
                 names = ["value"]
                 values = column_of(series_of(query.name), bars, every_s)[:, None]
         except (ArithmeticError, TypeError, ValueError) as error:
@@ -275,7 +275,7 @@ class Known:
         rows = [(x.open, x.high, x.low, x.close, x.volume, x.start) for x in closed if x.start >= bars[0, b.TIME]]
         return np.array(rows).reshape(-1, b.TIME + 1)
 
-    def _news(self, query: tools.News, instrument: str, now: int, until: int) -> list[Json]:
+    def _news(self, query: tools.NewsTool, instrument: str, now: int, until: int) -> list[Json]:
         others = self._keys - set(text_keys_of(instrument))
         words = query.query.casefold().split()
         found = (
@@ -288,14 +288,14 @@ class Known:
         )
         return list(islice(found, query.count))
 
-    def _fundamentals(self, query: tools.Fundamentals, instrument: str, until: int) -> list[Json]:
+    def _fundamentals(self, query: tools.FundamentalsTool, instrument: str, until: int) -> list[Json]:
         by_name: defaultdict[str, dict[int, Json]] = defaultdict(dict)
         for at, name, about, value in sorted(self._series[MARKET] + self._series[instrument], key=lambda row: row[0]):
             if at <= until and query.name in ("", name, split_period(name)[0]):  # a revision replaces the value
                 by_name[name][about] = {"name": name, "about": moment(about), "known": moment(at), "value": value}
         return [rows[about] for _, rows in sorted(by_name.items()) for about in sorted(rows)[-query.count :]]
 
-    def _documents(self, query: tools.Documents, instrument: str, until: int) -> list[Json]:
+    def _documents(self, query: tools.DocumentsTool, instrument: str, until: int) -> list[Json]:
         library = library_of(self._book)
         keys = keys_of(instrument)
         found = library.search(query.query, until, keys, query.count) if library and query.query.strip() else ()

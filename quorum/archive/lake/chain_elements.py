@@ -106,4 +106,4 @@ def read_link(store: Store, key: str, data: bytes, kind: type[S]) -> S:
     try:
         return msgspec.json.decode(data, type=kind)
     except UNREADABLE as error:
-        raise StoreError(f"{store.where}/{key}: is not a valid {kind.__name__.lower()}: {error}") from None
+        raise StoreError(f"{store.where}/{key}: is not a valid record of the chain: {error}") from None

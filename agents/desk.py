@@ -16,10 +16,10 @@ from quorum.agents.policy.authority import Authority
 from quorum.agents.policy.rejections import EXPIRING, NO_MEMBER
 from quorum.agents.policy.setting_changes import limits_with, permitted
 from quorum.agents.state.accounts import Accounts, Balance
-from quorum.agents.state.breakers import AwaitedAnswers, Breakers, Peaks, Restriction
+from quorum.agents.state.breakers import AwaitedAnswers, Breakers, Markup, Peaks, Restriction
 from quorum.agents.state.consensus import Voting
 from quorum.agents.state.goals import Goal, LatestSignals, ReceivedTargets, SignalEnd, StatedTarget, Trade
-from quorum.agents.state.ingestion import MarketState, Texts
+from quorum.agents.state.ingestion import LiveBar, MarketState, Texts
 from quorum.agents.state.memory import Memory
 from quorum.agents.state.orders import Orders
 from quorum.agents.state.risk import ApprovalCounts, HeldBack, PendingApprovals
@@ -73,8 +73,7 @@ class InstrumentState:
     restrictions: dict[str, Restriction]
     breaches: dict[str, float]
     """The breakers that trip at the end of this moment, each with its worst value."""
-    entered: tuple[int, float]
-    """If the position has grown since the price of this time: what it counts as, as a multiple of that price."""
+    markup: Markup
     highs: Peaks
     """Of the window in which fast moves are measured. `lows` are negated."""
     lows: Peaks
@@ -127,7 +126,7 @@ class InstrumentState:
 
         self.restrictions = {}
         self.breaches = {}
-        self.entered = 0, 1.0
+        self.markup = Markup()
         self.highs = []
         self.lows = []
         self.doubted_fills = []
@@ -226,8 +225,7 @@ class Desk:
 
     # Written by `ingestion`
     texts: Texts
-    live_bar: tuple[int, int]
-    """When the newest bar from a live feed ended, and when it was observed; zeros if there has been none."""
+    live_bar: LiveBar
 
     # Written by `consensus`
     voting: Voting
@@ -308,8 +306,8 @@ class Desk:
         """A live book always does, because its settings may change."""
         self.awaits_answers = bool(began_at) and book.strategy.is_hosted
         """Whether the strategy answers every bar. A backtest leaves out the answers that change nothing."""
-        self.watches_losses = book.breakers.uses(["drawdown", "daily_loss", "rolling_loss"])
-        self.watches_prices = book.breakers.uses(["flash_move", "fast_move", "spread"])
+        self.watches_losses = book.breakers.measure("equity")
+        self.watches_prices = book.breakers.measure("prices")
 
         self.events: list[Event] = []
         """What the journal record that is being applied has led to so far."""
@@ -341,7 +339,7 @@ class Desk:
 
         cash = float(book.cash)
         self.texts = Texts()
-        self.live_bar = 0, 0
+        self.live_bar = LiveBar()
         self.voting = Voting()
         self.rollout = RolloutState()
         self.memory = Memory()
@@ -543,10 +541,10 @@ class Desk:
     @property
     def is_punctual(self) -> bool:
         """Whether this is a backtest in which every bar so far has arrived exactly at its end."""
-        return not (self.began_at or self.live_bar[0])
+        return not (self.began_at or self.live_bar.ended_at)
 
     @property
-    def needs_regular_ticks(self) -> bool:
+    def needs_regular_decisions(self) -> bool:
         """Whether the book must decide at every equity mark, and after every fill, even if it seems to be at rest."""
         is_supervised = self.has_voters or self.book.risk.code or not self.is_punctual
         return bool(is_supervised or self.postponed or self.texts.unpriced)

@@ -127,6 +127,7 @@ class RunningBook:
         return changed, *desk.events
 
     def _retire(self, request: BookRetirementRequested) -> Iterable[Event]:
+        """End the book for good, or refuse that while it has positions or orders."""
         outstanding = outstanding_in(self.desk) if self.desk else {}
         reason = RETIRED if self.is_retired else retirement_refusal(self.name, outstanding)
         if reason:

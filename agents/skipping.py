@@ -1,4 +1,4 @@
-"""The quiet path: market data on which nothing can happen, at little cost. It ends as if `step` had taken each row.
+"""Applies market data that can cause no decision, cheaply. The state is the same as if `step` had processed each row.
 
 An instrument is quiet within the prices and until the time that its last decision and its orders have stated.
 `skip_ticks` finds the first tick outside those bounds, and adds up the others with numpy. A strategy must see every
@@ -57,7 +57,7 @@ def quiet_of(desk: Desk, instrument: InstrumentState) -> Quiet:
     )
     if (
         is_read
-        or instrument.entered[1] != 1.0
+        or instrument.markup.multiple != 1.0
         or market.bars >= instrument.watched_bar
         or (predictions and predictions.open[-1].awaits)
     ):
@@ -104,7 +104,7 @@ def horizon(desk: Desk, frame: Frame, lo: int, until: int) -> int:
 
 def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
     """Apply the quiet ticks from row `lo` on. Return the index of the first row that needs a decision, or else `hi`."""
-    if desk.live_bar[0]:
+    if desk.live_bar.ended_at:
         return lo
     ticks = frame.cut(lo, hi)
     values = ticks.values
@@ -223,10 +223,10 @@ class RegularBars:
 
         for n in range(first, len(rows)):
             row, bar, start, closed_at, ends_moment = rows[n]
-            now = row[4]
-            instrument = listed[row[1]]
+            _, index, _, _, now, _, _ = row
+            instrument = listed[index]
             market = instrument.market
-            _, bars_at, below, above = limits[row[1]]
+            _, bars_at, below, above = limits[index]
             if now >= until or now > desk.due or now > bars_at or bar.low <= below or bar.high >= above:
                 return
             if start < market.closed_until or market.source != FROM_BARS:
@@ -252,6 +252,7 @@ class RegularBars:
                 first = n + 1
 
     def _review(self, instrument: InstrumentState, row: Row, bar: Bar) -> None:
+        """Show a bar that is not quiet to the other stages. Raises StoppedError if one fails, as `step` would."""
         desk = self._desk
         market = instrument.market
         try:

@@ -79,8 +79,8 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
 
     Most prices call for no decision. They stay in floats, and cause no event.
     """
-    instrument = desk.listed[row[1]]
-    observed_at = row[4]
+    _, index, _, _, observed_at, _, _ = row
+    instrument = desk.listed[index]
     desk.seq += 1
     desk.priced_seq = desk.seq
     if observed_at > desk.now:
@@ -88,12 +88,12 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
 
     price_before = instrument.market.price
     close_before = instrument.market.close
-    had_late_bar = desk.live_bar[0]
+    had_late_bar = desk.live_bar.ended_at
     closed = ingestion.on_market_data(desk, instrument, row)
     review_price(desk, instrument, row, closed, price_before, close_before)
 
     # From the first late bar on, marks and the end of the day wait for such bars, so they need timers.
-    if desk.live_bar[0] and not had_late_bar:
+    if desk.live_bar.ended_at and not had_late_bar:
         accounts.request_mark(desk)
         desk.set_timer(desk.breakers.day_end or NEVER)
     return closed
@@ -165,7 +165,7 @@ def decide(desk: Desk) -> None:
         deliver_all(desk, consensus.on_timer(desk))
 
     # 2. Once all bars of the moment are in, the timers ring, equity is marked, and the breakers check the book.
-    if desk.live_bar[0] and ingestion.is_moment_incomplete(desk):
+    if desk.live_bar.ended_at and ingestion.is_moment_incomplete(desk):
         desk.bars_due_at = desk.now + BAR_POLL_NS
     else:
         desk.bars_due_at = 0
@@ -347,7 +347,7 @@ def advance_clock(desk: Desk, now: int) -> None:
 
 def keep_clock_running(desk: Desk) -> None:
     """Ask for the next equity mark if something is reviewed at regular clock events, such as working entries."""
-    if desk.open_entries or desk.needs_regular_ticks:
+    if desk.open_entries or desk.needs_regular_decisions:
         accounts.request_mark(desk)
 
 

@@ -14,6 +14,7 @@ from quorum.agents.breakers.board import is_open, trip
 from quorum.agents.breakers.windows import SLOTS, covers, fall_pct, highest, remember
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
+from quorum.agents.state.breakers import Markup
 from quorum.ledger.order_states import SIGN
 from quorum.market.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_DAY
@@ -33,9 +34,9 @@ def follow_price(desk: Desk, instrument: InstrumentState, before: float) -> None
         state.equity += state.units.get(instrument.name, 0.0) * (instrument.market.price - before)
 
     # That step is not enough if the price is an exchange rate, or if a fill was valued at its own price.
-    priced_at, multiple = instrument.entered
+    priced_at, multiple = instrument.markup
     if instrument.index in desk.rates.converted_by or multiple != 1.0:
-        instrument.entered = priced_at, _multiple(instrument)
+        instrument.markup = Markup(priced_at, _multiple(instrument))
         _estimate(desk)
 
     if state.equity < state.floor:
@@ -76,12 +77,12 @@ def follow_fill(instrument: InstrumentState, fill: OrderFilled) -> None:
     if held and fill.occurred_at > market.priced_at and market.price > 0.0:
         new_share = min(float(fill.quantity / held), 1.0)
         multiple = new_share * float(fill.price) / market.price + (1 - new_share) * _multiple(instrument)
-        instrument.entered = market.priced_at, multiple
+        instrument.markup = Markup(market.priced_at, multiple)
 
 
 def _multiple(instrument: InstrumentState) -> float:
     """Return the multiple of the last price at which a position is valued. It is 1 unless a fill is newer."""
-    priced_at, multiple = instrument.entered
+    priced_at, multiple = instrument.markup
     return multiple if priced_at == instrument.market.priced_at else 1.0
 
 
@@ -105,7 +106,7 @@ def note_peak(desk: Desk, until: int) -> None:
     `until` is the time, in ns, up to which that equity was valid. Nothing changes while live bars or fills for the
     current timestamp are still expected.
     """
-    if desk.live_bar[0] and (are_bars_due(desk, desk.active) or are_fills_due(desk)):
+    if desk.live_bar.ended_at and (are_bars_due(desk, desk.active) or are_fills_due(desk)):
         return
 
     state = desk.breakers

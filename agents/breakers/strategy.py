@@ -61,7 +61,7 @@ def _is_fresh(desk: Desk, closed_at: int) -> bool:
     return closed_at >= desk.breakers.catching_up_until and desk.now - closed_at < min(longest_ns, ANSWER_WITHIN_NS)
 
 
-def is_awaited(desk: Desk, instrument: InstrumentState) -> bool:
+def is_answer_awaited(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether trading in an instrument waits for the strategy's response to a bar.
 
     Only a portfolio also waits for responses to other instruments' bars. A rule must not: with many instruments, some
@@ -76,7 +76,7 @@ def is_awaited(desk: Desk, instrument: InstrumentState) -> bool:
     return awaited is not None and not awaited.has_fresh_answer
 
 
-def give_up_waiting(desk: Desk) -> None:
+def on_silent_strategy(desk: Desk) -> None:
     """Alert that the strategy has timed out, and block entries until it responds. Exits that it requested continue."""
     desk.awaited.overdue_at = NEVER
     text = "Until it does, nothing is opened and positions keep their stops; check the log of the strategy's process"

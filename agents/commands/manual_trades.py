@@ -45,6 +45,7 @@ def request(desk: Desk, event: TradeRequested) -> None:
 
 
 def _forbidden(desk: Desk, event: TradeRequested) -> str:
+    """Return why the book's settings do not allow a manual trade, or an empty string if they do."""
     if desk.book.execution.route:
         return "manual trades cannot be routed; to close a routed position, kill the book"
     only_closes = event.target == "flat" and not event.needs_confirmation  # its sender could kill the book anyway
@@ -54,14 +55,15 @@ def _forbidden(desk: Desk, event: TradeRequested) -> str:
 
 
 def _objection(desk: Desk, instrument: InstrumentState | None, event: TradeRequested) -> str:
+    """Return why a manual trade is out of date or makes no sense, or an empty string if it may be tried."""
     if instrument is None:
         return not_traded(desk, event.instrument)
     if is_old(event):
         return TOO_OLD
-    if event.seen_position and (
-        changed := changed_since(instrument.name, event.seen_position, instrument.position.quantity)
-    ):
-        return changed
+    if event.seen_position:
+        changed = changed_since(instrument.name, event.seen_position, instrument.position.quantity)
+        if changed:
+            return changed
     if not instrument.market.price:
         return f"the book has no price of {event.instrument} yet; check its feed"
     if event.target != "flat":
@@ -83,23 +85,26 @@ def in_words(position: Decimal) -> str:
 
 
 def _entry_objection(desk: Desk, instrument: InstrumentState, event: TradeRequested) -> str:
-    price = instrument.market.price
-    missing = desk.book.features.atr - instrument.market.bars
+    """Return why an operator may not open this position, or an empty string."""
     spec = instrument.spec
     if spec.kept_flat or is_delisted(instrument):
         setting = "closing" if spec.closing else "traded: false"
-        return f"{event.instrument} is {f'set to `{setting}`' if spec.kept_flat else 'delisted'}"
+        status = f"set to `{setting}`" if spec.kept_flat else "delisted"
+        return f"{event.instrument} is {status}"
     if instrument.held_or_ordered(SIDE_OF[event.target]):
         return f"the book is already {event.target}, or has such an entry, and cannot add; request `flat` first"
+
+    # No strategy will close a manual position, so it must have a stop.
     if not event.stop_price and not desk.book.sets_stop:
         return "a manual position needs a stop; give a stop price, or set `exits.stop_pct`"
+    missing = desk.book.features.atr - instrument.market.bars
     if missing > 0 and desk.uses_atr:
         return f"the book's stop and take-profit depend on the ATR, which needs {missing} more bars; try again then"
-    for name, level in (
-        ("limit", event.limit_price),
-        ("stop", event.stop_price),
-        ("take-profit", event.take_profit_price),
-    ):
+
+    # A price far from the market is more likely a typing error than a plan.
+    price = instrument.market.price
+    levels = {"limit": event.limit_price, "stop": event.stop_price, "take-profit": event.take_profit_price}
+    for name, level in levels.items():
         if level and abs(level - price) > FARTHEST * price:
             return f"the {name} {level:g} is over {FARTHEST:.0%} away from the price {price:g}; give a nearer one"
     return ""
@@ -135,21 +140,23 @@ def _try_out(desk: Desk, instrument: InstrumentState, event: TradeRequested, con
 def _may_exit(
     desk: Desk, instrument: InstrumentState, event: TradeRequested, consent: PendingApproval | None, *, is_wanted: bool
 ) -> bool:
+    """Return whether a request to be flat goes ahead now. If not, ask a person, or reject it as already flat.
+
+    `is_wanted` says whether the strategy wants a position, which the request would then keep it from opening.
+    """
     side = 1 if instrument.held_or_ordered(1) > instrument.held_or_ordered(-1) else -1
     quantity = instrument.held_or_ordered(side)
     must_ask = event.needs_confirmation and not consent
     if not must_ask and (quantity or is_wanted):
         if not _needs_exit(desk, instrument):
-            text = (
-                f"{event.operator} keeps {instrument.name} flat until the strategy's next signal; no order was needed"
-            )
-            desk.alert("info", text)
+            text = f"{event.operator} keeps {instrument.name} flat until the strategy's next signal"
+            desk.alert("info", f"{text}; no order was needed")
         return True
-    proposal = (
-        consent.proposal
-        if consent
-        else decisions.propose_exit(desk, instrument, OrderTerms("exit", -side), needs_confirmation=must_ask).id
-    )
+
+    if consent:
+        proposal = consent.proposal
+    else:
+        proposal = decisions.propose_exit(desk, instrument, OrderTerms("exit", -side), needs_confirmation=must_ask).id
     if quantity:
         _ask(desk, instrument, event, SizedLeg(-side, 0.0), quantity, proposal)
     else:
@@ -163,6 +170,7 @@ def _needs_exit(desk: Desk, instrument: InstrumentState) -> bool:
 
 
 def _may_enter(desk: Desk, instrument: InstrumentState, event: TradeRequested, consent: PendingApproval | None) -> bool:
+    """Return whether a request for a position goes ahead now. If not, log its rejection or ask a person."""
     denial = size_entries(desk, instrument, max(desk.equity(), ZERO))
     if desk.now < desk.breakers.catching_up_until:
         denial = Denial("breaker", "backlog")
@@ -174,23 +182,19 @@ def _may_enter(desk: Desk, instrument: InstrumentState, event: TradeRequested, c
     cut = denial or dry_run(desk, entry)
     if isinstance(cut, Denial):
         decisions.log_rejected_entry(desk, instrument, entry, cut)
-    elif consent or not (event.needs_confirmation or approvals.needs_person(desk, instrument, leg.side, cut)):
+        return False
+    if consent or not (event.needs_confirmation or approvals.needs_person(desk, instrument, leg.side, cut)):
         return True
-    else:
-        _ask(
-            desk,
-            instrument,
-            event,
-            leg,
-            cut.quantity,
-            decisions.propose(desk, instrument, entry, needs_confirmation=True),
-        )
+
+    proposal = decisions.propose(desk, instrument, entry, needs_confirmation=True)
+    _ask(desk, instrument, event, leg, cut.quantity, proposal)
     return False
 
 
 def _ask(
     desk: Desk, instrument: InstrumentState, event: TradeRequested, leg: SizedLeg, quantity: Decimal, proposal: str
 ) -> None:
+    """Ask a person to confirm a manual trade, unless another one in this instrument is already waiting."""
     if instrument.pending.manual:
         decisions.log_rejection(
             desk, instrument, proposal, Denial("another request awaits confirmation"), event.id, ZERO
@@ -223,6 +227,7 @@ def answer(desk: Desk, event: TradeConfirmed | TradeDeclined) -> None:
 def _follow_answer(
     desk: Desk, instrument: InstrumentState, pending: PendingApproval, event: TradeConfirmed | TradeDeclined
 ) -> None:
+    """Refuse or confirm a trade that has waited for a person. A confirmed manual trade is checked again at once."""
     desk.mark_dirty(instrument)
     if isinstance(event, TradeDeclined):
         approvals.refuse(desk, instrument, pending, Denial("declined", value=event.operator))

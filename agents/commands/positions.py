@@ -34,19 +34,20 @@ def unlock(desk: Desk, event: UnlockRequested) -> None:
 
 
 def _objection(desk: Desk, instrument: InstrumentState | None, event: UnlockRequested) -> str:
+    """Return why an instrument cannot be unlocked, or an empty string if it can."""
     if instrument is None:
         return not_traded(desk, event.instrument)
     if is_old(event):  # it could lift the lock of a later stop
         return TOO_OLD
     if instrument.goal.request:
         return f"{instrument.name} has a manual trade; request `flat` first, and wait until the position is closed"
+
+    # A reversal whose entry was refused is locked out while the old position is still held.
     ending = instrument.trading.ending
     is_reversal_locked = ending.why == "refused" and instrument.trading.held(-ending.side)
-    return (
-        ""
-        if is_reversal_locked or is_locked(desk, instrument)
-        else f"no lock keeps the strategy out of {event.instrument}"
-    )
+    if is_reversal_locked or is_locked(desk, instrument):
+        return ""
+    return f"no lock keeps the strategy out of {event.instrument}"
 
 
 def not_traded(desk: Desk, instrument: str) -> str:

@@ -46,7 +46,7 @@ def on_market_data(desk: Desk, instrument: InstrumentState, row: Row, closed: Se
         excursions.follow_row(predictions, row, instrument.market.price)
     for bar in closed:
         chart.add_bar(desk, instrument, bar)
-    if desk.live_bar[0]:
+    if desk.live_bar.ended_at:
         questions.end_wait_for_feed(desk, instrument)
 
 

@@ -181,7 +181,7 @@ def _lacks_price(desk: Desk, instrument: InstrumentState, schedule: QuestionSche
 def _is_feed_down(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether a live feed has missed a bar, and sends no other price either."""
     market = instrument.market
-    if not desk.live_bar[0]:  # a gap in an archive is no outage
+    if not desk.live_bar.ended_at:  # a gap in an archive is no outage
         return False
     has_missed_bar = instrument.clock.age(market.closed_until * NS_PER_S, desk.now) > desk.bar_s * NS_PER_S
     return has_missed_bar and instrument.clock.age(market.priced_at, desk.now) > grace_ns(desk.bar_s)

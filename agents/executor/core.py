@@ -331,7 +331,7 @@ def _questions(state: ExecutorState, instrument: TradedInstrument) -> Iterator[V
     for count in trades.to_count(state, instrument):
         yield VenueCall(Rank.CLARIFY, count)
 
-    # Open orders are polled more often while one of the owner's blocks ours.
+    # Open orders are polled more often while an order of the account's owner is in the way of the book's.
     if instrument.orders and instrument.blocker:
         yield VenueCall(Rank.POLL, m.ReadOrders(key), instrument.listed_at + WATCH_NS)
     elif (instrument.live or instrument.forgotten) and instrument.orders_at <= state.now:

@@ -245,6 +245,7 @@ def _needs_count(state: ExecutorState, instrument: TradedInstrument, seen: Sight
 
 
 def _may_sell_coins(instrument: TradedInstrument, trade: TradeReport) -> bool:
+    """Return whether a spot sale is larger than the owner's own holding, so that it may include the book's coins."""
     return (
         instrument.market.kind == "spot"
         and trade.side == "sell"

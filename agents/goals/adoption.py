@@ -64,11 +64,16 @@ def _wrong_together(legs: tuple[Leg, ...]) -> str:
 
 
 def _wrong_levels(levels: Levels, size: float) -> str:
+    """Return why the stop or the take-profit of a leg with this signed size is invalid, or an empty string."""
     if (levels.stop and levels.stop_pct) or (levels.take_profit and levels.take_profit_pct):
         return "a level both as a price and in percent; give one of them"
+
+    # Only a long position's take-profit may be more than 100 % away.
     least, most = PERCENTS
-    for name, highest in ("stop_pct", most), ("trail_pct", most), ("take_profit_pct", most if size < 0.0 else 10_000):
-        if (percent := getattr(levels, name)) and not least <= percent <= highest:
+    ceilings = {"stop_pct": most, "trail_pct": most, "take_profit_pct": most if size < 0.0 else 10_000}
+    for name, highest in ceilings.items():
+        percent = getattr(levels, name)
+        if percent and not least <= percent <= highest:
             return f"a {name} of {percent:g}; give one from {least:g} to {highest}"
     return ""
 
@@ -387,11 +392,13 @@ def _is_filling(instrument: InstrumentState, leg: SizedLeg) -> bool:
 
 
 def _inherit_levels(goal: Goal, old: Goal) -> None:
-    """Let a stop entry that opens a position keep the levels that it leaves out when it is moved."""
+    """Keep the stop and take-profit of a stop entry if the strategy moves its trigger without stating them again."""
     for side in 1, -1:
+        if side in (goal.side, old.side):  # the goal itself remembers the levels of its own side
+            continue
         new = next((leg for leg in goal.resting_entries if leg.side == side), None)
         before = next((leg for leg in old.resting_entries if leg.side == side), None)
-        if new and before and side not in (goal.side, old.side):
+        if new and before:
             new.levels = new.levels.over(before.levels) if new.levels else before.levels
 
 

@@ -46,10 +46,12 @@ def split_goal(desk: Desk, instrument: InstrumentState, split: CorporateActionAp
 def move_to_listing(old: InstrumentState, new: InstrumentState) -> None:
     """Move a wanted position to another venue's listing of the same asset, when orders are routed there."""
     new.goal = old.goal
-    new.ending = old.ending
+    new.goal.sized_at = 0  # the new venue has its own price and lots
+    new.ending = old.ending  # how the last signal ended, which the strategy's next target may not have seen
     old.goal = Goal()
+
+    # The symbol's first listing records which one trades.
     old.lead.routed_to = old.listings.index(new)
-    new.goal.sized_at = 0
 
 
 def find_trading_listings(desk: Desk) -> None:
@@ -165,6 +167,7 @@ def _convert(desk: Desk, instrument: InstrumentState, price: Conversion, quantit
 
 
 def _convert_trade(trade: Trade, price: Conversion, quantity: Conversion) -> None:
+    """Convert the prices and the quantity of an open round trip. Levels that it does not have stay None."""
     trade.stop = trade.stop and price(trade.stop)
     trade.stated_stop = trade.stated_stop and price(trade.stated_stop)
     trade.widest_stop = trade.widest_stop and price(trade.widest_stop)

@@ -46,13 +46,17 @@ def follow(desk: Desk, instrument: InstrumentState) -> None:
         return
     exit_state = trade.exit_state
     exit_state.atr = exit_state.atr or measured_atr(desk, instrument)
-    last = following.last_price(desk, instrument, trade)
-    best = following.best_price(desk, instrument, trade)
-    price = nan if last is None else trade.side * last
+
+    # The stop follows the best price since the last decision, even if the price has fallen back since.
     current = describe(desk, instrument, trade, exit_state)
+    best = following.best_price(desk, instrument, trade)
     if best is not None:
         at_best = current._replace(price=trade.side * exact(best) or exit_state.first_price)
         current = current._replace(stop=_follow_with_stop(desk, trade, at_best))
+
+    # A rule closes the position only at the last price. Without one, NaN reaches no level.
+    last = following.last_price(desk, instrument, trade)
+    price = nan if last is None else trade.side * last
     for move in reversed(_moves(desk, current)):  # the last wins a tie
         if isinstance(move, Close) and (price >= float(move.at_or_above) or move.due <= desk.now):
             _close(desk, instrument, exit_state, move)
@@ -99,12 +103,18 @@ def _moves(desk: Desk, current: OpenPosition) -> list[Move]:
 
 
 def _plan(desk: Desk, instrument: InstrumentState, current: OpenPosition) -> None:
+    """Ask for a decision at the nearest price, and at the earliest time, at which an exit rule will act."""
     moves = _moves(desk, current)
-    side = current.position.side
+
+    # Prices can be skipped only if every rule names its prices in advance, and the ATR that they rest on is known.
     can_skip = current.position.atr and all(EXITS[setting].plans_ahead for setting in desk.exits)
     level = min((float(move.at_or_above) for move in moves), default=inf) if can_skip else -inf
-    following.watch_gain(desk, instrument, side, side * nextafter(level, -inf))
-    desk.set_timer(min((move.due for move in moves if isinstance(move, Close)), default=NEVER), instrument)
+    just_before = nextafter(level, -inf)  # the level itself must cause a decision too
+    side = current.position.side
+    following.watch_gain(desk, instrument, side, side * just_before)
+
+    due_times = (move.due for move in moves if isinstance(move, Close))
+    desk.set_timer(min(due_times, default=NEVER), instrument)
 
 
 def _kind(move: Tighten | Close) -> ExitKind:

@@ -35,7 +35,7 @@ def best_price(desk: Desk, instrument: InstrumentState, trade: Trade) -> float |
     return _better(trade.side, trade.best_price, last_price(desk, instrument, trade))
 
 
-def note_price(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
+def on_market_data(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Record the most favorable price of the latest market event, so that the trailing stop's next update cannot miss
     it.
     """

@@ -248,7 +248,7 @@ def size_again(instrument: InstrumentState) -> None:
             leg.waits_for_bar = 0
 
 
-def follow_adjustment(desk: Desk, instrument: InstrumentState, before: Decimal) -> None:
+def on_adjustment(desk: Desk, instrument: InstrumentState, before: Decimal) -> None:
     """Lower the wanted quantity after a position has shrunk without our order, so that the difference is not bought
     back.
 
@@ -281,9 +281,7 @@ def follow_cash_out(desk: Desk, instrument: InstrumentState, side: int) -> None:
 # Fills
 
 
-def follow_fill(
-    desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None, before: Decimal
-) -> None:
+def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None, before: Decimal) -> None:
     """Update the wanted position and the current round trip after a fill.
 
     `before` is the signed position before the fill.
@@ -291,7 +289,7 @@ def follow_fill(
     side = 1 if fill.side == "buy" else -1
     has_reduced = before * side < ZERO
     if has_reduced and order is None and instrument.held(-side):  # the rest stays, with its stop
-        follow_adjustment(desk, instrument, before)
+        on_adjustment(desk, instrument, before)
     elif has_reduced:
         if instrument.trade and not instrument.trade.ended_by:
             _reduced(desk, instrument, instrument.trade, -side, order, abs(before))

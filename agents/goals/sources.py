@@ -56,13 +56,15 @@ def _out_of_turn(desk: Desk, event: TargetsStated) -> str:
     if event.saw >= event.seq or event.bar_end > desk.now + MAX_LAG_NS:
         return "they name a bar or a journal record of the future"
 
-    # Of two copies of a program, the one with the higher epoch is followed.
+    # Of two copies of a program, the one with the higher epoch is followed. An epoch far in the future is refused,
+    # since it would lock out every later start.
     last = desk.received
-    if event.epoch > desk.now + MAX_LAG_NS:  # or no later start could outbid it
+    if event.epoch > desk.now + MAX_LAG_NS:
         return "the epoch is above the present time in ns; use a counter, or the time at which the program started"
     if event.epoch < last.epoch:
         return f"a producer with the epoch {last.epoch} has taken over; raise `epoch`, or resume the book to forget it"
 
+    # A change of the strategy's settings also moves `last.saw`, so that the old strategy's answers count as older.
     bar_ends = (last.bar_ends.get(each.instrument, 0) for each in event.targets)
     is_older = event.saw <= last.saw if event.saw else event.bar_end < max(bar_ends, default=0)
     return "a newer answer or new settings have replaced them" if is_older else ""
@@ -87,7 +89,7 @@ def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
     return ""
 
 
-def record_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) -> None:
+def on_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) -> None:
     """Store the target positions that a strategy has sent, multiplied by `scale`. All are sized on the same equity."""
     received = desk.received
     received.saw = event.saw or received.saw
@@ -156,7 +158,7 @@ def take_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget, e
         _follow(desk, instrument, due_now, equity)
 
 
-def follow_schedule(desk: Desk, instrument: InstrumentState) -> None:
+def on_auction(desk: Desk, instrument: InstrumentState) -> None:
     """Apply the queued targets whose auction is near. If the auction was missed in an outage, trade at the market."""
     while due := auctions.take_due(desk, instrument):
         _follow(desk, instrument.trading, due, max(desk.equity(), ZERO))
@@ -332,7 +334,7 @@ def voted_weights(desk: Desk, vote: ConsensusReached) -> dict[str, float]:
     return {key: max(-most, min(x, most)) if x == expected.get(key) else x for key, x in (vote.weights or {}).items()}
 
 
-def record_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], scale: float) -> None:
+def on_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], scale: float) -> None:
     """Start rebalancing to the weights that the models voted for.
 
     Where a weight is unchanged, earlier orders continue.

@@ -12,10 +12,10 @@ from collections.abc import Sequence
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion import indicators, texts
 from quorum.agents.ingestion.bars import candles_in
-from quorum.agents.ingestion.corporate_actions import record_action as on_corporate_action
+from quorum.agents.ingestion.corporate_actions import on_corporate_action
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
-from quorum.agents.ingestion.prices import record_row as on_market_data
-from quorum.agents.ingestion.texts import recheck as on_timer
+from quorum.agents.ingestion.prices import on_market_data
+from quorum.agents.ingestion.texts import on_timer
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import HistoryGiven, TextAccepted, TextRejected

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.prices import record_row
+from quorum.agents.ingestion.prices import on_market_data
 from quorum.market.frame import Floats, Frame
 from quorum.schemas.book.book import Book
 from quorum.series.bars import ROW
@@ -29,6 +29,6 @@ class BarTable:
         bars = (
             (bar.open, bar.high, bar.low, bar.close, bar.volume, bar.start, row[1], i)
             for i, row in enumerate(frame.rows())
-            for bar in record_row(desk, desk.listed[row[1]], row)
+            for bar in on_market_data(desk, desk.listed[row[1]], row)
         )
         return np.fromiter(bars, np.dtype((np.float64, ROW + 1)))

@@ -17,7 +17,7 @@ def is_delisted(instrument: InstrumentState) -> bool:
     return not instrument.market.actions.keys().isdisjoint(DELISTINGS)
 
 
-def record_action(
+def on_corporate_action(
     desk: Desk, instrument: InstrumentState, event: CorporateActionTaken
 ) -> CorporateActionApplied | None:
     """Adjust an instrument's price and indicators for a corporate action, and return the `CorporateActionApplied` to

@@ -10,7 +10,7 @@ from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_SHORTER_BARS, FROM_TRADES, add_part, date_of
 from quorum.agents.ingestion.indicators import count_bar
 from quorum.agents.policy.rejections import MAX_LAG_NS
-from quorum.agents.state.ingestion import MarketState
+from quorum.agents.state.ingestion import LiveBar, MarketState
 from quorum.market.bars import Candle
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
 from quorum.schemas.base import NS_PER_S
@@ -18,7 +18,7 @@ from quorum.schemas.zones import DAY_S
 from quorum.series.define import Bar
 
 
-def record_row(desk: Desk, instrument: InstrumentState, row: Row) -> Sequence[Candle]:
+def on_market_data(desk: Desk, instrument: InstrumentState, row: Row) -> Sequence[Candle]:
     """Update an instrument's price, bars and built-in indicators with a bar, a trade or a quote.
 
     Return the bars of the book's own length that it completes. A bar for a period that has already closed is not used.
@@ -34,8 +34,8 @@ def record_row(desk: Desk, instrument: InstrumentState, row: Row) -> Sequence[Ca
 
         # Only a live bar is observed after its end.
         delay = observed_at - occurred_at
-        if delay and occurred_at > desk.live_bar[0]:
-            desk.live_bar = occurred_at, observed_at
+        if delay and occurred_at > desk.live_bar.ended_at:
+            desk.live_bar = LiveBar(occurred_at, observed_at)
 
         # A bar of the book's own length is used as it is. Any other can only be a part of one.
         if length_ns == bar_s * NS_PER_S:
@@ -84,7 +84,7 @@ def record_row(desk: Desk, instrument: InstrumentState, row: Row) -> Sequence[Ca
 
 
 def record_regular_bar(desk: Desk, market: MarketState, row: Row, bar: Bar, start: int, closed_at: int) -> None:
-    """Do what `record_row` does, in fewer steps, for a bar of the book's length that has arrived exactly at its end.
+    """Do what `on_market_data` does, in fewer steps, for a bar of the book's length that arrives exactly at its end.
 
     `start` is the bar's start in s, and `closed_at` is the time of its close in ns.
     """
@@ -101,7 +101,7 @@ def record_regular_bar(desk: Desk, market: MarketState, row: Row, bar: Bar, star
 
 
 def record_ticks(market: MarketState, frame: Frame, rows: Ints, prices: Floats) -> None:
-    """Do what `record_row` does for many ticks of one instrument, none of which closes a bar.
+    """Do what `on_market_data` does for many ticks of one instrument, none of which closes a bar.
 
     `rows` are their indices in the frame, and `prices` are the trades' prices and the quotes' mid prices.
     """

@@ -2,7 +2,7 @@
 
 Every text gets exactly one answer: vetted, discarded with a reason, or flagged. A flagged text may wait for a person
 or, if it makes a claim, for a second source. It is then vetted or discarded. The one answer that is ever taken back is
-to a claim about prices that the book had not seen yet: `recheck` flags that text if they refute it.
+to a claim about prices that the book had not seen yet: `on_timer` flags that text if they refute it.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def vet(desk: Desk, event: TweetPosted | NewsPublished) -> list[NewsVetted]:
         headline = event.title
         text = f"{event.title}. {event.text}"
 
-    recheck(desk)  # this text may cause a question
+    on_timer(desk)  # this text may cause a question
     decisions = [*_vet(desk, event, source, text, headline=headline)]
     if desk.has_voters and type(decisions[-1]) is not NewsDiscarded:
         text_window.keep_wording(desk, event, source, text if event.text else headline)
@@ -112,7 +112,7 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
             del desk.texts.waiting[each.id]
             yield _accept(desk, event, each, text=each.id)
 
-        # The prices up to the text's time have yet to come, so `recheck` looks at its claim again.
+        # The prices up to the text's time have yet to come, so `on_timer` looks at its claim again.
         if move and len(desk.texts.unpriced) < MAX_WAITING:
             desk.texts.unpriced.append(UnpricedText(compared, cleaned(text)[:EXCERPT_CHARS], move))
             desk.set_timer(desk.now + desk.bar_s * NS_PER_S)
@@ -264,7 +264,7 @@ def _was_worded_before(desk: Desk, fingerprint: str, key: str, now: int) -> bool
 # Claims
 
 
-def recheck(desk: Desk) -> None:
+def on_timer(desk: Desk) -> None:
     """Flag accepted news items whose claims about a price move are contradicted by prices that have arrived since."""
     texts = desk.texts
     if not texts.unpriced:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from quorum.agents.desk import Desk
 from quorum.agents.memory import lessons, trades
 from quorum.agents.memory.lessons import on_timer
-from quorum.agents.memory.trades import close as on_round_trip
+from quorum.agents.memory.trades import on_round_trip
 from quorum.agents.state.memory import Memory
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book

@@ -68,7 +68,7 @@ def note_fill(desk: Desk, instrument: InstrumentState, order: str) -> None:
     opening.notional = max(opening.notional, cost)
 
 
-def close(desk: Desk, instrument: InstrumentState, side: int, pnl: Decimal) -> None:
+def on_round_trip(desk: Desk, instrument: InstrumentState, side: int, pnl: Decimal) -> None:
     """Add a finished round trip and its result to the memory of past trades."""
     if (opening := desk.memory.open.pop(instrument.name, None)) is None:
         return

@@ -11,9 +11,7 @@ from __future__ import annotations
 
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.orders import execution_reports
-from quorum.agents.orders.execution_reports import empty_lots as on_adjustment
-from quorum.agents.orders.execution_reports import record_end as on_order_end
-from quorum.agents.orders.execution_reports import record_fill as on_fill
+from quorum.agents.orders.execution_reports import on_fill, on_order_end
 from quorum.agents.orders.protection import forget_closed_lots, reconcile_protection
 from quorum.agents.orders.reconciliation import is_at_rest, reconcile_entries, reconcile_exits
 from quorum.agents.orders.requests import cancel_entries, place_entry, place_exit
@@ -48,6 +46,11 @@ def on_event(desk: Desk, event: Event) -> None:
             if event.action == "split":
                 execution_reports.split_orders(instrument, event)
             execution_reports.empty_lots(instrument)
+
+
+def on_adjustment(instrument: InstrumentState) -> None:
+    """Shrink the lots after a position has shrunk without an order, as by a write-off."""
+    execution_reports.empty_lots(instrument)
 
 
 def on_resume(instrument: InstrumentState) -> None:

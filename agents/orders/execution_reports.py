@@ -30,7 +30,7 @@ def record_acceptance(desk: Desk, instrument: InstrumentState, id: str) -> None:
             desk.mark_dirty(instrument)
 
 
-def record_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) -> Order | None:
+def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) -> Order | None:
     """Record that an order was rejected, canceled or has expired. Return the order, or None if it had ended before."""
     orders = instrument.orders
     order = orders.working.pop(id, None) or orders.protective.pop(id, None)
@@ -80,7 +80,7 @@ def is_needed(instrument: InstrumentState, order: Order) -> bool:
     return order.terms.role == "entry" or bool(instrument.held(-order.terms.side))
 
 
-def record_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> None:
+def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> None:
     """Take a booked fill from its order's open quantity, and track which entry (lot) each part of the position is from.
 
     `order` is None if the desk does not know it, as after a liquidation.

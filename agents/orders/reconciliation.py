@@ -174,7 +174,8 @@ def _serves(instrument: InstrumentState, order: Order, wanted: list[OrderIntent]
     if order.is_canceling:
         return False
     for entry in wanted:
-        # An entry that has begun to fill goes on whatever its levels are, because its stop then follows the position's.
+        # A partly filled order needs only the same side and prices. Its stop and take-profit may differ, because they
+        # already follow the position's.
         goes_on = order.has_filled and order.terms.is_entry(entry.leg.side, entry.leg.limit, entry.leg.trigger)
         if not ((goes_on or entry.terms == order.terms) and _has_fitting_size(instrument, order, entry)):
             continue
@@ -276,7 +277,7 @@ def is_at_rest(desk: Desk, instrument: InstrumentState) -> bool:
     goal = instrument.goal
     orders = instrument.orders
     has_other_entries = not desk.open_entries.keys() <= orders.working.keys()
-    if desk.needs_regular_ticks or desk.watches_losses or desk.exits or desk.scheduled or has_other_entries:
+    if desk.needs_regular_decisions or desk.watches_losses or desk.exits or desk.scheduled or has_other_entries:
         return False
 
     has_levels = orders.protective or goal.levels or goal.resting_entries or goal.scale_outs

@@ -182,6 +182,7 @@ def _request_check(
 
 
 def _expire_checks(desk: Desk, instrument: InstrumentState) -> None:
+    """Count the risk file's silence as a refusal, and drop its answers once there is a new bar or a new goal."""
     for check in list(instrument.pending.checks):
         if not check.is_answered and check.expires_at <= desk.now:
             check.is_answered = True

@@ -223,7 +223,7 @@ def _take_profit(_: Desk, __: InstrumentState, entry: OrderIntent) -> Reading | 
 
 
 def _reward(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading | None:
-    """Check an entry against `min_reward_to_risk`. A roll has passed that in the contract before."""
+    """Check an entry against `min_reward_to_risk`. A futures roll is exempt, since it passed when it opened."""
     if instrument.trade and instrument.trade.rolled:
         return None
     leg = entry.leg

@@ -55,7 +55,7 @@ def screen(desk: Desk, instrument: InstrumentState, first: OrderIntent) -> Scree
     screening = Screening(checks.halted(desk, instrument), first.leg.side, [], first.routes, instrument.held_back)
     instrument.held_back = None
 
-    # Past trades go before a halt, or a signal would get a second chance behind a reason that passes with time.
+    # A rejection by past trades takes priority over a halt. Otherwise the signal would be retried when the halt ends.
     if desk.keeps_trades and _is_new_signal(instrument, first):
         screening.denial = recall.check_entry(desk, instrument, first.leg.side, screening.passed) or screening.denial
     return screening
@@ -166,7 +166,7 @@ def _leave_out(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> N
 
 
 def _is_new_signal(instrument: InstrumentState, entry: OrderIntent) -> bool:
-    """Return whether closed trades have a say. They have none in adds, rolls, and a person's trades."""
+    """Return whether an entry opens a new position for the strategy. An add, a roll and a manual trade do not."""
     goes_on = instrument.held_or_ordered(entry.leg.side) or (instrument.trade and instrument.trade.rolled)
     return not (goes_on or instrument.goal.request)
 
@@ -222,7 +222,7 @@ def _wait_or_cut(
             if min(placed) <= waits_since and desk.now < decisions.patience_ends(desk, instrument, waits_since):
                 return Denial(WAITING_FOR_EXITS, limit.name, figure(limit.value))
 
-    # A weight that waits no longer takes what there is, and the rest later.
+    # When its wait has ended, a portfolio's entry takes the headroom that there is, and orders the rest later.
     cut = _cut(headroom, entry, shares)
     if may_get_more and isinstance(cut, ApprovedSize) and instrument.goal.unit == "weight":
         cut.is_final = False

@@ -73,6 +73,7 @@ def allows_wider_stop(desk: Desk, instrument: InstrumentState, trade: Trade, sto
 def _too_wide(
     desk: Desk, instrument: InstrumentState, trade: Trade, entry: Decimal, stop: Decimal | None
 ) -> Denial | None:
+    """Return a denial if a position with this entry price would risk too much at a new stop, or gain too little."""
     if desk.limits.sizing == "risk_per_trade":
         loss = loss_at_stop(desk, instrument, trade.side, entry, PriceLevel(stop)) if stop else float(entry)
         most = desk.exact["risk_per_trade_pct"]

@@ -5,8 +5,7 @@ Owns:      `state/rollout.py`: each trial, with its stage and its track record.
 Emits:     `CandidateScored` and `ModelStageChanged`.
 """
 
-from quorum.agents.rollout.rounds import close_due as on_timer
-from quorum.agents.rollout.stages import adapt as on_settings
-from quorum.agents.rollout.stages import follow_request as on_event
+from quorum.agents.rollout.rounds import on_timer
+from quorum.agents.rollout.stages import on_event, on_settings
 
 __all__ = ["on_event", "on_settings", "on_timer"]

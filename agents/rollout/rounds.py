@@ -109,7 +109,7 @@ def adjust_prices(desk: Desk, event: CorporateActionApplied) -> None:
             }
 
 
-def close_due(desk: Desk) -> Iterator[ModelStageChanged]:
+def on_timer(desk: Desk) -> Iterator[ModelStageChanged]:
     """Score the trial models' predictions whose horizon has ended, and yield the resulting changes of their rollout
     stage.
     """

@@ -60,7 +60,7 @@ def trials_of(desk: Desk) -> dict[str, Trial]:
     return trials
 
 
-def adapt(desk: Desk, before: Book) -> Iterator[ModelStageChanged]:
+def on_settings(desk: Desk, before: Book) -> Iterator[ModelStageChanged]:
     """Update model trials after a change of settings.
 
     A removed model's trial ends, and a changed model starts again.
@@ -131,7 +131,7 @@ def reset_due(desk: Desk) -> None:
     desk.rollout.due = min([each.rounds[0].due for each in desk.rollout.trials.values() if each.rounds], default=NEVER)
 
 
-def follow_request(desk: Desk, event: PromotionRequested | DemotionRequested) -> Iterator[ModelStageChanged]:
+def on_event(desk: Desk, event: PromotionRequested | DemotionRequested) -> Iterator[ModelStageChanged]:
     """Carry out an operator's request to promote or demote a model on trial.
 
     A promotion is by one stage, and only if the track record allows it. A demoted model loses its vote but keeps its

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
@@ -21,6 +21,15 @@ class Restriction(Struct, frozen=True):
     until: int = NEVER
     last_breach: tuple[int, float] = 0, 0.0
     """If a breaker's limit was broken again while it was open: until when that keeps it open, and the value."""
+
+
+class Markup(NamedTuple):
+    """How a position is valued while a part of it was bought after its instrument's last price."""
+
+    priced_at: int = 0
+    """The time of that price. The markup ends with the next one."""
+    multiple: float = 1.0
+    """The factor on that price at which the newer part counts at its own fill price."""
 
 
 class AwaitedBars(Struct):

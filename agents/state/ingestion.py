@@ -12,6 +12,13 @@ from quorum.market.bars import Candle
 from quorum.market.frame import Row
 
 
+class LiveBar(NamedTuple):
+    """The newest bar from a live feed, which unlike a backtest's arrives after its end. Zeros if there is none."""
+
+    ended_at: int = 0
+    observed_at: int = 0
+
+
 @dataclasses.dataclass(slots=True)
 class MarketState:
     """An instrument's latest prices and built-in indicators.

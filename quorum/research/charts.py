@@ -88,9 +88,9 @@ def _breakers(results: Results, instrument: str) -> Iterator[dict[str, Any]]:
         if event.key in (results.book.name, instrument):
             equity = marks.equity.take(marks.times.searchsorted(event.observed_at), mode="clip")
             trips[event.response].append((event.observed_at, float(equity), describe(event)))
-    for action, points in trips.items():
-        marker = {"color": "past", "symbol": BREAKER_SYMBOLS[action], "size": 9}
-        yield _trace(points, "y", name=f"Breaker {action}s", marker=marker)
+    for response, points in trips.items():
+        marker = {"color": "past", "symbol": BREAKER_SYMBOLS[response], "size": 9}
+        yield _trace(points, "y", name=f"Breaker {response}s", marker=marker)
 
 
 def _trace(points: list[Point], axis: str, **style: object) -> dict[str, Any]:

@@ -261,7 +261,7 @@ def changed_book(book: Book, change: WhatIfChange, rule_file: Code | None = None
 
 
 def _with_settings(data: dict[str, Any], settings: Mapping[str, Scalar | None]) -> dict[str, Any]:
-    """Return a book's file with new values. `rag` is a switch, and a breaker's null action or reset is its default."""
+    """Return a book's file with new values. `rag` is a switch. A breaker's null response or reset is its default."""
     data = with_values(data, {path: value for path, value in settings.items() if path != "rag"})
     if "rag" in settings:
         if not isinstance(settings["rag"], bool | None):

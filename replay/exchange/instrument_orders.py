@@ -36,7 +36,7 @@ from quorum.replay.exchange.matching import (
     Prices,
     awaits_row,
     first_hit,
-    is_offer,
+    is_limit_or_stop_entry,
     match,
     meets_open,
     opening_ns,
@@ -235,7 +235,7 @@ class Listing:
         waiting = self._open(met, moment, opening, events)
         if moment.kind == BAR and (waiting or self._is_contract):
             # A bar does not time its extremes, so a limit order or stop entry that ends inside it meets only the open.
-            waiting = [each for each in waiting if moment.last_at < each.ends_at or not is_offer(each)]
+            waiting = [each for each in waiting if moment.last_at < each.ends_at or not is_limit_or_stop_entry(each)]
             self._pass_inside(waiting, moment, events)
         if moment.kind == BAR and (arriving or self._is_contract):
             arriving = self._close(waiting, arriving, moment, events)
@@ -245,7 +245,7 @@ class Listing:
             if not order.is_dormant:
                 order.is_taking = order.is_taking and stays_marketable(order, moment)
                 order.may_take = order.is_taking
-            if order.awaits_row and order.cancel_reason is None and is_offer(order):
+            if order.awaits_row and order.cancel_reason is None and is_limit_or_stop_entry(order):
                 self.await_row(order)
 
         # The cancels and expiries that have waited for this row take effect, unless it has filled their orders.
@@ -265,7 +265,7 @@ class Listing:
         # and take-profits meet the open with it, because one that the open reaches may have been there first.
         met = self._meeting_open(bar)
         has_exit = any(each.triggered and each.reducing for each in met)
-        orders = [each for each in met if each.triggered or (has_exit and not is_offer(each))]
+        orders = [each for each in met if each.triggered or (has_exit and not is_limit_or_stop_entry(each))]
 
         events: list[Event] = []
         self._open(orders, bar, Stretch("open", bar.values[OPEN], bar.values[OPEN]), events)
@@ -298,7 +298,7 @@ class Listing:
 
         Return an empty list, and keep the order, if the coming bar may show that it filled first.
         """
-        seen = self._clearing.tape.read_one(self.index) if is_offer(order) else None
+        seen = self._clearing.tape.read_one(self.index) if is_limit_or_stop_entry(order) else None
         if seen and seen.source == BAR:
             if order.cancel_reason is None:
                 self.await_row(order)  # when it arrived, the bar of its expiry was not known
@@ -310,7 +310,7 @@ class Listing:
     def _note_withdrawn(self, order: Working, starts_at: int, ends_at: int) -> None:
         """Remember an entry that has rested from the open of the bar between these times until well inside it."""
         is_inside = starts_at + opening_ns(starts_at, ends_at) < order.ends_at < ends_at
-        if is_inside and not order.reducing and is_offer(order) and meets_open(order, starts_at, ends_at):
+        if is_inside and not order.reducing and is_limit_or_stop_entry(order) and meets_open(order, starts_at, ends_at):
             self.held.withdrawn += (order,)
 
     def count_avoided(self, bar: Moment) -> None:

@@ -65,7 +65,7 @@ def opening_ns(starts_at: int, ends_at: int) -> int:
     return min(ceil(OPENING_SHARE * (ends_at - starts_at)), LONGEST_OPENING_NS)
 
 
-def is_offer(order: Working) -> bool:
+def is_limit_or_stop_entry(order: Working) -> bool:
     """Return whether an order is a limit order, or a stop entry that has not been triggered yet."""
     return order.request.order_type == "limit" or (order.request.is_stop_entry and not order.triggered)
 
@@ -75,8 +75,8 @@ def awaits_row(order: Working, tape: Tape, index: int, calendar: Calendar | None
 
     `index` is the instrument's, and `working` are its open orders.
     """
-    # A stop or take-profit waits only if it is being replaced.
-    is_protective = not (order.triggered or is_offer(order))
+    # A market order counts as triggered. A stop or take-profit waits only if it is being replaced.
+    is_protective = not (order.triggered or is_limit_or_stop_entry(order))
     successors = [new for new in working if new.request.replaces == order.request.id] if is_protective else []
     if is_protective and (order.is_dormant or not successors):
         return False
@@ -92,7 +92,7 @@ def awaits_row(order: Working, tape: Tape, index: int, calendar: Calendar | None
     # waits for an open at which the order may take, and for a bar that has ended. Otherwise a loss on one instrument
     # could undo a fill on another, whose bar of the same time is read later. An order that expires with a bar, as a
     # whole second ends, waits for that bar however late it is known.
-    if is_offer(order):
+    if is_limit_or_stop_entry(order):
         is_canceled = order.cancel_reason is not None
         has_break = starts_at > seen.last_at
         may_fill = has_break or (is_canceled and order.may_take and not order.request.post_only)

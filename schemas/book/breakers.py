@@ -31,6 +31,8 @@ class BreakerRow(NamedTuple):
     """Whether it measures and blocks the whole book, or each instrument on its own."""
     response: BreakerResponse = "stop"
     reset: Reset = "cooldown"
+    measures: Literal["equity", "prices", "silence", "events"] = "events"
+    """Where its value comes from. Only if a breaker on `equity` or `prices` is on do the breakers see market data."""
     setting: str = ""
     """Name of the limit, which `BREAKERS` fills in."""
 
@@ -42,25 +44,31 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     No breaker blocks an exit or a stop. A breaker whose limit is null is off.
     """
 
-    max_drawdown_pct: Annotated[Percent | None, BreakerRow("drawdown", " %", "book", reset="operator")] = None
+    max_drawdown_pct: Annotated[
+        Percent | None, BreakerRow("drawdown", " %", "book", reset="operator", measures="equity")
+    ] = None
     """Fall of equity from its peak beyond which the breaker trips, in percent."""
-    max_daily_loss_pct: Annotated[Percent | None, BreakerRow("daily_loss", " %", "book", reset="day_end")] = None
+    max_daily_loss_pct: Annotated[
+        Percent | None, BreakerRow("daily_loss", " %", "book", reset="day_end", measures="equity")
+    ] = None
     """Loss in one day beyond which the breaker trips, in percent of equity. The day starts at the previous close of the
     trading calendar, or at midnight UTC without a calendar. Resuming the book restarts the measurement."""
     max_rolling_loss_pct: Annotated[
-        Percent | None, BreakerRow("rolling_loss", " %", "book", response="alert", reset="day_end")
+        Percent | None, BreakerRow("rolling_loss", " %", "book", response="alert", reset="day_end", measures="equity")
     ] = None
     """Fall of equity from its peak of the last 24 hours beyond which the breaker trips, in percent."""
     max_losing_streak: Annotated[Count | None, BreakerRow("losing_streak", "", "book")] = None
     """Number of losing trades in a row that trips the breaker."""
-    flash_move_pct: Annotated[Percent | None, BreakerRow("flash_move", " %", "instrument")] = None
+    flash_move_pct: Annotated[Percent | None, BreakerRow("flash_move", " %", "instrument", measures="prices")] = None
     """Price move from one bar's close to the next beyond which the breaker trips, in percent."""
-    max_move_pct: Annotated[Percent | None, BreakerRow("fast_move", " %", "instrument", response="ask")] = None
+    max_move_pct: Annotated[
+        Percent | None, BreakerRow("fast_move", " %", "instrument", response="ask", measures="prices")
+    ] = None
     """Price move within `move_window_min` beyond which the breaker trips, in percent. A fall is measured from the
     window's high, and a rise from its low."""
-    max_spread_bps: Annotated[BasisPoints | None, BreakerRow("spread", " bps", "instrument")] = None
+    max_spread_bps: Annotated[BasisPoints | None, BreakerRow("spread", " bps", "instrument", measures="prices")] = None
     """Bid-ask spread above which the breaker trips, in basis points. It works only on data with quotes."""
-    max_data_gap_s: Annotated[Seconds | None, BreakerRow("data_gap", " s", "instrument")] = None
+    max_data_gap_s: Annotated[Seconds | None, BreakerRow("data_gap", " s", "instrument", measures="silence")] = None
     """Time without market data after which the breaker trips, in seconds. Only time in which the market is open
     counts."""
     max_slippage_bps: Annotated[BasisPoints | None, BreakerRow("slippage", " bps", "instrument")] = None
@@ -97,6 +105,10 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     def uses(self, breakers: Iterable[Breaker]) -> bool:
         """Return whether any of these breakers is on."""
         return any(self.limit(breaker) is not None for breaker in breakers)
+
+    def measure(self, source: str) -> bool:
+        """Return whether any breaker is on whose `BreakerRow.measures` is `source`."""
+        return self.uses(name for name, row in BREAKERS.items() if row.measures == source)
 
     def response(self, breaker: Breaker) -> BreakerResponse:
         """Return what a breaker does while it is open."""

@@ -443,7 +443,7 @@ class ConfirmationRequested(Event, frozen=True, kw_only=True):
     """A trade waits for a person's confirmation.
 
     That happens if it exceeds `risk.confirm_above_notional`, if its `TradeRequested` asks for confirmation, or if a
-    breaker with the action `ask` has tripped.
+    breaker with the response `ask` has tripped.
     """
 
     instrument: Name

@@ -131,7 +131,7 @@ def test_cash_and_pnl_account_for_the_contract_multiplier() -> None:
 def test_equity_is_marked_once_per_boundary_and_late_only_if_it_is_due(
     is_live: bool, minutes_marked: list[float], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Desk, "needs_regular_ticks", is_live)
+    monkeypatch.setattr(Desk, "needs_regular_decisions", is_live)
     scene = account_scene()
     marked: list[int] = []
     for minutes in (0.5, 1.0, 1.5, 4.2, 4.9, 5.0):

@@ -30,7 +30,7 @@ def test_the_notebook_runs_and_shows_progress_tables_and_charts(tmp_path: Path) 
     shown = [one.get("data", {}) for one in outputs]
     html, text = ("".join(one.get(kind, "") for one in shown) for kind in ("text/html", "text/plain"))
     assert re.search(r"\r2023-12-\d\d .* 100% .* events/s", printed)
-    assert re.search(r"\rsettings .* 100%", printed)
+    assert re.search(r"\r\d+ of \d+ backtests .* 100%", printed)
     assert "ipywidgets" not in printed
     assert re.search("bargain.*ahead", printed)
     assert re.search(r"quantstats +(-?\d\.\d+)\nQuorum +\1\n", text)

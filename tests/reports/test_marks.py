@@ -43,7 +43,7 @@ def marked_often(seed: int) -> Scenario:
 @pytest.mark.parametrize("seed", range(200))
 def test_fills_breakers_and_curve_do_not_depend_on_the_marks(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     derived, facts, _ = replayed(marked_often(seed))
-    monkeypatch.setattr(Desk, "needs_regular_ticks", True)
+    monkeypatch.setattr(Desk, "needs_regular_decisions", True)
     marked, facts_with_marks, _ = replayed(marked_often(seed))
 
     assert facts == facts_with_marks

@@ -20,7 +20,7 @@ from tests.support.upgrades.recordings import RECORDED, ROOT, Recording, release
 
 PLANTED = {
     "a field of the desk's state is renamed": (
-        "quorum/ledger/position.py",
+        "ledger/position.py",
         "    cost: Decimal = ZERO\n",
         '    cost: Decimal = msgspec.field(default=ZERO, name="basis")\n',
         "is not the state that the journal leads to",

@@ -11,6 +11,7 @@ from quorum.connectors.models.prompts import render
 from quorum.reports.explain.describe import describe
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import Event
+from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, trades, verdicts
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.documents import PassagesRetrieved
@@ -24,7 +25,7 @@ MAX_SEARCHED = 500
 """Number of later events of a type that are searched for an event's effects."""
 MAX_PRICES = 5
 """Number of instruments whose prices are shown behind one event."""
-_ON_PRICES = frozenset({"drawdown", "daily_loss", "rolling_loss", "flash_move", "fast_move", "spread", "data_gap"})
+_ON_PRICES = frozenset(name for name, row in BREAKERS.items() if row.measures != "events")
 """The breakers that measure prices."""
 _CAUSES = ("signals", "risk-decisions", "control", "targets", "fills")
 """The topics of the events that a decision may name as its cause. Clock events are not kept."""

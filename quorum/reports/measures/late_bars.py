@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import FROM_BARS
-from quorum.agents.ingestion.prices import record_row
+from quorum.agents.ingestion.prices import on_market_data
 from quorum.market.bars import LATE_BAR_S
 from quorum.market.frame import BAR, QUOTE, TRADE, Frame, Ints, Row
 from quorum.market.periods import BY_TIME, START, WEEK_S, bar_periods
@@ -63,7 +63,7 @@ class LateBars:
 
     def _is_ignored(self, row: Row) -> bool:
         instrument = self._desk.listed[row[1]]
-        record_row(self._desk, instrument, row)
+        on_market_data(self._desk, instrument, row)
         return instrument.market.row is not row
 
     def _pass_over(self, rows: ByInstrument, ends: Ints) -> bool:

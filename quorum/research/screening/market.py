@@ -11,7 +11,7 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.corporate_actions import record_action
+from quorum.agents.ingestion.corporate_actions import on_corporate_action
 from quorum.agents.skipping import are_regular_bars, starts_of
 from quorum.ledger.money import CONTEXT
 from quorum.market.frame import EVERY_INSTRUMENT, Floats, Frame, Ints
@@ -150,7 +150,7 @@ class ScreenedBars:
             instrument.market.priced_at = self.times.item(newest)
         desk.now = event.observed_at
         with localcontext(CONTEXT):
-            applied = record_action(desk, instrument, event)
+            applied = on_corporate_action(desk, instrument, event)
         if applied is None:
             return
 

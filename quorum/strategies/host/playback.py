@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator
 from decimal import localcontext
 
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion.corporate_actions import record_action
-from quorum.agents.ingestion.prices import record_row
+from quorum.agents.ingestion.corporate_actions import on_corporate_action
+from quorum.agents.ingestion.prices import on_market_data
 from quorum.ledger.money import CONTEXT
 from quorum.market.frame import Frame
 from quorum.schemas.book.book import Book
@@ -48,7 +48,7 @@ class Playback:
                 if row[4] > desk.now:
                     yield from self.wait_until(row[4])
                 instrument = desk.listed[row[1]]
-                self._closed += [(instrument, bar) for bar in record_row(desk, instrument, row)]
+                self._closed += [(instrument, bar) for bar in on_market_data(desk, instrument, row)]
         yield from self.wait_until(desk.now)
 
     def wait_until(self, time: int) -> Iterator[Bar]:
@@ -82,5 +82,5 @@ class Playback:
         self.desk.now = taken.observed_at
         instrument = self.desk.instruments.get(taken.key)
         with localcontext(CONTEXT):
-            if instrument and (action := record_action(self.desk, instrument, taken)):
+            if instrument and (action := on_corporate_action(self.desk, instrument, taken)):
                 self.inputs.follow_action(taken, action)

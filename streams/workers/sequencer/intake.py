@@ -277,7 +277,7 @@ class Intake:
         signed = event if topic not in MARKET and isinstance(event, Command) and event.signature else None
         is_from_the_future = event.observed_at > now and is_in_the_future(topic, event.observed_at, now)
         if is_from_the_future and kind not in _HALTS:
-            if signed:  # or anyone could send it again once its time has come
+            if signed:  # its id counts as used, or anyone could replay the command once its time has come
                 self._note(identity_of(topic, "", event.id), 0)
             raise _refused(event, "observed_at", "lies in the future")
         if signed and self.deployment not in ("", signed.deployment):

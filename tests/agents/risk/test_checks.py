@@ -6,6 +6,10 @@ from decimal import Decimal
 
 import pytest
 
+from quorum.agents.policy.rejections import RECONSIDERED
+from quorum.agents.risk.checks import CHECKS, COUNTS, PreTradeCheck
+from quorum.schemas.book.breakers import BreakerSettings
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import TradeApproved
 from tests.support.agents.answers import wants
 from tests.support.agents.builders import BTC, at, bar, clock, quote
@@ -56,3 +60,12 @@ def test_a_bar_may_be_a_minute_late_plus_what_is_allowed_for_a_delayed_feed(
     seen = 2 + (late_s + beyond_s) / 60
     answers = scene.send(bar(2, 100.0, observed_at=at(seen)), wants(seen, "long"), clock(seen + 0.2))
     assert outcome(answers) == expected
+
+
+@pytest.mark.parametrize("check", [*CHECKS, *COUNTS], ids=lambda check: check.limit or check.reason)
+def test_a_check_names_its_setting_and_when_it_is_tried_again(check: PreTradeCheck) -> None:
+    """A mistyped setting would leave the check always on, and an unknown reason would be retried only an hour later."""
+    settings = *RiskSettings.__struct_fields__, *BreakerSettings.__struct_fields__
+    always_on = "", "hours", "tick_size", "stop_price", "stop_distance", "take_profit_price"
+    assert check.limit in (*settings, *always_on)
+    assert check.reason in RECONSIDERED

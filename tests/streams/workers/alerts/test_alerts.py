@@ -305,7 +305,7 @@ def test_a_silent_strategy_is_one_incident_that_its_answer_resolves() -> None:
     world = World()
     desk = Desk(BOOK)
     begin(desk, CAUSE)
-    strategy.give_up_waiting(desk)
+    strategy.on_silent_strategy(desk)
     [title] = world.deliver(*desk.events)
     assert title.startswith("[critical]")
     assert "has not answered" in world.texts[0]

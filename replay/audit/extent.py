@@ -44,17 +44,17 @@ class Extent(NamedTuple):
 
     last: Point
     rest: str = ""
-    """Which later entries the log knows of, and why they are left out; empty if there are none."""
+    """Which later records the log knows of, and why they are left out; empty if there are none."""
     is_overdue: bool = False
     """Whether the desk had gone on for over `MAX_LAG_MIN` after what is missing."""
 
 
-def extent_of(run: RunDir, book: str, entries: int, progress: Event | None, on_entry: Callable[[int], None]) -> Extent:
+def extent_of(run: RunDir, book: str, length: int, progress: Event | None, on_record: Callable[[int], None]) -> Extent:
     """Return the last journal record up to which a live session's copied log has all resulting events.
 
     Topics may have been copied up to different times, so the desk is run again to find the first missing event.
-    `book` is the book's name, `entries` is the journal's length, `progress` is the desk's last progress report, and
-    `on_entry` receives the number of each entry as it is processed.
+    `book` is the book's name, `length` is that of the journal, `progress` is the desk's last progress report, and
+    `on_record` receives the number of each record as it is processed.
     """
     ends = {topic: _end_of(run, topic) for topic in DERIVED_TOPICS}
     reported = Point(progress.seq, progress.observed_at) if progress else Point()
@@ -63,21 +63,25 @@ def extent_of(run: RunDir, book: str, entries: int, progress: Event | None, on_e
     overdue_before = reached.at - MAX_LAG_MIN * NS_PER_MIN
 
     def lacks(topic: str, seq: int, count: int) -> bool:
-        return (seq, count) > (ends[topic][0].seq, ends[topic][1])
+        """Return whether a topic ends before it has `count` events of the journal record `seq`."""
+        end, count_at_end = ends[topic]
+        return (seq, count) > (end.seq, count_at_end)
 
-    for entry, events, is_own in _decisions(run, book):
-        on_entry(entry.seq)
-        is_overdue = entry.observed_at < overdue_before
+    for record, events, is_own in _decisions(run, book):
+        on_record(record.seq)
+        is_overdue = record.observed_at < overdue_before
         why = ""
-        if events is None and entry.seq > reached.seq:
-            why = f"the desk cannot process entry {entry.seq:,}"
+        if events is None and record.seq > reached.seq:
+            why = f"the desk cannot process entry {record.seq:,}"
         elif events and (is_own or not is_overdue):  # another release may never have emitted them
             counts = Counter(TOPIC_OF[type(event)] for event in events)
-            if short := [f"`{topic}`" for topic, count in counts.items() if lacks(topic, entry.seq, count)]:
-                why = f"the lake's copy of {' and '.join(short)} ends before the events of entry {entry.seq:,}"
+            if short := [f"`{topic}`" for topic, count in counts.items() if lacks(topic, record.seq, count)]:
+                why = f"the lake's copy of {' and '.join(short)} ends before the events of entry {record.seq:,}"
         if why:
-            return Extent(last, f"entries {entry.seq:,} to {max(entries, reached.seq):,}, because {why}", is_overdue)
-        last = Point(entry.seq, entry.observed_at)
+            return Extent(last, f"entries {record.seq:,} to {max(length, reached.seq):,}, because {why}", is_overdue)
+        last = Point(record.seq, record.observed_at)
+
+    # Every record has its events, but the other topics may go on beyond the journal's end.
     if reached.seq <= last.seq:
         return Extent(last)
     rest = f"entries {last.seq + 1:,} to {reached.seq:,}, because the lake's copy of `{JOURNAL}` ends before them"
@@ -85,19 +89,20 @@ def extent_of(run: RunDir, book: str, entries: int, progress: Event | None, on_e
 
 
 def _end_of(run: RunDir, topic: str) -> tuple[Point, int]:
-    """Return the last entry of which a topic has events of the agents, and their number."""
+    """Return the last journal record for which a topic has events of the agents, and how many it has for that one."""
     last = Point()
     count = 0
     read = msgspec.json.Decoder(EventHead).decode
     for line in file_lines(run.root / LOG / f"{topic}.jsonl"):
         head = read(line)
         if head.seq >= last.seq and head.type != SoftwareChanged.__name__ and not is_report(line):
-            last, count = Point(head.seq, head.observed_at), count + 1 if head.seq == last.seq else 1
+            count = count + 1 if head.seq == last.seq else 1
+            last = Point(head.seq, head.observed_at)
     return last, count
 
 
 def _decisions(run: RunDir, book: str) -> Iterator[tuple[Event, list[Event] | None, bool]]:
-    """Yield each entry, its events, and whether this release decided on it live.
+    """Yield each record, its events, and whether this release decided on it live.
 
     After a failure, the events are None until the state that was saved at the next upgrade.
     """
@@ -105,15 +110,15 @@ def _decisions(run: RunDir, book: str) -> Iterator[tuple[Event, list[Event] | No
     running = RunningBook(book)
     is_own = True
     has_failed = False
-    for entry in read_journal(run.root / LOG / f"{JOURNAL}.jsonl"):
+    for record in read_journal(run.root / LOG / f"{JOURNAL}.jsonl"):
         try:
-            if span := spans.get(entry.seq):
+            if span := spans.get(record.seq):
                 is_own = span.software in (None, this_software())
                 has_failed = False
                 if span.began:
                     running.restore(span.began)
-            events = None if has_failed else running.process(entry)
+            events = None if has_failed else running.process(record)
         except (QuorumError, msgspec.MsgspecError, ValueError, TypeError, LookupError):  # the audit reports it
             events = None
             has_failed = True
-        yield entry, events, is_own
+        yield record, events, is_own

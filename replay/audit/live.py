@@ -40,7 +40,7 @@ from quorum.storage.unjournaled import Unjournaled
 
 MAX_STATE_BYTES = 64 << 20
 """Maximum size of a book's unpacked state. A state with a thousand orders has 1 MB."""
-OnEntry = Callable[[int], None]
+OnRecord = Callable[[int], None]
 """Receives the number of each journal record, to show the progress."""
 
 
@@ -51,7 +51,7 @@ class VersionSpan(NamedTuple):
     last: int | None
     """None for the last span."""
     software: Software | None
-    """None if the log does not state it."""
+    """The release of Quorum; None if the log does not state it."""
     began: bytes
     """Snapshot from which the release started; empty at the start of the journal."""
 
@@ -59,11 +59,11 @@ class VersionSpan(NamedTuple):
 class _IncompleteLog(CheckedLog):
     """A log whose audit has failed, compared again in any order, to count the events that only one side has.
 
-    A lake's topics end at different times, and a restored journal gives the lost numbers to other entries.
+    A lake's topics end at different times, and a restored journal gives the lost numbers to other records.
     """
 
     def __init__(self, root: Path, opened: ExitStack, times: Sequence[int]) -> None:
-        """`times` are those of the journal's entries."""
+        """`times` are those of the journal's records."""
         super().__init__(root, opened, DERIVED_TOPICS, may_end_early=False)
         self._times = times
         self._missing = list[tuple[str, EventHead]]()
@@ -71,23 +71,28 @@ class _IncompleteLog(CheckedLog):
         self.unmatched: dict[tuple[str, EventHead], bytes] = {}
         for topic in DERIVED_TOPICS:
             self.set_aside(topic, partial(self._take, topic))
-        seqs = [head.seq for _, head in self.unmatched if not self._has_entry(head)]
+        seqs = [head.seq for _, head in self.unmatched if not self._has_record(head)]
         self.lost = range(min(seqs), max(seqs) + 1) if seqs else range(0)
-        """Numbers that other entries had before. Some of these had the same time, too."""
+        """Sequence numbers that belonged to lost records before a restore. Some of those had the same time, too."""
 
-    def _has_entry(self, head: EventHead) -> bool:
+    def _has_record(self, head: EventHead) -> bool:
+        """Return whether the journal has a record with this event's sequence number and time."""
         return head.observed_at in self._times[head.seq - 1 : head.seq]
 
     def _is_foreign(self, seq: int) -> bool:
+        """Return whether another release of Quorum has processed the journal record `seq`."""
         return any(span.first <= seq <= (span.last or seq) for span in self._foreign)
 
     def _take(self, topic: str, line: bytes) -> bool:
-        """Keep a line to be matched, and return whether it was kept. Another release's are compared in order."""
+        """Put a line into `unmatched`, and return whether it was put there.
+
+        Reports, changes of release, another release's events and repeats are left to the comparison in order.
+        """
         try:
             head = msgspec.json.decode(line, type=EventHead)
         except UNREADABLE:
             return False
-        is_other = self._has_entry(head) and (head.type == SoftwareChanged.__name__ or self._is_foreign(head.seq))
+        is_other = self._has_record(head) and (head.type == SoftwareChanged.__name__ or self._is_foreign(head.seq))
         return not (is_other or is_report(line)) and self.unmatched.setdefault((topic, head), line) is line
 
     def derived(self, event: Event) -> None:
@@ -105,20 +110,23 @@ class _IncompleteLog(CheckedLog):
             self._missing.append(key)
 
     def losses(self) -> Iterator[str]:
-        """Yield what only one side has."""
+        """Yield a clause on the events that only the log has, and one on those that only the audit has rebuilt."""
         for what, keys in (("journal lacks the entries that led to", self.unmatched), ("log lacks", self._missing)):
             if seqs := [head.seq for _, head in keys]:
-                counts = ", ".join(f"{n:,} in {topic}.jsonl" for topic, n in Counter(key[0] for key in keys).items())
+                by_topic = Counter(topic for topic, _ in keys)
+                counts = ", ".join(f"{count:,} in {topic}.jsonl" for topic, count in by_topic.items())
                 yield f"the {what} some events (entries {min(seqs):,} to {max(seqs):,}: {counts})"
 
 
-def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack, on_entry: OnEntry) -> Audited:
+def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack, on_record: OnRecord) -> Audited:
     """Audit a live session: run the trading core on its journal again, and compare the events with the log.
 
-    `code` decides whether the strategy is run again too. `opened` closes the files, and `on_entry` reports progress.
+    `code` decides whether the strategy is run again too. `opened` closes the files, and `on_record` reports progress.
     Raises as `replay.audit.run.audit` does.
     """
-    audited = _with_inputs(_audit_orders(run_dir, book, opened, on_entry), Unjournaled.read(run_dir))
+    audited = _with_inputs(_audit_orders(run_dir, book, opened, on_record), Unjournaled.read(run_dir))
+
+    # A strategy that answers differently fails the audit only if this release made all of its answers.
     run = RunDir(run_dir)
     has_other_release = any(span.software not in (None, this_software()) for span in spans_of(run))
     try:
@@ -128,6 +136,7 @@ def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack, 
             raise
         doubt = f"the strategy's answers, some of which come from another release ({error})"
         return replace(audited, trusted=(*audited.trusted, doubt))
+
     proven = (*audited.proven, *code.proven())
     trusted = (*audited.trusted, *code.trusted())
     return replace(audited, proven=proven, trusted=trusted, reran=bool(code.rerun))
@@ -152,19 +161,23 @@ def _rerun(run: RunDir, book: Book, code: AllowedCode) -> None:
         CheckingFollower(book.name, first, code).feed(read_journal(journal))
 
 
-def _audit_orders(run_dir: Path, book: Book, opened: ExitStack, on_entry: OnEntry) -> Audited:
+def _audit_orders(run_dir: Path, book: Book, opened: ExitStack, on_record: OnRecord) -> Audited:
+    """Audit the desk's events in order. If that fails, find out whether events were lost, and raise DivergedError."""
     try:
         in_order = CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False)
-        return _audit(run_dir, book, in_order, on_entry)
+        return _audit(run_dir, book, in_order, on_record)
     except DivergedError as first:
+        # The second attempt needs a journal without gaps.
         times = array("q")
-        for entry in read_journal(run_dir / "log" / f"{JOURNAL}.jsonl"):
-            times.append(entry.observed_at)
-            if entry.seq != len(times):
+        for record in read_journal(run_dir / "log" / f"{JOURNAL}.jsonl"):
+            times.append(record.observed_at)
+            if record.seq != len(times):
                 raise
+
+        # It matches the events in any order, to tell lost events from altered ones.
         log = _IncompleteLog(run_dir / "log", opened, times)
         try:
-            rest = _audit(run_dir, book, log, on_entry)
+            rest = _audit(run_dir, book, log, on_record)
         except DivergedError as error:
             raise (error if log.lost else first) from None
         losses = " and ".join(log.losses())
@@ -176,30 +189,38 @@ def _audit_orders(run_dir: Path, book: Book, opened: ExitStack, on_entry: OnEntr
     )
 
 
-def _audit(run_dir: Path, book: Book, log: CheckedLog, on_entry: OnEntry) -> Audited:
+def _audit(run_dir: Path, book: Book, log: CheckedLog, on_record: OnRecord) -> Audited:
+    """Run the desk on the journal, one release's span at a time, compare its events with `log`, and sum up."""
     reports = log.set_aside("alerts", is_report)
     versions = log.set_aside("books", lambda line: line.startswith(b'{"type":"SoftwareChanged"'))
+
     journal = run_dir / "log" / f"{JOURNAL}.jsonl"
     spans = list(spans_of(RunDir(run_dir)))
     unproven: list[str] = []
     failure = None
-    seq = differs_at = 0
+    seq = 0
+    differs_at = 0
     has_settings = isinstance(next(read_journal(journal), None), BookChangeRequested)
     running = RunningBook(book.name, None if has_settings else book)
+
     for span in spans:
+        # At an upgrade, the rebuilt state must equal the saved one. After an unproven span, the saved one is trusted.
         if span.began and unproven:
             running.restore(_rewritten(span.began, RunningBook(book.name, None)))
         elif span.began and running.snapshot() != _rewritten(span.began, RunningBook(book.name, None)):
             differs_at = differs_at or span.first
             running.restore(span.began)
+
+        # A difference in another release's span proves nothing, so that span is skipped and named.
         try:
-            seq = _repeat(running, journal, span, log, on_entry)
+            seq = _repeat(running, journal, span, log, on_record)
         except QuorumError as error:
             if span.software in (None, this_software()) or not isinstance(error, DivergedError | RefusedError):
                 raise
-            unproven.append(f"{_entries(span)} were processed by {span.software}: audit them with that release")
+            unproven.append(f"{_range_in_words(span)} were processed by {span.software}: audit them with that release")
             failure = None if span.last else DivergedError(f"the newest decisions are not verified; {unproven[-1]}")
             seq = log.skip(span.last)
+
     if len(unproven) == len(spans):
         raise DivergedError(f"nothing could be verified: {'; '.join(unproven)}")
     log.close(seq)
@@ -209,6 +230,7 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog, on_entry: OnEntry) -> Aud
             f"the state rebuilt up to journal record {differs_at - 1} differs from the one saved at the upgrade;"
             f" it was altered, or the two versions keep it differently. {rest}"
         )
+
     fills = origin_of_fills(RunDir(run_dir))
     trusted = [f"the session's journal: prices, texts, commands and verdicts came from outside; its {fills}"]
     trusted += trusted_searches(RunDir(run_dir).counts(JOURNAL))
@@ -229,18 +251,29 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog, on_entry: OnEntry) -> Aud
 
 
 def origin_of_fills(run: RunDir) -> str:
-    """Return a clause that says how many fills a session has, and whether they were real."""
+    """Return a clause for an audit's report that says how many of a run's fills were real, and how many simulated."""
+    # Each change of settings says whether the book has a real account from then on.
     changes = [(each.seq, bool(book_of(each.settings).accounts)) for each in run.events("books", BookChanged)]
-    if (run.root / SUMMARY).is_file() and not any(span.software for span in spans_of(run)):
-        changes = []  # a replay has written this journal, whatever accounts its settings name
-    fills = Counter(
+
+    # A replay simulates its fills, whatever accounts its settings name. It leaves a summary file, and unlike a live
+    # book it does not log which release of Quorum (`software`) has run each span of its journal.
+    has_summary = (run.root / SUMMARY).is_file()
+    is_replay = has_summary and not any(span.software for span in spans_of(run))
+    if is_replay:
+        changes = []
+
+    # A fill is real if the last settings before it have a real account.
+    by_realness = Counter(
         next((is_real for seq, is_real in reversed(changes) if seq < fill.seq), False)
         for fill in run.events(JOURNAL, OrderFilled)
     )
+    real = by_realness[True]
+    simulated = by_realness[False]
+
     if not any(is_real for _, is_real in changes):
-        return f"fills ({fills[False]:,}) were simulated, as the book has no real account"
-    on_paper = f", apart from {fills[False]:,} more that were simulated" if fills[False] else ""
-    return f"fills ({fills[True]:,}) were reported by the book's executor{on_paper}"
+        return f"fills ({simulated:,}) were simulated, as the book has no real account"
+    on_paper = f", apart from {simulated:,} more that were simulated" if simulated else ""
+    return f"fills ({real:,}) were reported by the book's executor{on_paper}"
 
 
 def _rewritten(snapshot: bytes, fresh: RunningBook) -> bytes:
@@ -256,11 +289,13 @@ def _rewritten(snapshot: bytes, fresh: RunningBook) -> bytes:
 
 
 def spans_of(run: RunDir) -> Iterator[VersionSpan]:
-    """Yield the spans of the journal, one per release of the software."""
+    """Yield the ranges of journal records that each release of Quorum has processed, oldest first."""
     events = sorted(run.events("books", SoftwareChanged), key=lambda change: change.seq)
     changes = [change for change in events if not change.part]
     if not changes or changes[0].seq:
         yield VersionSpan(1, changes[0].seq if changes else None, None, b"")
+
+    # A large snapshot is split over several events, whose ids extend that of the first.
     for change, following in pairwise([*changes, None]):
         if change is not None:
             parts = {each.part: each.state for each in events if each.id.startswith(f"{change.id}/")}
@@ -281,27 +316,27 @@ def _unpacked(state: bytes) -> bytes:
     return data
 
 
-def _entries(span: VersionSpan) -> str:
+def _range_in_words(span: VersionSpan) -> str:
     return f"journal records {span.first:,} to {f'{span.last:,}' if span.last else 'the end'}"
 
 
-def _repeat(running: RunningBook, journal: Path, span: VersionSpan, log: CheckedLog, on_entry: OnEntry) -> int:
-    """Feed a span to the agents, compare their events with the log, and return the `seq` of the last entry."""
+def _repeat(running: RunningBook, journal: Path, span: VersionSpan, log: CheckedLog, on_record: OnRecord) -> int:
+    """Feed a span to the agents, compare their events with the log, and return the `seq` of the last record."""
     seq = span.first - 1
     try:
-        for entry in read_journal(journal):
-            if entry.seq < span.first:
+        for record in read_journal(journal):
+            if record.seq < span.first:
                 continue
-            if span.last is not None and entry.seq > span.last:
+            if span.last is not None and record.seq > span.last:
                 break
-            if entry.seq != seq + 1:
+            if record.seq != seq + 1:
                 raise DivergedError(
-                    f"{JOURNAL}.jsonl: journal record {entry.seq} follows {seq}; if the missing entries are market"
+                    f"{JOURNAL}.jsonl: journal record {record.seq} follows {seq}; if the missing entries are market"
                     " data from an archive, name it with --archive"
                 )
-            seq = entry.seq
-            on_entry(seq)
-            for event in running.process(entry):
+            seq = record.seq
+            on_record(seq)
+            for event in running.process(record):
                 log.derived(event)
     except QuorumError:
         log.settle()  # events rebuilt before the error may already differ
@@ -311,9 +346,7 @@ def _repeat(running: RunningBook, journal: Path, span: VersionSpan, log: Checked
 
 
 def is_report(line: bytes) -> bool:
-    """Return whether an alert came from outside the deterministic trading core, so that an audit cannot
-    reproduce it.
-    """
+    """Return whether an alert came from outside the deterministic trading core, so that no audit can reproduce it."""
     try:
         alert = msgspec.json.decode(line, type=EventHead)
     except UNREADABLE:
@@ -322,7 +355,7 @@ def is_report(line: bytes) -> bool:
 
 
 def read_journal(path: Path) -> Iterator[Event]:
-    """Yield the entries of a journal's file. Raises ArchiveError, with the line, at an invalid one."""
+    """Yield the records of a journal's file. Raises ArchiveError, with the line, at an invalid one."""
     for number, line in enumerate(file_lines(path), 1):
         try:
             yield decode(line.removesuffix(b"\n"))

@@ -42,12 +42,12 @@ class Audited(msgspec.Struct, frozen=True, kw_only=True):
     is_unfinished: bool = False
     """Whether the log ends before the replay does, as after an error."""
     until: str = ""
-    """For a lake, the last entry that was checked, and its time."""
+    """For a lake, the last record that was checked, and its time."""
     not_checked: str = ""
-    """What only another release can verify, and the entries of which a lake has only a part, with what it lacks."""
+    """What only another release can verify, and the records of which a lake has only a part, with what it lacks."""
     failure: Exception | None = None
     """What the user's code raised where the log ends, when it was run again; that a lake ends far too early; or that
-    only another release can verify the newest entries."""
+    only another release can verify the newest records."""
 
 
 class EventHead(msgspec.Struct, frozen=True):
@@ -84,6 +84,7 @@ class CheckedLog:
                 raise ArchiveError(
                     f"{root / topic}.jsonl: missing, so the log is incomplete; restore it, or replay the book again"
                 )
+
         self._files: dict[str, BufferedReader] = {
             topic: opened.enter_context((root / f"{topic}.jsonl").open("rb"))
             if topic in self._topics
@@ -122,18 +123,23 @@ class CheckedLog:
         events: dict[str, list[Event]] = {}
         for event in rebuilt:
             events.setdefault(FILE_OF[type(event)], []).append(event)
+
+        # Usually each file continues with exactly its block of events.
         starts = {topic: self._files[topic].tell() for topic in events}
         blocks = {topic: encode_lines(of_topic) for topic, of_topic in events.items()}
         if all(self._files[topic].read(len(block)) == block for topic, block in blocks.items()):
             for topic, block in blocks.items():
                 self._equal(topic, block, len(events[topic]))
             return
+
+        # Otherwise they are compared again one by one, to name the first difference.
         for topic, start in starts.items():
             self._files[topic].seek(start)
         for event in rebuilt:
             self._expect_line(event)
 
     def _expect_line(self, event: Event) -> None:
+        """Compare an event with the next line of its file. Raises DivergedError or LogEndedError unless they match."""
         topic = FILE_OF[type(event)]
         recorded = self._files[topic].readline()
         rebuilt = encode(event) + b"\n"
@@ -146,6 +152,7 @@ class CheckedLog:
         raise difference(recorded, event)
 
     def _equal(self, topic: str, block: bytes, lines: int) -> None:
+        """Count lines that have matched, and add them to their file's digest."""
         self.lines[topic] += lines
         if topic in self._sums:
             self._sums[topic].update(block)
@@ -190,6 +197,7 @@ class CheckedLog:
                     f"{topic}.jsonl contains an event that the run (up to journal record {last_seq}) does not emit:"
                     f" {shown(line)}"
                 )
+
         sums = {topic: self._sum(topic) for topic in self._topics}
         if (self._root / SUMS).read_bytes() != sums_text(sums).encode():
             raise DivergedError(f"{self._root / SUMS}: the checksums do not match the files in this folder")
@@ -222,13 +230,13 @@ def _differing_fields(*lines: bytes) -> list[bytes]:
     The list is empty if the lines are different events, are not JSON objects, or differ only in their spelling.
     """
     try:
-        a, b = (msgspec.json.decode(line, type=dict[str, object]) for line in lines)
+        one, other = (msgspec.json.decode(line, type=dict[str, object]) for line in lines)
     except (ValueError, RecursionError):
         return []
-    names = [name for name in a | b if a.get(name) != b.get(name)]
+    names = [name for name in one | other if one.get(name) != other.get(name)]
     if not names or {"type", "id"} & {*names}:
         return []
-    return [msgspec.json.encode({name: each[name] for name in names if name in each}) for each in (a, b)]
+    return [msgspec.json.encode({name: each[name] for name in names if name in each}) for each in (one, other)]
 
 
 def shown(line: bytes, most: int = MAX_SHOWN) -> str:

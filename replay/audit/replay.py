@@ -120,6 +120,7 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
             page = again / REPORT
             page.write_bytes(with_kept_earnings(page.read_bytes(), run_dir / EARNINGS, summary.log_sha256))
         made += (WEIGHTS,) if (again / WEIGHTS).is_file() or (run_dir / WEIGHTS).is_file() else ()
+
         for name in made:
             if not (run_dir / name).is_file():
                 raise DivergedError(f"{run_dir / name}: missing, although the run has a {SUMMARY}")
@@ -148,6 +149,7 @@ def _difference(recorded: Path, rebuilt: Path) -> str:
 
 
 def _table_difference(recorded: Path, rebuilt: Path) -> str:
+    """Describe how the tables in two Parquet files differ, or return an empty string. Raises ArchiveError."""
     try:
         actual = read_parquet(recorded.read_bytes(), recorded)
     except (OSError, pa.ArrowException) as error:
@@ -172,25 +174,30 @@ class Repeated:
         counts: dict[str, int],
         opened: ExitStack,
     ) -> None:
-        """Open the inputs of the run. `counts` are the journal's entries by type."""
+        """Open the inputs of the run. `counts` are the journal's records by type."""
         self._run = run
         self._replayed = replayed
         self._counts = counts
         self._code = code
         self._runs_code = code.admit(book)
-        span = (None, None) if replayed is None else (replayed.start_ns, replayed.end_ns)
-        self._source = open_archive(archive, book, *span)
+
+        start_ns = None if replayed is None else replayed.start_ns
+        end_ns = None if replayed is None else replayed.end_ns
+        self._source = open_archive(archive, book, start_ns, end_ns)
         self._stated = StatedSummary.read(run.root)
         self._log = CheckedLog(run.root / "log", opened, FileLog.topics, may_end_early=self._stated is None)
         self._gateway = AuditGateway(run, book, replayed, archive)
+
+        # A finished run is given only as many inputs as it has journaled, because the archive may have grown.
         self._outside_targets = self._count(TargetsStated) if book.strategy.rule == "external" else 0
         archived = self._count(*ARCHIVED) + self._outside_targets
         self._texts = opened.enter_context(closing(archived_inputs(self._source)))
         inputs = self._texts if self._stated is None else islice(self._texts, archived)
-        data = Data(self._frames(), inputs, self._past(book, span[0]), run.root)
+        data = Data(self._frames(), inputs, self._past(book, start_ns), run.root)
         host = partial(CodeHost, load=code.load) if self._runs_code else partial(JournaledAnswers, run)
         self._engine = Backtest(book, data, self._gateway, sink=self, host=host)
         self._prices = PriceSampler(book, report=(run.root / REPORT).is_file())
+
         self._last_seq = _last_seq(run.root / "log" / f"{JOURNAL}.jsonl")
         self._rows = self._last_seq - sum(counts.values())
         """Number of market events before the last journal record; all of them if the run has a summary."""
@@ -239,6 +246,7 @@ class Repeated:
                 raise
             ended_early = True  # by the same error that ended the run
             failure = error if isinstance(error, StrategyAnswerError) or own_traceback(error) else None
+
         log_sha256 = self._log.close(self._engine.seq)
         stated = self._stated
         made = self._check_figures(stated, log_sha256, archive_changed=archive_changed) if stated else ()
@@ -254,19 +262,24 @@ class Repeated:
         self._log.derived(event)
 
     def _stop_as_the_run_did(self, seq: int) -> None:
-        """Stop an interrupted run before its last entry, which is the clock event of the stop."""
+        """Stop an interrupted run before its last record, which is the clock event of the stop."""
         self._engine.stop = self._was_stopped and seq >= self._last_seq - 1
 
     def _repeat(self) -> None:
+        """Run the replay again. Raises DivergedError if the archive has an input of its period that it did not read."""
         engine = self._engine
-        end = priced_at = 0
+        end = 0
+        priced_at = 0
         for frame in engine:
             self._prices.process(frame, engine.rows)
             end = next_mark_at(engine.desk)
             priced_at = frame.observed_at.max(initial=priced_at)
             self._stop_as_the_run_did(engine.seq)
         self._log.settle()
-        if self._stated is not None and not self._was_stopped and (unread := next(self._texts, None)):
+
+        has_finished = self._stated is not None and not self._was_stopped
+        unread = next(self._texts, None) if has_finished else None
+        if unread:
             if unread.observed_at <= priced_at:
                 raise DivergedError(
                     f"{self._source.root}: the run did not read {type(unread).__name__} {unread.id!r}, which is within"
@@ -294,15 +307,20 @@ class Repeated:
             )
 
     def _count(self, *kinds: type[Event]) -> int:
+        """Return how many records of these types the run's journal has."""
         return sum(self._counts.get(kind.__name__, 0) for kind in kinds)
 
     def _check_figures(self, stated: StatedSummary, log_sha256: str, *, archive_changed: bool) -> tuple[str, ...]:
         """Rebuild the run's figures from what is proven, and from the few facts that only its summary contains."""
-        ended, missed = ({}, {}) if self._runs_code else (stated.run.ended_series, stated.run.missed_series)
-        if doubted := [] if self._runs_code else stated.run.doubted_columns:
+        # Unless the strategy is run again, what the summary says about its inputs and outputs is taken on trust.
+        ended = {} if self._runs_code else stated.run.ended_series
+        missed = {} if self._runs_code else stated.run.missed_series
+        doubted = [] if self._runs_code else stated.run.doubted_columns
+        if doubted:
             self._trusted.append("the caveats about the columns that the strategy returned")
         facts = run_facts(self._engine, self._gateway, self._source, ended, missed, doubted)
         facts = self._with_archive(facts, stated.run, has_changed=archive_changed)
+
         if warm_up := stated.run.warm_up:
             is_enough = self._engine.warmed if self._runs_code else warm_up.is_enough
             facts["warm_up"] = replace(warm_up, is_enough=is_enough)
@@ -310,10 +328,12 @@ class Repeated:
             self._trusted.append(
                 "whether the strategy had enough earlier data, and which of its series ended early or came late"
             )
+
         if stated.run.frame_caveats is not None:
             facts["frame_caveats"] = stated.run.frame_caveats
         if stated.run.frame_caveats:
             self._trusted.append("the caveats about the frames that were passed")
+
         coverage = self._gateway.covered(stated.run.coverage)
         if coverage != self._gateway.coverage:
             self._trusted.append("which verdicts this run asked for, and what it paid for them")
@@ -328,10 +348,11 @@ class Repeated:
         data, that explains other files, but nothing else.
         """
         root = self._source.root
-        told = {name: getattr(run, name) for name in OF_ARCHIVE}
+        stated = {name: getattr(run, name) for name in OF_ARCHIVE}
         path = str(root) if self._replayed is None else self._replayed.archive
-        held = facts | {"archive": [replace(each, path=path) for each in self._source.inputs()]}
-        differing = [name for name in OF_ARCHIVE if (held.get(name) or None) != (told[name] or None)]
+        actual = facts | {"archive": [replace(each, path=path) for each in self._source.inputs()]}
+        differing = [name for name in OF_ARCHIVE if (actual.get(name) or None) != (stated[name] or None)]
+
         if self._left_out and "archive" not in differing:
             raise DivergedError(f"{root}: contains market events or texts that the run did not read")
         for name in differing:
@@ -343,17 +364,19 @@ class Repeated:
             self._trusted.append(f"`run.{name}` in {SUMMARY}, because the archive has changed since")
         if self._left_out:
             self._trusted.append("that the data ended where the run does; the archive now goes on")
-        always = {name: told.get(name, fact) for name, fact in facts.items() if name not in IF_ANY}
-        return always | {name: told[name] for name in IF_ANY if told[name]}
+
+        always = {name: stated.get(name, fact) for name, fact in facts.items() if name not in IF_ANY}
+        return always | {name: stated[name] for name in IF_ANY if stated[name]}
 
     def _found(self, made: tuple[str, ...], failure: Exception | None, *, ended_early: bool) -> Audited:
-        """Return what was compared, what that proves, and what it does not prove."""
+        """Build the audit's result: what was compared, what that proves, and what is taken on trust."""
         archive = self._source.root
         trusted = self._gateway.trusted
         texts = self._count(*ARCHIVED)
         fills = self._count(*get_args(OrderAnswer | Booking))
         verdicts = self._count(VerdictGiven, VerdictFailed) - trusted.total()
         derived = sum(self._log.lines[topic] for topic in DERIVED_TOPICS)
+
         proven = [
             "every decision, order and account, rebuilt by the agents",
             *self._code.proven(),
@@ -364,6 +387,7 @@ class Repeated:
         ]
         if self._outside_targets:
             proven.insert(1, f"{self._outside_targets:,} answers of an external strategy, as recorded in {archive}")
+
         doubted = [*self._code.trusted(), *(f"{count:,} {what}" for what, count in sorted(trusted.items()))]
         if ended_early:
             self._trusted.append("that the run ended where its log ends; it left no summary")
@@ -375,6 +399,7 @@ class Repeated:
             self._trusted.append(
                 f"{EARNINGS} and its section of the report; `quorum explain --voters` computes them again"
             )
+
         return Audited(
             journal_entries=self._log.lines[JOURNAL],
             market_events=self._rows if ended_early else self._engine.rows,
@@ -388,17 +413,17 @@ class Repeated:
         )
 
 
-class _Entry(msgspec.Struct):
+class _Numbered(msgspec.Struct):
     seq: int
 
 
 def _last_seq(path: Path) -> int:
-    """Return the `seq` of a journal's last entry, or 0 if it has none."""
+    """Return the `seq` of a journal's last record, or 0 if it has none."""
     with path.open("rb") as file:
         size = file.seek(0, SEEK_END)
         file.seek(max(0, size - MAX_RECORD_BYTES))
         lines = file.read().splitlines()
     try:
-        return msgspec.json.decode(lines[-1], type=_Entry).seq if lines else 0
+        return msgspec.json.decode(lines[-1], type=_Numbered).seq if lines else 0
     except UNREADABLE as error:
         raise ArchiveError(f"{path}: its last line is not a journal record: {error}") from None

@@ -39,7 +39,7 @@ def audit(
     `code` are the user's copies of the book's strategy and risk file, which are then run again. Without them, the
     journal's targets are taken on trust, unless they come from a rule of the library. If they raise where the log of a
     failed replay ends, the result has that error. `archive_changed` trusts what the summary says about the archive.
-    For a live session, `on_progress` receives the number of entries done, and their total.
+    For a live session, `on_progress` receives the number of records done, and their total.
 
     Raises DivergedError at the first difference, StoppedError if an agent fails (again), and ArchiveError if the log
     cannot be read or was not kept in full.
@@ -51,6 +51,8 @@ def audit(
     book = run.book()
     for field, wrong in contradictions(book):
         raise ArchiveError(f"{run.root / BOOK}: {wrong}, at `{field}`")
+
+    # Only a live session has its market data in its journal. A replay needs its archive.
     replayed = Replayed.read(run_dir)
     counts = run.counts(JOURNAL)
     is_live = any(kind.__name__ in counts for kind in MARKET_EVENTS)
@@ -67,6 +69,7 @@ def audit(
             raise ArchiveError(
                 f"{replayed.archive}: the archive of {run_dir} was not found; name its new location with --archive"
             )
+
     allowed = AllowedCode(admitted(code))
     with ExitStack() as opened:
         if place is None or is_live:

@@ -31,13 +31,16 @@ def compare_software(run_dir: Path) -> SoftwareCheck:
 
 
 def _writers(run: RunDir) -> tuple[Provenance, ...]:
+    """Return the code that wrote a log: a backtest's one release, or each of a live session's, oldest first."""
     if of_backtest := Provenance.read(run.root):
         return (of_backtest,)
-    changes = sorted((each for each in run.events("books", SoftwareChanged) if not each.part), key=lambda x: x.seq)
-    return tuple(Provenance(version=x.version, code_sha256=x.code_sha256, commit=x.commit) for x in changes)
+    changes = [each for each in run.events("books", SoftwareChanged) if not each.part]
+    changes.sort(key=lambda each: each.seq)
+    return tuple(Provenance(version=each.version, code_sha256=each.code_sha256, commit=each.commit) for each in changes)
 
 
 def _notice(writers: tuple[Provenance, ...], own: Provenance) -> str:
+    """Return a line that says how a log's code differs from the audit's own, or an empty string if it does not."""
     if not writers:
         return f"UNKNOWN CODE: this log does not say what wrote it. This audit runs {_named(own)}."
     others = [f"{_named(each)}, {difference}" for each in writers if (difference := _difference(each, own))]
@@ -50,7 +53,9 @@ def _notice(writers: tuple[Provenance, ...], own: Provenance) -> str:
 
 def _difference(writer: Provenance, own: Provenance) -> str:
     """Return how a writer differs from this code and what to do, or an empty string."""
-    found = [f"{what} ({_how_to_get(writer)})"] if (what := _code_difference(writer, own)) else []
+    what = _code_difference(writer, own)
+    found = [f"{what} ({_how_to_get(writer)})"] if what else []
+
     versions = [
         f"{name} {version} instead of {own.environment[name]}"
         for name, version in writer.environment.items()
@@ -62,6 +67,7 @@ def _difference(writer: Provenance, own: Provenance) -> str:
 
 
 def _code_difference(writer: Provenance, own: Provenance) -> str:
+    """Return a clause that says which part of Quorum differs between two builds, or an empty string."""
     if writer.code_sha256 != own.code_sha256:
         return "whose deciding code differs"
     if writer.replay_sha256 not in ("", own.replay_sha256):
@@ -78,6 +84,7 @@ def _named(code: Provenance) -> str:
 
 
 def _how_to_get(code: Provenance) -> str:
+    """Return advice on how to get the build that wrote a log."""
     if not COMMIT.fullmatch(code.commit):  # nothing else of a stranger's goes into a command
         return "use the build for which `quorum --version` prints this version and digest"
     command = f"get it with `git checkout {code.commit.removesuffix(MODIFIED)} && make setup`"

@@ -51,8 +51,12 @@ class AllowedCode:
                 f"the run used {missing[0]}, not {', '.join(map(str, self._named))}; an audit runs no code from a"
                 " run's folder, so name your copy of that file with --code"
             )
+
         used = [*files, *(book.strategy.rule for book in books if book.strategy.is_hosted)]
-        (self._not_run if missing else self.rerun).update(map(str, used))
+        if missing:
+            self._not_run.update(map(str, used))
+        else:
+            self.rerun.update(map(str, used))
         self._is_external = any(book.strategy.rule == "external" for book in books)
         return not missing
 
@@ -96,9 +100,9 @@ class JournaledAnswers:
         while self._next_time() <= now and (answer := self._take(now)):
             journal(answer)
         if self.due <= now:
-            self.due = NEVER  # another entry of this moment comes first
+            self.due = NEVER  # another record of this moment comes first
 
-    def follow(self, _entry: Event, _events: Sequence[Event]) -> Iterable[Event]:
+    def follow(self, _record: Event, _events: Sequence[Event]) -> Iterable[Event]:
         """Return the next journal record if it is a strategy's warning or a risk check's result; else nothing."""
         answer = None if isinstance(self._next, TargetsStated) else self._take(self._desk.now)
         self.due = self._next_time()
@@ -108,6 +112,7 @@ class JournaledAnswers:
         return max(self._next.observed_at, self._desk.now) if self._next else NEVER
 
     def _take(self, now: int) -> Event | None:
+        """Return the next logged answer, dated `now`, if it is the journal's next record; else None."""
         answer = self._next
         if answer is None or answer.seq != self._desk.seq + 1:
             return None
@@ -132,25 +137,26 @@ class CheckingFollower(StrategyFollower):
         """The risk file's answers so far. One may reach the journal twice, or after a resume has made it needless."""
         super().__init__(name, book, code.load)
 
-    def feed(self, entries: Iterable[Event]) -> None:
+    def feed(self, records: Iterable[Event]) -> None:
         """Run the strategy on journal records. Raises DivergedError if its output differs from the log's."""
-        for entry in entries:
+        for record in records:
             if not self.has_ended:
-                self._follow(entry)
-                self.seq = entry.seq
+                self._follow(record)
+                self.seq = record.seq
 
-    def _follow_input(self, desk: Desk, entry: Event, events: Sequence[Event]) -> None:
-        is_answer = isinstance(entry, EntryChecked) or (isinstance(entry, HaltRequested) and not entry.is_failure)
-        if is_answer and _content(entry) not in self._given:
+    def _follow_input(self, desk: Desk, record: Event, events: Sequence[Event]) -> None:
+        """Handle a record as live, but raise DivergedError at an answer that the risk file has not given again."""
+        is_answer = isinstance(record, EntryChecked) or (isinstance(record, HaltRequested) and not record.is_failure)
+        if is_answer and _content(record) not in self._given:
             raise DivergedError(
-                f"{JOURNAL}.jsonl: the risk file, run again, does not give the answer in entry {entry.seq}"
+                f"{JOURNAL}.jsonl: the risk file, run again, does not give the answer in entry {record.seq}"
             )
-        super()._follow_input(desk, entry, events)
+        super()._follow_input(desk, record, events)
         self._given.update(_content(each) for each in self._state.owed if not isinstance(each, TargetsStated))
 
-    def _differ(self, _desk: Desk, entry: TargetsStated, instrument: str) -> None:
+    def _differ(self, _desk: Desk, record: TargetsStated, instrument: str) -> None:
         raise DivergedError(
-            f"{JOURNAL}.jsonl: the strategy, run again, states another target for {instrument} than entry {entry.seq}"
+            f"{JOURNAL}.jsonl: the strategy, run again, states another target for {instrument} than entry {record.seq}"
         )
 
 

@@ -44,6 +44,7 @@ class AuditGateway(ReplayGateway):
         """Sources of verdicts that no longer exist or have changed."""
         self.trusted: Counter[str] = Counter()
         """Number of verdicts for which the run itself is the only evidence, by description."""
+
         recorded = RecordedVerdicts()
         asked = None
         if replayed is None and parameters_of(book):
@@ -58,6 +59,7 @@ class AuditGateway(ReplayGateway):
                 asked = load_asked(Path(replayed.cassette))
             else:
                 self.missing.append(replayed.cassette)
+
         self._sources = [recorded, *([asked.recorded] if asked else [])]
         super().__init__(book, recorded, offline_voters(book), asked)
         self._written: Iterator[Verdict] = run.events(JOURNAL, VerdictGiven, VerdictFailed)
@@ -72,15 +74,19 @@ class AuditGateway(ReplayGateway):
         """
         if not self._may_differ:
             return super().answer(request)
+
         found = None
         with suppress(QuorumError):  # a missing verdict ended the run, or its source is missing now
             found = super().answer(request)
         recorded = self._recorded_verdict(request.id)
         if recorded is None:
             return found or failed(request, "not_recorded", NEVER_MS)
+
+        # The run's verdict is proven if it equals the recomputed one, or any that its sources have for the request.
         expected = self._as_answer_to(recorded, request)
         if expected == found or any(self._as_answer_to(one, request) == expected for one in self._answers(request)):
             return expected
+
         if self.missing:
             source = " and ".join(self.missing)
             self.trusted[f"verdicts of model {request.model}, because {source} is gone or has changed"] += 1
@@ -100,6 +106,7 @@ class AuditGateway(ReplayGateway):
         return self._ahead.pop(request)
 
     def _answers(self, request: VerdictRequested) -> list[Verdict]:
+        """Return all verdicts that the run's sources have for a request."""
         parameters = self._parameters.get(request.model, "")
         return [one for source in self._sources for one in source.answers(request, parameters)]
 

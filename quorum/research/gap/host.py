@@ -37,7 +37,7 @@ from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.strategies.host.loading import Load
 
 LAST_RANK = NEVER
-"""A replay's own clock event comes after all of the session's entries of that time."""
+"""A replay's own clock event comes after all of the session's records of that time."""
 
 
 class GapHost(Backtest):
@@ -73,7 +73,13 @@ class GapHost(Backtest):
             self._continue_with(self.desk)
         if self._step < GapStep.INPUT_DELAYS:
             self._tick(self._session.start)
-        changes = [x[:2] for x in self._pending if isinstance(x[3], BookChangeRequested | BookRetirementRequested)]
+
+        # New settings may have other instruments, so the market data is replayed from one change to the next.
+        changes = [
+            (at, rank)
+            for at, rank, _, event in self._pending
+            if isinstance(event, BookChangeRequested | BookRetirementRequested)
+        ]
         lo = 0
         for at, rank in (*sorted(changes), (self._session.end + 1, -1)):
             hi = lo if self._running.is_retired else self._market.count_before(at, rank)
@@ -90,9 +96,10 @@ class GapHost(Backtest):
         return super()._sees_opens or self._step < GapStep.INPUT_DELAYS
 
     def _run_market(self, lo: int, hi: int) -> None:
-        """Replay rows [lo, hi), in frames within which no other event has its rank."""
+        """Replay the market data rows [lo, hi), cut into frames wherever another event ranks between two rows."""
         frame, ranks = self._market.select(np.arange(lo, hi), self.desk.instrument_ids)
-        for first, end in pairwise([*np.flatnonzero(np.diff(ranks, prepend=-2) > 1).tolist(), len(frame)]):
+        starts = np.flatnonzero(np.diff(ranks, prepend=-2) > 1).tolist()
+        for first, end in pairwise([*starts, len(frame)]):
             self._market_rank = ranks.item(first)
             if self._step is GapStep.REPORTS:  # a target names what it saw by the session's numbers
                 self._answer(self.now)
@@ -101,13 +108,17 @@ class GapHost(Backtest):
             self._run_frame(frame.cut(first, end))
 
     def _run_until(self, *end: int) -> None:
+        """Journal all but market data that comes before `end`, which is a time and a rank."""
         while not self._running.is_retired:
-            own = (self.exchange.due, FILLS_RANK), (self.strategy.due, TARGETS_RANK), (self._next_tick(), LAST_RANK)
-            at, rank = first = min(*own, self._pending[0][:2]) if self._pending else min(own)
+            # The earliest of the timers and the pending inputs is next. Each of these begins with its time and rank.
+            timers = (self.exchange.due, FILLS_RANK), (self.strategy.due, TARGETS_RANK), (self._next_tick(), LAST_RANK)
+            first = min(*timers, self._pending[0][:2]) if self._pending else min(timers)
+            at, rank = first
             if first >= end:
                 self._due = at
                 return
-            if first not in own:
+
+            if first not in timers:
                 self._apply_pending()
             elif rank == FILLS_RANK:
                 self._push(self.exchange.on_time(at))
@@ -124,6 +135,7 @@ class GapHost(Backtest):
         return self._delays.tick_at(self.desk.due) if self._step >= GapStep.INPUT_DELAYS else self.desk.due
 
     def _answer(self, now: int) -> None:
+        """Let the strategy answer the bars of this moment."""
         closed = self._closed
         self._closed = []
         if self._step is GapStep.REPORTS:
@@ -132,12 +144,14 @@ class GapHost(Backtest):
         self._due = 0
 
     def _send_answer(self, answer: Event) -> None:
+        """Journal a strategy's answer: with its live delay if this step has such delays, or else at once."""
         if self._step >= GapStep.VERDICT_DELAYS and self.desk.awaits_answers:
             self._schedule(self._delays.answered(answer))
         else:
             self._apply(answer)
 
     def _apply(self, event: Event) -> None:
+        """Journal an input. Before the last step, it is first adapted to this replay's own numbers and funding."""
         if isinstance(event, CorporateActionTaken) and self._step < GapStep.ORDER_DELAYS:
             self._deliver_fills(event)
         if self._step is GapStep.REPORTS:
@@ -147,47 +161,53 @@ class GapHost(Backtest):
         else:
             super()._apply(self._fund(event) if isinstance(event, FundingSettled | FundingPaid) else event)
 
-    def _journal(self, entry: Event) -> None:
+    def _journal(self, record: Event) -> None:
+        """Run the desk on a journal record. Before the last step, pass its events on to the simulated parts."""
         # A real venue may have reported a fill before the row arrived that fills it here.
-        entry = replace(entry, observed_at=max(entry.observed_at, self.now, self.exchange.matched_at))
-        if isinstance(entry, TradeConfirmed | TradeDeclined) and self._step < GapStep.REPORTS:
-            events = self._confirm(entry)
+        record = replace(record, observed_at=max(record.observed_at, self.now, self.exchange.matched_at))
+        if isinstance(record, TradeConfirmed | TradeDeclined) and self._step < GapStep.REPORTS:
+            events = self._confirm(record)
         else:
-            events = self._running.process(entry)
-        self._account.book(entry, events, self.desk)
+            events = self._running.process(record)
+
+        self._account.book(record, events, self.desk)
         if (desk := self._running.desk) and desk is not self.desk:
             self._continue_with(desk)
-        self._account.note([entry, *events])
+        self._account.note([record, *events])
         if self._step < GapStep.REPORTS:
             self._route(events)
-            self._schedule((x.observed_at, TARGETS_RANK, x) for x in self.strategy.follow(entry, events))
+            self._schedule((each.observed_at, TARGETS_RANK, each) for each in self.strategy.follow(record, events))
 
     def _continue_with(self, desk: Desk) -> None:
         """Let the venue and the strategy follow new settings."""
         self._account.mark(self.desk)
-        self.desk, before, self.exchange = desk, self.exchange, AdoptingExchange(desk.book, self._reports, self._step)
+        self.desk = desk
+        before = self.exchange
+        self.exchange = AdoptingExchange(desk.book, self._reports, self._step)
         self.exchange.restore(before.snapshot())
         self._push(())
         if self._step < GapStep.REPORTS:
             self.strategy.continue_with(desk)
 
-    def _fund(self, entry: FundingSettled | FundingPaid) -> Event:
-        """Simulate the payment for a rate, or scale the real venue's payment. Return the entry to journal."""
+    def _fund(self, record: FundingSettled | FundingPaid) -> Event:
+        """Simulate the payment for a rate, or scale the real venue's payment. Return the record to journal."""
         is_real = self._session.has_real_funding and self._step >= GapStep.FUNDING
-        if isinstance(entry, FundingSettled):
-            self._push([] if is_real else self.exchange.on_funding(entry))
-        elif is_real and not entry.reason and (instrument := self.desk.instruments.get(entry.key)):
-            entry = self.exchange.charge(entry, instrument.position.quantity)
+        if isinstance(record, FundingSettled):
+            self._push([] if is_real else self.exchange.on_funding(record))
+        elif is_real and not record.reason and (instrument := self.desk.instruments.get(record.key)):
+            record = self.exchange.charge(record, instrument.position.quantity)
             self._push(())
-        return entry
+        return record
 
     def _confirm(self, command: TradeConfirmed | TradeDeclined) -> list[Event]:
-        """Apply an operator's answer to this replay's version of the trade. The signature covers the session's id."""
+        """Apply an operator's answer to this replay's version of the trade, whose id may differ from the live one."""
         live = self._session.confirmations.get(command.confirmation)
         desk = self.desk
         own = self._confirmations.get((live.instrument, live.side, live.request)) if live else None
         if own is None or own == command.confirmation:
             return self._running.process(command)
+
+        # The signature covers the live id, so it is checked before the id is replaced.
         desk.events = []
         begin(desk, command)
         if is_allowed(desk, command):
@@ -195,6 +215,7 @@ class GapHost(Backtest):
         return desk.events
 
     def _route(self, events: list[Event]) -> None:
+        """Pass the desk's orders to the venue and its questions to the voters, and note its requests to confirm."""
         for event in events:
             if isinstance(event, OrderRequested | CancelRequested | CorporateActionApplied):
                 self._push(OUTPUTS[type(event)](self, event))
@@ -214,6 +235,7 @@ class GapHost(Backtest):
         super()._push(answers)
 
     def _schedule(self, events: Iterable[Timed]) -> None:
+        """Add events to the pending inputs, each at its own time and rank."""
         for at, rank, event in events:
             self._pushed = self._pushed + 1
             self._due = 0

@@ -55,7 +55,7 @@ class Foreseen(NamedTuple):
     answer: Answer
     rows: BarStore
     row_at: dict[int, int]
-    """By the time at which a bar opened."""
+    """Each bar's row in `table`, by the time at which the bar opened."""
     counts: list[tuple[int, np.ndarray]]
     """Each instrument in the table, and how many bars it has had by each row."""
 
@@ -71,35 +71,46 @@ class ColumnsCaller:
         self.file = file
         library_of(self.definition)
         self.symbols = [*map(self.definition.spelling.get, inputs.desk.instrument_ids, inputs.symbols)]
+
+        # Indicators are passed as columns, and all other arguments as they are.
         self._features = [name for name, each in inputs.arguments.items() if type(each) is NodeInput]
         self._given = {name: each for name, each in inputs.arguments.items() if name not in self._features}
         fitted = _loaded(self.definition, inputs.desk.book.strategy.code)
         self._given |= {"fitted": fitted} if "fitted" in self.definition.required else {}
+
         self.foreseen: dict[int, Foreseen] = {}
-        """By instrument, or for `ALL`."""
+        """The signals that were computed in advance, by instrument index or for `ALL`."""
         self.doubted: set[str] = set()
         """What may not do what its author expects: `weights`, `history`, or a level that has changed in vain."""
 
     def foresee(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> None:
-        """Compute a backtest's signals in advance. Raises AnswerError at look-ahead, or the function's own error."""
+        """Compute a backtest's signals in advance.
+
+        Raises StrategyAnswerError at look-ahead, or the function's own error.
+        """
         listed = self.inputs.desk.listed
         is_wide = self.definition.weights
-        asked = self._asked()
+        asked = self._asked_indexes()
         name = ""
         try:
             rows = self._played(frames, actions)
-            for k in asked:
-                name = "" if is_wide else f" of {listed[k].name}"
-                table = self._table(rows, k)
-                if len(table.times):
-                    cuts = max(self.definition.cuts * 4 // max(len(asked), 4), FEWEST_CUTS)
-                    answer = self._as_of_each_row(table, _standing(self._tested(table.adjusted(), cuts)))
-                    shown = range(len(listed)) if is_wide else [k]
-                    counts = [(n, rows.times(n).searchsorted(table.times, "right")) for n in shown]
-                    row_at = {time: row for row, time in enumerate(table.times.tolist())}
-                    self.foreseen[k] = Foreseen(table, answer, rows, row_at, counts)
-                    if is_wide and looks_like_signals(answer):
-                        self.doubted.add("weights")
+            for index in asked:
+                name = "" if is_wide else f" of {listed[index].name}"
+                table = self._table(rows, index)
+                if not len(table.times):
+                    continue
+
+                # With more than four instruments, each gets fewer cuts in the test for look-ahead.
+                cuts = max(self.definition.cuts * 4 // max(len(asked), 4), FEWEST_CUTS)
+                answer = self._as_of_each_row(table, _standing(self._tested(table.adjusted(), cuts)))
+
+                # With these counts, `answer` can tell later whether the bars have come as foreseen.
+                shown = range(len(listed)) if is_wide else [index]
+                counts = [(each, rows.times(each).searchsorted(table.times, "right")) for each in shown]
+                row_at = {time: row for row, time in enumerate(table.times.tolist())}
+                self.foreseen[index] = Foreseen(table, answer, rows, row_at, counts)
+                if is_wide and looks_like_signals(answer):
+                    self.doubted.add("weights")
         except ColumnsError as error:
             raise StrategyAnswerError(f"{self.file}, on the bars{name}: {error}") from error.__cause__
         except (Exception, SystemExit) as error:
@@ -109,36 +120,42 @@ class ColumnsCaller:
     def tables(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> dict[int, StoredBars]:
         """Return the bars that the function receives for a whole backtest, by instrument or for `ALL`."""
         rows = self._played(frames, actions)
-        return {k: self._table(rows, k) for k in self._asked()}
+        return {index: self._table(rows, index) for index in self._asked_indexes()}
 
     def untested_answer(self, table: StoredBars) -> Answer:
         """Return what `foresee` computes from a table, without the test for look-ahead. Raises the function's error."""
         return self._as_of_each_row(table, _standing(self._compute(table.adjusted())))
 
-    def _asked(self) -> list[int]:
+    def _asked_indexes(self) -> list[int]:
+        """Return the indexes of the instruments that the function is called for, or `[ALL]` if it returns weights."""
         if self.definition.weights:
             return [ALL]
         return [each.index for each in self.inputs.desk.listed if each.spec.traded and each.lead is each]
 
     def _played(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> BarStore:
-        """Return the rows so far, and those that this data will add."""
+        """Return the bars stored so far and those that this market data will add. The strategy's own stay unchanged."""
         desk = self.inputs.desk
         playback = Playback(desk.book, self.inputs.parameters)
         playback.inputs.restore(unpack(pack(self.inputs.saved()), SavedInputs))
         for own, other in zip(desk.listed, playback.desk.listed, strict=True):
             other.market.forming = copy(own.market.forming)
             other.market.source = own.market.source
+
         rows = cast("BarStore", playback.inputs.rows)
-        rows.most = None
-        deque(playback.play(frames, actions), 0)
+        rows.most = None  # no limit on the number of bars
+        deque(playback.play(frames, actions), 0)  # runs the generator to its end
         if (due := playback.inputs.moments.due) < NEVER:
             deque(playback.wait_until(due + 1), 0)
         return rows
 
     def _tested(self, table: StoredBars, cuts: int) -> Answer:
+        """Return the function's output for a table, after testing it for look-ahead on `cuts` truncated copies."""
         truncations = Truncations(self._compute, table, cuts)
         with catch_warnings(action="ignore"):  # libraries warn of short frames, which the user has not passed
             truncations.check()
+
+            # A live book keeps only its latest bars. If the author has not said how many are enough, another answer on
+            # them is only a caveat.
             if self.definition.history:
                 truncations.check_window(self.definition.history)
             else:
@@ -149,7 +166,10 @@ class ColumnsCaller:
         return truncations.whole
 
     def _as_of_each_row(self, table: StoredBars, whole: Answer) -> Answer:
-        """Return each row's answer on the prices as they were adjusted on its day. `whole` knows all dividends."""
+        """Return the function's output, each row computed from prices that are adjusted only for dividends up to then.
+
+        `whole` is its output on prices that are adjusted for all dividends, including later ones.
+        """
         ex_rows = table.ex_rows()
         if not ex_rows:
             return whole
@@ -165,52 +185,57 @@ class ColumnsCaller:
 
             # The others are called once for each stretch between two dividends.
             answer = {name: column.copy() for name, column in whole.items()}
-            first = int(np.append(np.nan_to_num([*whole.values()]).any(axis=0), True).argmax())
+            has_signal = np.nan_to_num([*whole.values()]).any(axis=0)
+            first_signal = int(np.append(has_signal, True).argmax())
             for lo, hi in pairwise([0, *ex_rows]):
                 try:
                     part = _standing(self._compute(table.cut(0, hi).adjusted()))
                 except Exception:
-                    if hi > first:
+                    if hi > first_signal:
                         raise
                     continue  # it has too few bars, and with more it wants nothing here
                 for name, column in answer.items():
                     column[lo:hi] = part[name][lo:] if name in part else np.nan
         return answer
 
-    def answer(self, k: int, time: int) -> tuple[Answer, Ints, int]:
+    def answer(self, index: int, time: int) -> tuple[Answer, Ints, int]:
         """Return a vectorized strategy's output up to the bar at `time`, the times of its rows, and that bar's row.
 
-        `k` is the instrument's index. A backtest's precomputed output is used if it still fits the bars, and may go on
-        beyond that row. Raises AnswerError, or the function's own error.
+        `index` is the instrument's. A backtest's precomputed output is used if it still fits the bars, and may go on
+        beyond that row. Raises StrategyAnswerError, or the function's own error.
         """
-        if (known := self.foreseen.get(k)) and (row := known.row_at.get(time)) is not None:
-            if all(self.rows.end_like(known.rows, n, counts.item(row)) for n, counts in known.counts):
+        if (known := self.foreseen.get(index)) and (row := known.row_at.get(time)) is not None:
+            if all(self.rows.end_like(known.rows, each, counts.item(row)) for each, counts in known.counts):
                 return known.answer, known.table.times, row
-            del self.foreseen[k]
-        table = self._table(self.rows, k)
+            del self.foreseen[index]
+
+        table = self._table(self.rows, index)
         try:
             return _standing(self._compute(table.adjusted())), table.times, len(table.times) - 1
         except ColumnsError as error:
             raise StrategyAnswerError(str(error)) from None
 
-    def _table(self, rows: BarStore, k: int) -> StoredBars:
+    def _table(self, rows: BarStore, index: int) -> StoredBars:
         """Return the function's bars. Those of one instrument begin when its features have values, as in training."""
-        if k == ALL:
+        if index == ALL:
             return rows.panel(self.symbols)
-        table = rows.table(k, self.symbols[k])
+        table = rows.table(index, self.symbols[index])
         firsts = (np.append(np.isnan(table.columns[name]), False).argmin() for name in self._features)
         return table.cut(int(max(firsts, default=0)), len(table.times))
 
     def _compute(self, table: StoredBars) -> Answer:
+        """Call the user's function on a table of bars, and return its output by column, with NaN during the warm-up."""
         definition = self.definition
         if len(table.times) < definition.warm_up:
             names = table.symbols if definition.weights else ["position"]
             return {name: np.full(len(table.times), np.nan) for name in names}
+
         frames = FrameBuilder(definition, table)
         arguments = dict(self._given)
         for name in (*self._features, *definition.required):
             if name not in arguments:
                 arguments[name] = frames.symbols[0] if name == "symbol" else frames.column(name)
+
         try:
             frame = frames.first()
             returned = definition.function(frame, **arguments)
@@ -219,6 +244,7 @@ class ColumnsCaller:
                 f"Its frame has the columns {', '.join(frames.symbols if definition.weights else frames.names)}."
             )
             raise
+
         if definition.frame == "polars" and isinstance(returned, library_of(definition).Expr):
             returned = frame.select(returned)
         answer = weights_of(returned, table, frames.symbols) if definition.weights else signal_of(returned, table)
@@ -229,11 +255,13 @@ class ColumnsCaller:
 
 def _are_close(one: Answer, other: Answer) -> bool:
     """Return whether two answers differ by no more than rounding."""
-    return one.keys() == other.keys() and all(np.allclose(one[x], other[x], NOISE, NOISE, equal_nan=True) for x in one)
+    if one.keys() != other.keys():
+        return False
+    return all(np.allclose(one[name], other[name], NOISE, NOISE, equal_nan=True) for name in one)
 
 
 def _standing(answer: Answer) -> Answer:
-    """Let each position stand until the next. A book that starts later then takes it too."""
+    """Fill each gap in the `position` column with the position before, so a book that starts later takes it too."""
     return answer | {"position": carried(answer["position"])} if "position" in answer else answer
 
 
@@ -250,12 +278,13 @@ class SignalRule(RuleCaller):
 
         With `execution.at: same_close`, there is no re-entry on the bar of a stop or a take-profit, as in vectorbt.
         """
-        ending = self._holding.ending
+        ending = self._instrument.ending
         has_stopped = ending != self.memory.ending and ending.why in ("stop", "take-profit")
         self._has_used_close = has_stopped and self._desk.book.execution.at == "same_close"
         return super().answer(bar, now)
 
     def _wanted(self, bar: Bar, last: float, *_inputs: object) -> Want | float | None:
+        """Return the signal in this bar's row as a rule would: a position, a `Want`, or None for no change."""
         answer, _, row = self._columns.answer(bar.instrument, int(bar.time))
         values = {}
         for name, column in answer.items():
@@ -264,7 +293,9 @@ class SignalRule(RuleCaller):
                 values[name] = value
 
         trail = values.pop("trail_price", None)
-        standing = next((x.want for x in self.memory.standing), Want(FLAT))
+        standing = next((each.want for each in self.memory.standing), Want(FLAT))
+
+        # The signal is either a position, or flags that say when to enter and to exit.
         if "position" in answer:
             position = values.pop("position", None)
         elif self._has_used_close:
@@ -280,24 +311,29 @@ class SignalRule(RuleCaller):
                 if values and not any(flags.values()):
                     self._note_unused(values, standing, is_trailing="trail_price" in answer)
                 return _tightened(standing, trail) if trail is not None and standing.position else None
+
+        # The row's other values are levels. A trailing stop only tightens while the position keeps its side.
         if position and "trail_price" in answer:
             return _tightened(Want(position, **values), trail, standing.stop if position * last > 0 else None)
         return Want(position, **values) if position and values else position
 
-    def _note_unused(self, values: dict[str, float], entry: Want, *, is_trailing: bool) -> None:
+    def _note_unused(self, values: dict[str, float], standing: Want, *, is_trailing: bool) -> None:
         """Note the levels of a row that differ from those of the open trade, which keeps its own."""
-        changed = {name for name in LEVELS if name in values and values[name] != getattr(entry, name)}
+        changed = {name for name in LEVELS if name in values and values[name] != getattr(standing, name)}
         self._columns.doubted |= changed - {"stop"} if is_trailing else changed
 
 
 def _tightened(want: Want, *stops: float | None) -> Want:
-    """Return a position with the nearest of its own stop and these."""
-    prices = sorted(x for x in (want.stop, *stops) if x is not None)
+    """Return `want` with the tightest of its own stop and `stops`: the highest if it is long, else the lowest."""
+    prices = sorted(stop for stop in (want.stop, *stops) if stop is not None)
     return want._replace(stop=prices[-1 if want.position > 0 else 0]) if prices else want
 
 
 def after_flags(last: float, *flags: bool) -> float | None:
-    """Return the new position, or None. Flags that contradict each other do nothing, as in freqtrade and vectorbt."""
+    """Return the position that entry and exit flags ask for, or None if the position `last` stays.
+
+    Flags that contradict each other do nothing, as in freqtrade and vectorbt.
+    """
     enters, exits, shorts, covers = flags
     if (last > 0 and (enters or not exits)) or (last < 0 and (shorts or not covers)):
         return None
@@ -316,6 +352,7 @@ class WeightsPortfolio(PortfolioCaller):
         ids = dict(zip(columns.symbols, columns.inputs.desk.instrument_ids, strict=True))
 
         def weights(day: Day) -> dict[str, float] | None:
+            """Return the newest row of weights that has not been traded on yet, by instrument id, or None."""
             answer, times, newest = columns.answer(ALL, self.schedule.newest)
             for row in reversed(range(times.searchsorted(self._answered, "right"), newest + 1)):
                 if not isnan(next(iter(answer.values())).item(row)):
@@ -335,14 +372,17 @@ class WeightsPortfolio(PortfolioCaller):
 
 
 def _loaded(definition: ColumnsDefinition, code: Code | None) -> object:
-    """Load private copies of the files, so that what was verified is what is loaded, even during a new training."""
+    """Return what the strategy's `load` function makes of its files, such as a fitted model; None if it has none."""
     if not (definition.load and code):
         return None
     if definition.files and not code.files:
         raise TypeError("its `files` cannot be verified; write @columns(files=[...]) in a .py file, and name that file")
+
+    # It gets private copies, so that what was verified is what is loaded, even during a new training.
     with TemporaryDirectory(prefix="quorum-model-") as folder:
         copies = {Path(folder, Path(each.path).name): each for each in code.files or ()}
         for private, each in copies.items():
-            copy_verified(each, kept if (kept := trusted_copy(each)).is_file() else Path(each.path), private)
+            kept = trusted_copy(each)
+            copy_verified(each, kept if kept.is_file() else Path(each.path), private)
         with as_book_error(f"{code.file}: its files cannot be loaded"):
             return definition.load(*map(str, copies))

@@ -32,13 +32,15 @@ _CONSTANT = int, float, str, bytes, tuple, frozenset, range, type, ModuleType, t
 
 
 def declared(arguments: Mapping[str, object]) -> dict[str, Any]:
-    """Return the parameters of a strategy that hold its state: those whose default is a named tuple or a mutable
-    object.
-    """
+    """Return the parameters that hold a strategy's state: those whose default is a named tuple or a mutable object."""
     own = {name: each for name, each in arguments.items() if not isinstance(each, NodeInput | Histories)}
     if sum(map(is_record, own.values())) > 1:
         raise TypeError("it has two named tuples as parameters; keep all that state in one")
-    return {name: x for name, x in own.items() if is_record(x) or not (isinstance(x, _CONSTANT) or isroutine(x))}
+    return {
+        name: default
+        for name, default in own.items()
+        if is_record(default) or not (isinstance(default, _CONSTANT) or isroutine(default))
+    }
 
 
 def has_state(answer: tuple[Any, ...], record: object) -> bool:
@@ -47,8 +49,9 @@ def has_state(answer: tuple[Any, ...], record: object) -> bool:
 
 
 def is_alike(one: Any, other: Any) -> bool:
-    """Return whether an edited strategy can keep its saved state: its named tuple has the same fields, or its default
-    is equal.
+    """Return whether an edited strategy can keep its saved state, given that state's old and new default.
+
+    Named tuples must have the same fields. Any other defaults must be equal.
     """
     return bool(one._fields == other._fields if is_record(one) and is_record(other) else save(one) == save(other))
 
@@ -72,6 +75,7 @@ def restored(saved: Saved, default: Any, defined: Mapping[str, object]) -> Any:
     """
     if not isinstance(saved, bytes):
         return default._make(saved)
+
     signature = saved[:SIGNATURE_BYTES]
     data = saved[SIGNATURE_BYTES:]
     if not hmac.compare_digest(signature, signature_of(data)):
@@ -103,7 +107,10 @@ def signature_of(data: bytes) -> bytes:
 
 @cache
 def _key(file: Path) -> bytes:
-    """Return the key, which is created at its first use. In a read-only folder, it lasts as long as this process."""
+    """Return the secret key in `file`, and create it at its first use.
+
+    If the folder is read-only, the new key lasts only as long as this process.
+    """
     new = secrets.token_bytes(SIGNATURE_BYTES)
     with suppress(OSError):
         file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -40,17 +40,20 @@ class PendingDividend(NamedTuple):
 
 
 def price_nodes(nodes: list[Node]) -> dict[int, int]:
-    """Return the nodes that hold the prices of a single instrument, each with that instrument's index or `OWN`."""
+    """Find the nodes of an indicator graph that hold prices of a single instrument, which its dividends must adjust.
+
+    The result maps each such node's index to that instrument's, or to `OWN` for the instrument that it is computed for.
+    """
     owners: dict[int, int] = {}
-    for n, node in enumerate(nodes):
+    for node_index, node in enumerate(nodes):
         if node.is_users:
             continue
         if node.name in _OF_THE_BAR or (node.kind == "column" and node.name in OHLC):
-            owners[n] = OWN
+            owners[node_index] = OWN
         elif _keeps_unit(node, nodes) and all(each.node in owners for each in node.inputs):
             sources = {owner_of(each, owners) for each in node.inputs}
             if len(sources) == 1:
-                owners[n] = sources.pop()
+                owners[node_index] = sources.pop()
     return owners
 
 
@@ -67,17 +70,20 @@ def _keeps_unit(node: Node, nodes: list[Node]) -> bool:
         return place in _places(nodes[record.node])
     if node.kind != "indicator":
         return node.kind in ("window", "seed", "average")
+
+    # A sum of prices is a price, and so is a price times a constant or divided by one.
     if node.name in ("_add", "_subtract"):
         return all(type(each) is NodeInput for each in node.arguments)
     if node.name == "_multiply":
         return len(node.inputs) == 1
     if node.name == "_divide":
-        return type(node.arguments[1]) is not NodeInput
+        divisor = node.arguments[1]
+        return type(divisor) is not NodeInput
     return node.name in _OF_PRICES
 
 
 def _places(node: Node) -> list[int]:
-    """Return where the prices are among the numbers of a node that has several."""
+    """Return which items of a node's value are prices, for a node whose value is a tuple of numbers."""
     if node.kind == "seed":
         return [0]
     if node.name in _PRICE_FIELDS:
@@ -85,21 +91,22 @@ def _places(node: Node) -> list[int]:
     return list(range(len(node.initial)))
 
 
-def adjust_indicators(indicators: Indicators, owners: dict[int, int], k: int, factor: float) -> None:
-    """Multiply the prices that the indicators hold of the instrument with index `k`. `owners` is from `price_nodes`."""
+def adjust_indicators(indicators: Indicators, owners: dict[int, int], instrument: int, factor: float) -> None:
+    """Multiply by `factor` all prices of one instrument that the indicators hold. `owners` is from `price_nodes`."""
     values = indicators.values
-    for n, owner in owners.items():
+    for node_index, owner in owners.items():
         if owner == OWN:
-            slots = [indicators.slot(NodeInput(n), k)]
-        elif owner == k:  # such as `sma(20, close.of("SPY"))`, of which each instrument has a copy
-            slots = indicators.slots(NodeInput(n))
+            slots = [indicators.slot(NodeInput(node_index), instrument)]
+        elif owner == instrument:  # such as `sma(20, close.of("SPY"))`, of which each instrument has a copy
+            slots = indicators.slots(NodeInput(node_index))
         else:
             continue
         for slot in slots:
-            values[slot] = _scaled(indicators.nodes[n], values[slot], factor)
+            values[slot] = _scaled(indicators.nodes[node_index], values[slot], factor)
 
 
 def _scaled(node: Node, value: Any, factor: float) -> Any:
+    """Return a node's value with its prices multiplied by `factor`, and its other numbers unchanged."""
     if node.is_number:
         return value * factor
     numbers = list(value)

@@ -27,9 +27,12 @@ class StrategyAnswerError(QuorumError):
 def described(error: BaseException) -> str:
     """Return an error with its line in the user's file, without addresses, keys, or a library's pages of advice."""
     text = "it needs too much memory" if isinstance(error, MemoryError) else str(getattr(error, "msg", None) or error)
+
+    # A message may quote a secret, so the name of its environment variable takes its place.
     for name, value in VARIABLES.items():
         if len(value) >= SHORTEST_SECRET and re.search("KEY|SECRET|TOKEN|PASS", name.upper()):
             text = text.replace(value, f"${name}")
+
     if not text or not isinstance(error, TypeError | ValueError | SyntaxError | QuorumError):
         text = f"{type(error).__name__}: {text}".removesuffix(": ")
     first_line = "".join(filter(str.isprintable, text.strip().partition("\n")[0]))
@@ -62,7 +65,7 @@ def _is_users(frame: FrameType) -> bool:
 def _line_of(error: BaseException) -> str:
     """Return the last line of the user's file that an error has passed through, as a prefix."""
     frames = walk_tb(error.__traceback__)
-    lines = [n for frame, n in frames if _is_users(frame)]
+    lines = [number for frame, number in frames if _is_users(frame)]
     if lines:
         line = lines[-1]
     elif isinstance(error, SyntaxError):
@@ -80,7 +83,7 @@ def printable(text: str) -> str:
 def locate(error: BaseException, file: str, when: str) -> None:
     """Add to an error in which file and when it was raised. Its traceback stays its own.
 
-    Raises AnswerError in place of a SystemExit, which would end the host as if all were well.
+    Raises StrategyAnswerError in place of a SystemExit, which would end the host as if all were well.
     """
     if isinstance(error, SystemExit):
         raise StrategyAnswerError(f"{file}, {when}: {described(error)}; return an answer instead of exiting") from error

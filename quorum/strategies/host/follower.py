@@ -49,6 +49,7 @@ log = getLogger("quorum.strategy")
 class _State(msgspec.Struct):
     statements: Statements = msgspec.field(default_factory=Statements)
     owed: list[Answer] = []
+    """The answers of the book's code that have yet to appear in the journal."""
     has_failed: bool = False
     """A failed strategy still gets every bar, so that its indicators stay current. Its targets wait for a resume."""
     has_risk_file_failed: bool = False
@@ -79,9 +80,11 @@ class StrategyFollower:
         self._objection = objection
         self._state = _State()
         self._closed: Closed = []
+        """The bars that have closed, and that the strategy has yet to see."""
         self._published_at: dict[str, int] = {}
+        """Journal time at which each owed answer was published, by its id."""
         self._under_way = ""
-        """Id of the last answer with targets. The next waits for it, so as not to state them twice."""
+        """Id of the last published answer with targets. The next waits for it, so as not to state them twice."""
         self._is_stopped = False
         if self.running.desk:
             self._start(self.running.desk)
@@ -107,16 +110,16 @@ class StrategyFollower:
         """Whether the book is retired, or was stopped by an error in processing its journal."""
         return self._is_stopped or self.running.is_retired
 
-    def feed(self, entries: Iterable[Event]) -> None:
+    def feed(self, records: Iterable[Event]) -> None:
         """Process the journal records that continue the sequence, and skip repeated or out-of-order ones."""
-        for entry in entries:
-            if entry.seq == self.seq + 1 and not self.has_ended:
+        for record in records:
+            if record.seq == self.seq + 1 and not self.has_ended:
                 try:
-                    self._follow(entry)
+                    self._follow(record)
                 except Exception:  # it must not stop other books. The desk fails too, or finds the strategy silent
-                    log.exception("strategy stopped", extra={"book": self.running.name, "seq": entry.seq})
+                    log.exception("strategy stopped", extra={"book": self.running.name, "seq": record.seq})
                     self._is_stopped = True
-                self.seq = entry.seq
+                self.seq = record.seq
 
     def answers(self, now: int) -> list[Event]:
         """Return the strategy's outputs to publish. Call it only after catching up, so that none is stale."""
@@ -124,9 +127,12 @@ class StrategyFollower:
         state = self._state
         if desk is None or self.has_ended or desk.now < desk.breakers.catching_up_until:
             return []
+
+        # A risk check's result expires. Any other answer that has not reached the journal is published again.
         expired = desk.now - ANSWER_WITHIN_NS
         state.owed = [each for each in state.owed if type(each) is not EntryChecked or each.occurred_at >= expired]
         self._published_at = {id: at for id, at in self._published_at.items() if desk.now < at + REPEAT_NS}
+
         found: list[Event] = []
         for answer in (each for each in state.owed if each.id not in self._published_at):
             if type(answer) is TargetsStated:
@@ -138,35 +144,41 @@ class StrategyFollower:
             found.append(replace(answer, book=desk.book.name, observed_at=max(now, answer.occurred_at), **more))
         return found
 
-    def respond(self, entries: Iterable[Event], now: int) -> list[Event]:
-        """Process the newest entries, and return the outputs to publish."""
-        self.feed(entries)
+    def respond(self, records: Iterable[Event], now: int) -> list[Event]:
+        """Process the newest records, and return the outputs to publish."""
+        self.feed(records)
         return self.answers(now)
 
-    # One entry
+    # One record
 
-    def _follow(self, entry: Event) -> None:
+    def _follow(self, record: Event) -> None:
+        """Apply a journal record to the copy of the desk, and call the book's code if the record calls for that."""
+        # The bars collected so far are complete once a record is later, or is not market data.
         before = self.running.desk
-        is_market_data = type(entry) in MARKET_EVENTS
-        if before and self._closed and not (is_market_data and entry.observed_at <= before.now):
+        is_market_data = type(record) in MARKET_EVENTS
+        if before and self._closed and not (is_market_data and record.observed_at <= before.now):
             self._ask(before)
-        events = self.running.process(entry)
+
+        events = self.running.process(record)
         if (desk := self.running.desk) is None:
             return
-        if desk is not before:
+        if desk is not before:  # new settings replace the desk
             self._follow_settings(desk, before)
         elif not is_market_data:
-            self._follow_input(desk, entry, events)
+            self._follow_input(desk, record, events)
         elif desk.closed_bars:
-            instrument = desk.instruments[entry.key]
+            instrument = desk.instruments[record.key]
             self._closed += [(instrument, bar) for bar in desk.closed_bars]
             # The host waits for the other bars of a live feed. Archived bars are grouped by their time.
             if instrument.market.bar_delay or instrument.market.forming or len(self._closed) >= len(desk.listed):
                 self._ask(desk)
+
+        # The wait for late bars has run out.
         if self.host and self.host.due <= desk.now and not self._closed:
             self._ask(desk)
 
     def _follow_settings(self, desk: Desk, before: Desk | None) -> None:
+        """Load the code of new settings. If the strategy has changed, drop its unsent targets and its failure."""
         if before and strategy_of(before.book) != strategy_of(desk.book):
             self._state.statements = Statements()
             self._state.has_failed = False
@@ -174,12 +186,13 @@ class StrategyFollower:
         self._start(desk)
         self._owe_answer(desk)
 
-    def _follow_input(self, desk: Desk, entry: Event, events: Sequence[Event]) -> None:
+    def _follow_input(self, desk: Desk, record: Event, events: Sequence[Event]) -> None:
+        """Handle a record other than market data or new settings. `events` are what the desk has made of it."""
         state = self._state
         is_accepted = not any(type(each) is AlertRaised and each.refuses for each in events)
-        if isinstance(entry, Answer):
-            self._confirm(desk, entry, is_accepted=is_accepted)
-        elif type(entry) is BookResumed and is_accepted:
+        if isinstance(record, Answer):
+            self._confirm(desk, record, is_accepted=is_accepted)
+        elif type(record) is BookResumed and is_accepted:
             had_failed = state.has_failed
             state.has_failed = False
             state.has_risk_file_failed = False
@@ -188,29 +201,35 @@ class StrategyFollower:
                 self._start(desk)
             if had_failed:
                 self._owe_answer(desk)
+
         if self.host:
-            self._pass_on(desk, self.host, entry, events)
-        if type(entry) is HistoryGiven:
+            self._pass_on(desk, self.host, record, events)
+        if type(record) is HistoryGiven:
             self._owe_answer(desk)  # it reports how many bars are still needed
 
-    def _confirm(self, desk: Desk, entry: Answer, *, is_accepted: bool) -> None:
-        """Take note of an answer in the journal. It may be that of an earlier process."""
+    def _confirm(self, desk: Desk, record: Answer, *, is_accepted: bool) -> None:
+        """Stop owing an answer that has reached the journal, and check its targets against the strategy's own.
+
+        The answer may be that of an earlier process.
+        """
         state = self._state
-        state.owed = [each for each in state.owed if (each.id, type(each)) != (entry.id, type(entry))]
-        self._published_at.pop(entry.id, None)
-        if type(entry) is not TargetsStated or not (is_accepted and desk.book.strategy.is_hosted):
+        state.owed = [each for each in state.owed if (each.id, type(each)) != (record.id, type(record))]
+        self._published_at.pop(record.id, None)
+        if type(record) is not TargetsStated or not (is_accepted and desk.book.strategy.is_hosted):
             return
-        if warning := state.statements.take_missed(entry.saw):
+
+        if warning := state.statements.take_missed(record.saw):
             self._owe(desk, StrategyWarned, text=warning[:MAX_NOTE_CHARS])
-        if entry.saw == desk.received.saw and (differing := state.statements.confirm(entry)):
-            self._differ(desk, entry, differing[0])
-        elif entry.targets and any(type(each) is TargetsStated for each in state.owed):
+        if record.saw == desk.received.saw and (differing := state.statements.confirm(record)):
+            self._differ(desk, record, differing[0])
+        elif record.targets and any(type(each) is TargetsStated for each in state.owed):
             self._owe_answer(desk)  # without the targets that have just arrived
 
-    def _differ(self, desk: Desk, entry: TargetsStated, instrument: str) -> None:
+    def _differ(self, desk: Desk, record: TargetsStated, instrument: str) -> None:
+        """Fail the strategy, because its target for an instrument differs from the one in the journal."""
         self._fail(
             desk,
-            f"it now arrives at another target for {instrument} than journal record {entry.seq:,} has;"
+            f"it now arrives at another target for {instrument} than journal record {record.seq:,} has;"
             " `quorum strategy check` finds what it does not repeat after a restart",
         )
 
@@ -218,18 +237,26 @@ class StrategyFollower:
 
     def _start(self, desk: Desk) -> None:
         """Load the code of a desk's settings. It continues from the code before, as far as that still applies."""
-        before = self._earlier = self.host or self._earlier
+        before = self.host or self._earlier
+        self._earlier = before
         self.host = None
+
         try:
-            if not (problem := self._objection(desk.book)):
+            problem = self._objection(desk.book)
+            if not problem:
                 self.host = before.continued(desk) if before else CodeHost(desk, self._load)
                 self._earlier = None
                 return
         except Exception as error:  # noqa: BLE001 - whatever the file raises
             problem = self._logged(error)
-        (self._fail if desk.book.strategy.is_hosted else self._fail_risk_file)(desk, problem)
+
+        if desk.book.strategy.is_hosted:
+            self._fail(desk, problem)
+        else:
+            self._fail_risk_file(desk, problem)
 
     def _ask(self, desk: Desk) -> None:
+        """Run the strategy on the bars that have closed, and queue its answer or its failure for publishing."""
         closed = self._closed
         self._closed = []
         try:
@@ -239,11 +266,12 @@ class StrategyFollower:
             self._fail(desk, error)
         self._owe_answer(desk)
 
-    def _pass_on(self, desk: Desk, host: CodeHost, entry: Event, events: Sequence[Event]) -> None:
-        """Show an entry to the strategy, and to the risk file, which runs as its answers are read."""
+    def _pass_on(self, desk: Desk, host: CodeHost, record: Event, events: Sequence[Event]) -> None:
+        """Show a journal record to the strategy and the risk file, and queue their answers for publishing."""
         fail = self._fail
         try:
-            answers: Iterable[Any] = host.follow(entry, events)
+            answers: Iterable[Any] = host.follow(record, events)
+            # The risk file runs only as its answers are read, so any error from here on is its own.
             fail = self._fail_risk_file
             for answer in answers:
                 self._state.owed.append(replace(answer, id=HOST_PREFIX + answer.id) if desk.began_at else answer)
@@ -251,6 +279,7 @@ class StrategyFollower:
             fail(desk, error)
 
     def _bars_needed(self) -> int:
+        """Return about how many more bars the slowest instrument needs to warm up; 0 if that is unknown."""
         try:
             return max(self.host.bars_needed().values(), default=0) if self.host else 0
         except Exception:  # noqa: BLE001 - an estimate must not fail a book
@@ -259,12 +288,14 @@ class StrategyFollower:
     # What is owed
 
     def _owe_answer(self, desk: Desk) -> None:
+        """Queue the strategy's unsent targets for publishing, in place of any earlier answer with targets."""
         state = self._state
         if not state.has_failed and (desk.awaits_answers or state.statements.unsent):
             self._forget(TargetsStated)
             state.owed.append(state.statements.answer(desk))
 
     def _fail(self, desk: Desk, error: Exception | str) -> None:
+        """Queue a report that the strategy has failed, unless it already has. Its targets then wait for a resume."""
         if not self._state.has_failed:
             self._state.has_failed = True
             code = desk.book.strategy.code
@@ -273,6 +304,7 @@ class StrategyFollower:
             self._owe(desk, StrategyFailed, file=file, error=self._logged(error).removeprefix(f"{file}: "))
 
     def _fail_risk_file(self, desk: Desk, error: Exception | str) -> None:
+        """Queue a request to halt the book because its risk file has failed, unless it already has."""
         if not self._state.has_risk_file_failed and (code := desk.book.risk.code):
             self._state.has_risk_file_failed = True
             reason = f"{code.file}: {self._logged(error).removeprefix(f'{code.file}: ')}"
@@ -286,18 +318,20 @@ class StrategyFollower:
         return error[:MAX_NOTE_CHARS]
 
     def _owe(self, desk: Desk, kind: type[Answer], **fields: Any) -> None:
+        """Build an answer of this type, and queue it for publishing."""
         book = desk.book.name
         now = desk.now
         id = f"{HOST_PREFIX}{book}/{kind.__name__}/{desk.seq}"
         self._state.owed.append(kind(id=id, key=book, book=book, occurred_at=now, observed_at=now, **fields))
 
     def _forget(self, *kinds: type[Answer]) -> None:
+        """Drop the queued answers of these types."""
         self._state.owed = [each for each in self._state.owed if type(each) not in kinds]
 
     # Snapshots
 
     def snapshot(self) -> bytes:
-        """Encode the state after entry `seq`. It is empty if there is none to continue from."""
+        """Encode the state after record `seq`. It is empty if there is none to continue from."""
         if self.host is None or self._closed or self.has_ended:
             return b""
         try:
@@ -321,6 +355,7 @@ class StrategyFollower:
         return True
 
     def _restore_host(self, data: bytes) -> None:
+        """Load the code of the restored settings, and let it continue from its snapshot."""
         if self.running.desk:
             self._start(self.running.desk)
         if self.host:

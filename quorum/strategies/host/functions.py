@@ -35,13 +35,12 @@ def as_strategy(function: Function) -> Definition:
 
 
 def text_of(strategy: Definition) -> str:
-    """Return a strategy function's source for the log, with its decorator and the values of outside numbers that it
-    uses.
-    """
+    """Return a strategy function's source for the log, with its decorator and the outside numbers that it uses."""
     try:
         source = dedent(inspect.getsource(strategy.function))
     except (OSError, TypeError):  # it was typed at a prompt, or is a `partial`
         source = ""
+
     mark = "columns(weights=True)" if isinstance(strategy, ColumnsDefinition) and strategy.weights else strategy.role
     if not (source and strategy.name.isidentifier()):  # a lambda's line may be half a statement
         source = indent(source, "# ") + f"@{mark}\ndef function(): ...\n"
@@ -51,7 +50,10 @@ def text_of(strategy: Definition) -> str:
 
 
 def _outer_values(strategy: Definition) -> Iterator[str]:
-    """Strings are left out, because one may be a key."""
+    """Yield a line on each number or series that a function takes from its globals, its closure or its defaults.
+
+    Strings are left out, because one may be a secret key.
+    """
     if isinstance(strategy, ColumnsDefinition):
         yield f"it takes {strategy.frame} in {strategy.tz or 'UTC'}, with the series {[*strategy.series]}"
     outer = inspect.getclosurevars(strategy.function if inspect.isfunction(strategy.function) else lambda: None)

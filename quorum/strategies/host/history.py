@@ -98,11 +98,13 @@ class History:
 
     def append(self, bar: Bar) -> None:
         """Add a bar that has closed."""
+        # A full table is replaced, not overwritten, because a strategy may keep columns that it was given.
         if self._end == self._table.shape[1]:
             kept = self._table[:, self._start :]
             self._table = np.hstack([kept, np.zeros((len(COLUMNS), len(self) + 64))])
             self._end = len(self)
             self._start = 0
+
         self._table[:, self._end] = bar[: len(COLUMNS)]
         self._end += 1
         if self._most and len(self) > self._most:

@@ -31,6 +31,7 @@ class CodeHost:
         code = desk.book.risk.code
         self._desk = desk
         self._load = load
+
         own = desk.book.strategy.code
         if own:
             self._file = own.file
@@ -56,12 +57,12 @@ class CodeHost:
             strategy.answer_each(moments, journal)
             self.due = strategy.inputs.moments.due
         else:
-            deque(moments, 0)
+            deque(moments, 0)  # the desk sees the bars as they are yielded, so the iterator must still run
 
-    def follow(self, entry: Event, events: Sequence[Event]) -> Iterable[Event]:
+    def follow(self, record: Event, events: Sequence[Event]) -> Iterable[Event]:
         """Pass an input such as a fill to the user's code. Return its warnings and risk-check results, to be logged."""
-        warnings = self.strategy.follow(entry, events) if self.strategy else ()
-        return chain(warnings, self.risk_file.follow(entry, events)) if self.risk_file else warnings
+        warnings = self.strategy.follow(record, events) if self.strategy else ()
+        return chain(warnings, self.risk_file.follow(record, events)) if self.risk_file else warnings
 
     @property
     def series(self) -> tuple[str, ...]:

@@ -43,9 +43,7 @@ from quorum.strategies.host.published import LatestReadings
 
 
 class Parameters(NamedTuple):
-    """The values and indicators of a strategy's parameters by name, and its bar length in seconds (0:
-    the book's own).
-    """
+    """A strategy's parameters by name, as values or indicators, and its bar length in s (0 for the book's own)."""
 
     values: Mapping[str, object]
     every_s: int = 0
@@ -73,10 +71,11 @@ class Learned(Struct, array_like=True):
     is_member: bool = True
     last: Candle | None = None
     forming: dict[int, Candle | None] = {}
-    """The longer bars, by their length in s. So is `history`."""
+    """The unfinished bars of longer timeframes, by their length in s."""
     history: dict[int, bytes] = {}
+    """The bars that `history(n)` keeps, by their length in s."""
     rows: dict[str, bytes] = {}
-    """Those of a strategy over columns, by column."""
+    """The bars of a vectorized strategy, by column."""
     dividend: PendingDividend | None = None
 
 
@@ -102,9 +101,11 @@ class StrategyInputs:
         names = desk.instrument_ids
         bases = Counter(map(base_of, names))
         self.symbols = [base_of(name) if bases[base_of(name)] == 1 else name for name in names]
-        self.graph = graph = Graph(names, desk.bar_s)
+
+        graph = Graph(names, desk.bar_s)
+        self.graph = graph
         self.timeframe = graph.timeframe(parameters.every_s)
-        """That of the bars on which the strategy answers."""
+        """The timeframe of the bars on which the strategy answers, as an index into `graph.timeframes`."""
         self.arguments = {name: self._argument(name, value) for name, value in parameters.values.items()}
         self.read = [each for each in self.arguments.values() if type(each) is NodeInput]
         self.histories = [each for each in self.arguments.values() if isinstance(each, Histories)]
@@ -117,31 +118,49 @@ class StrategyInputs:
         compared += [each for node in graph.nodes for each in node.inputs]
         self.is_aligned = any(each.instrument != OWN for each in compared)
         """Whether series of several instruments are compared. A missing bar then repeats the last close."""
-        self._given = [
-            (NodeInput(n), x) for n, x in enumerate(graph.nodes) if x.kind in ("tone", "published", "position")
+        self._given_nodes = [
+            (NodeInput(node_index), node)
+            for node_index, node in enumerate(graph.nodes)
+            if node.kind in ("tone", "published", "position")
         ]
+        """The nodes whose values do not follow from the bars."""
         maker_of = cache(BarMaker)
-        self._makers = [[maker_of(x.calendar, length_s) for x in desk.listed] for length_s in graph.timeframes]
+        self._bar_makers = [
+            [maker_of(each.calendar, length_s) for each in desk.listed] for length_s in graph.timeframes
+        ]
+        """What turns a `Candle` into the `Bar` that a strategy sees, by timeframe and instrument."""
         self._follows_members = desk.book.has_members or any(map(is_delisted, desk.listed))
 
         self.indicators = Indicators(graph)
         self.published = LatestReadings(desk, graph.series)
         self._price_nodes = price_nodes(graph.nodes)
-        priced = {name: owner_of(x, self._price_nodes) for name, x in columns.items() if x.node in self._price_nodes}
+        priced = {
+            name: owner_of(column, self._price_nodes)
+            for name, column in columns.items()
+            if column.node in self._price_nodes
+        }
         self.rows = BarStore(desk, parameters.columns, self.indicators, columns, priced) if parameters.columns else None
-        self.moments = Moments(desk, (x for x in desk.listed if self.is_aligned or (is_portfolio and x.spec.traded)))
+        awaited = (each for each in desk.listed if self.is_aligned or (is_portfolio and each.spec.traded))
+        self.moments = Moments(desk, awaited)
+
         self.shares = [1.0] * len(names)
-        """By instrument, how many shares one has become."""
+        """By instrument, how many shares one share has become through splits since the strategy's start."""
         self._last: list[Candle | None] = [None] * len(names)
+        """By instrument, the newest bar, with those splits undone."""
         self._forming: list[dict[int, Candle | None]] = [{} for _ in names]
-        self._dividends: list[tuple[str, float, int]] = []
-        """Instrument and amount of those that have come after a bar which is still waiting, and that bar's start."""
-        self._due: dict[int, PendingDividend] = {}
+        """By instrument and length in s, the unfinished bars of longer timeframes."""
+        self._queued_dividends: list[tuple[str, float, int]] = []
+        """Dividends that have come after a bar which still waits in `moments`: instrument, amount, that bar's start."""
+        self._pending_dividends: dict[int, PendingDividend] = {}
         """By instrument, the dividend for which the earlier prices are not yet adjusted."""
         self._estimate: tuple[object, list[int]] | None = None
         """What `bars_needed` was last estimated from, and the result. A live book asks at every bar."""
 
     def _argument(self, name: str, value: object) -> object:
+        """Add a parameter's indicator to the graph and return its node. Raises TypeError if it does not fit.
+
+        `history(n)` becomes an empty `Histories`, and a plain value stays as it is.
+        """
         if isinstance(value, history):
             return Histories(value.bars)
         if not isinstance(value, Series | Definition):
@@ -150,6 +169,8 @@ class StrategyInputs:
             return self.graph.number(name, value, self.timeframe)
         if self.parameters.role != "portfolio":
             return self.graph.argument(name, value, self.timeframe)
+
+        # A portfolio has no instrument of its own, so an indicator needs either `across` or `.of`, but not both.
         inner = value.arguments[0] if isinstance(value, Series) and value.definition is across else value
         found = self.graph.argument(name, inner, 0)
         if not isinstance(found, NodeInput) or (found.instrument == OWN) == (inner is value):
@@ -161,23 +182,33 @@ class StrategyInputs:
         if self.graph.reads("tone") or self.histories:
             raise TypeError("a strategy over columns cannot read `sentiment`, `texts` or `history`; write a @rule")
         graph = self.graph
-        found = {x: graph.number(x, published_series(x, graph.series.get(x)), 0) for x in definition.series}
+        found = {
+            name: graph.number(name, published_series(name, graph.series.get(name)), 0) for name in definition.series
+        }
         return found | {name: each for name, each in self.arguments.items() if type(each) is NodeInput}
 
-    def is_warm(self, k: int) -> bool:
-        """Return whether the instrument with index `k` has had enough bars for the strategy to be called."""
-        return self.indicators.are_ready(self.read, k) and not (self.rows and self.rows.missing(k))
+    def is_warm(self, index: int) -> bool:
+        """Return whether the instrument with this index has had enough bars for the strategy to be called."""
+        return self.indicators.are_ready(self.read, index) and not (self.rows and self.rows.missing(index))
 
     def bars_needed(self) -> list[int]:
         """Estimate, for each instrument, how many more bars must close until the strategy's indicators have values."""
         indicators = self.indicators
         now_s = self.desk.now // NS_PER_S
-        cold = {k: bar for k, bar in enumerate(self._last) if self.is_aligned or not indicators.are_ready(self.read, k)}
+        cold = {
+            index: bar
+            for index, bar in enumerate(self._last)
+            if self.is_aligned or not indicators.are_ready(self.read, index)
+        }
+
+        # The last estimate holds until a new period begins, or an instrument that is still warming up gets a bar.
         basis = now_s // self.desk.bar_s, cold
-        if self._estimate is None or self._estimate[0] != basis:
+        estimated_from, counts = self._estimate or (None, [])
+        if estimated_from != basis:
             closes = [bar.close if bar else 0.0 for bar in self._last]
-            self._estimate = basis, bars_until_warm(indicators, self.read, closes, now_s)
-        return [max(n, self.rows.missing(k)) if self.rows else n for k, n in enumerate(self._estimate[1])]
+            counts = bars_until_warm(indicators, self.read, closes, now_s)
+            self._estimate = basis, counts
+        return [max(count, self.rows.missing(index)) if self.rows else count for index, count in enumerate(counts)]
 
     @property
     def bars_of_history(self) -> int:
@@ -199,10 +230,12 @@ class StrategyInputs:
         """Add newly closed bars (none at a timeout), and yield the bars of each period that is now complete."""
         for period in self.moments.complete(closed, now):
             yield period
-            for each in [*self._dividends]:
+
+            # A dividend that has waited for one of these bars is applied once the caller has processed them.
+            for each in [*self._queued_dividends]:
                 name, amount, after = each
-                if any((holding.name, bar.start) == (name, after) for holding, bar in period):
-                    self._dividends.remove(each)
+                if any((instrument.name, bar.start) == (name, after) for instrument, bar in period):
+                    self._queued_dividends.remove(each)
                     self._reinvest(name, amount)
 
     def rounds(self, closed: Closed) -> Sequence[Bars]:
@@ -213,29 +246,36 @@ class StrategyInputs:
         """
         if self._follows_members or self.is_aligned:
             closed = self._of_universe(closed)
+
         overdue: Bars = []
         bars: Bars = []
         for instrument, bar in closed:
-            k = instrument.index
-            last = self._last[k]
-            seen = bar if self.shares[k] == 1.0 else bar.of_shares(self.shares[k])
-            if last and seen.start <= last.start:  # history has brought it, or it is so late that it was filled in
-                self._last[k] = seen if seen.start == last.start else last
+            index = instrument.index
+            last = self._last[index]
+            candle = bar if self.shares[index] == 1.0 else bar.of_shares(self.shares[index])
+            if last and candle.start <= last.start:  # the warm-up has brought it, or it was filled in while it was late
+                self._last[index] = candle if candle.start == last.start else last
                 continue
-            self._last[k] = seen
-            if k in self._due:
-                self._adjust_past(k, seen)
-            bars.append((0, k, self._makers[0][k].make(seen, k)))
-            if len(self._makers) > 1:
-                self._extend_longer(instrument, seen, overdue, bars)
+
+            self._last[index] = candle
+            if index in self._pending_dividends:
+                self._adjust_past(index, candle)
+
+            # Timeframe 0 is the book's own bar length, and any others are longer.
+            bars.append((0, index, self._bar_makers[0][index].make(candle, index)))
+            if len(self._bar_makers) > 1:
+                self._extend_longer(instrument, candle, overdue, bars)
         if overdue:
             return (overdue, bars)
         return (bars,) if bars else ()
 
     @property
     def are_in_step(self) -> bool:
-        """Whether a period with a bar of every instrument needs only `adjusted`, and neither `periods` nor `rounds`."""
-        if self._follows_members or self._dividends or len(self._makers) > 1 or self.moments.due < NEVER:
+        """Whether a period with a bar of every instrument may take the short way.
+
+        It then needs only `adjusted` before `update`, and neither `periods` nor `rounds`.
+        """
+        if self._follows_members or self._queued_dividends or len(self._bar_makers) > 1 or self.moments.due < NEVER:
             return False
         pairs = zip(self._last, self.desk.listed, strict=True)
         return all(last and last.end == instrument.market.closed_until for last, instrument in pairs)
@@ -243,93 +283,113 @@ class StrategyInputs:
     @property
     def have_actions(self) -> bool:
         """Whether a split or a dividend may concern the next bars."""
-        return bool(self._due) or self.shares.count(1.0) < len(self.shares)
+        return bool(self._pending_dividends) or self.shares.count(1.0) < len(self.shares)
 
     def adjusted(self, bars: Bars) -> Bars:
-        """Return a period's bars in the shares of the start, and lower the earlier prices of those with a dividend."""
-        found = bars.copy()
-        for n, (_, k, bar) in enumerate(bars):
-            if k in self._due or self.shares[k] != 1.0:
-                seen = candle_of(bar, self.desk.bar_s).of_shares(self.shares[k])
-                if k in self._due:
-                    self._adjust_past(k, seen)
-                found[n] = 0, k, self._makers[0][k].make(seen, k)
-        return found
+        """Return a period's bars with all splits since the strategy's start undone, so that its prices make no jump.
+
+        If a bar is the first after a dividend, this also lowers the earlier prices in the indicators and the history.
+        """
+        adjusted = bars.copy()
+        for place, (_, index, bar) in enumerate(bars):
+            if index in self._pending_dividends or self.shares[index] != 1.0:
+                candle = candle_of(bar, self.desk.bar_s).of_shares(self.shares[index])
+                if index in self._pending_dividends:
+                    self._adjust_past(index, candle)
+
+                # Each item is (timeframe, instrument index, bar), and timeframe 0 is the book's own bar length.
+                adjusted[place] = 0, index, self._bar_makers[0][index].make(candle, index)
+        return adjusted
 
     def note_last(self, bars: Bars) -> None:
-        """Record the last of several periods that were passed straight to `update`."""
-        for _, k, bar in bars:
-            self._last[k] = last = candle_of(bar, self.desk.bar_s)
+        """Remember these bars as the newest, after some periods have been passed to `update` without `rounds`."""
+        for _, index, bar in bars:
+            last = candle_of(bar, self.desk.bar_s)
+            self._last[index] = last
         if len(bars) > 1:
             self.moments.note_whole_period(last.start)
 
     def _of_universe(self, closed: Closed) -> Closed:
-        """Note who is a member. If series are aligned, fill in the bars of members and of those that have just left."""
-        period = closed[0][1]
+        """Update which instruments are members of the universe, and return a period's bars with any gaps filled in.
+
+        Gaps are filled only if series are aligned, and only for members and for those that have just left.
+        """
+        _, period = closed[0]
         bars = dict(closed)
         is_member = self.indicators.is_member
-        for k, (instrument, last) in enumerate(zip(self.desk.listed, self._last, strict=True)):
-            was_member = is_member[k]
+        for index, (instrument, last) in enumerate(zip(self.desk.listed, self._last, strict=True)):
+            was_member = is_member[index]
             if self._follows_members:
-                is_member[k] = instrument.spec.is_member(period.start * NS_PER_S) and not is_delisted(instrument)
-            is_missing = self.is_aligned and instrument not in bars and (was_member or is_member[k])
+                is_member[index] = instrument.spec.is_member(period.start * NS_PER_S) and not is_delisted(instrument)
+
+            is_missing = self.is_aligned and instrument not in bars and (was_member or is_member[index])
             if is_missing and (forming := instrument.market.forming) and forming.start == period.start:
                 bars[instrument] = copy(forming)  # no later tick has closed it yet
             elif is_missing and last and last.end <= period.start:
-                price = last.close / self.shares[k]
+                price = last.close / self.shares[index]
                 bars[instrument] = Candle(period.start, period.end, price, price, price, price, 0.0)
         return list(bars.items())
 
     def _extend_longer(self, instrument: InstrumentState, part: Candle, overdue: Bars, bars: Bars) -> None:
-        k = instrument.index
+        """Add a bar to the instrument's unfinished bar of each longer timeframe, and collect those that close.
+
+        One that closes with `part` is appended to `bars`, and one that had ended before `part` began to `overdue`.
+        """
+        index = instrument.index
         forming = self._forming[instrument.index]
         for timeframe, length_s in enumerate(self.graph.timeframes[1:], 1):
             longer: list[Candle] = []
             forming[length_s] = extend(forming.get(length_s), part, instrument.calendar, length_s, longer)
             for bar in longer:
-                (overdue if bar.end <= part.start else bars).append(
-                    (timeframe, k, self._makers[timeframe][k].make(bar, k))
-                )
+                group = overdue if bar.end <= part.start else bars
+                group.append((timeframe, index, self._bar_makers[timeframe][index].make(bar, index)))
 
     def update(self, bars: Bars, now: int) -> None:
         """Update indicators and history with bars that close together. Raises whatever an indicator raises."""
-        if self._given or self.histories:
+        if self._given_nodes or self.histories:
             self.published.read_archive(now)
-            for timeframe, k, bar in bars:
-                self._give(timeframe, self.desk.listed[k], bar)
+            for timeframe, index, bar in bars:
+                self._set_given(timeframe, self.desk.listed[index], bar)
         self.indicators.update(bars)
         if self.rows:
             self.rows.append(bars)
 
-    def _give(self, timeframe: int, instrument: InstrumentState, bar: Bar) -> None:
-        """Write what does not follow from the bars alone."""
+    def _set_given(self, timeframe: int, instrument: InstrumentState, bar: Bar) -> None:
+        """Set an instrument's inputs that are not indicators: its position, sentiment, external series and history."""
         values = self.indicators.values
-        k = instrument.index
-        for series, node in self._given:
+        index = instrument.index
+        for series, node in self._given_nodes:
             if node.timeframe == timeframe:
-                slot = self.indicators.slot(series, k)
+                slot = self.indicators.slot(series, index)
                 if node.kind == "position":
-                    values[slot] = self._position(instrument.trading, self.shares[k], values[slot], bar)
-                elif node.kind == "tone":
+                    values[slot] = self._position(instrument.trading, self.shares[index], values[slot], bar)
+                elif node.kind == "tone":  # `tone` returns the number of texts, and then their sentiment
                     values[slot] = float(tone(self.desk, instrument.name)[node.name == "sentiment"])
                 else:
                     values[slot] = self.published.value(node.name, instrument)
-        for each in self.histories if timeframe == self.timeframe else ():
-            if self.indicators.is_member[k] or self.symbols[k] in each:  # never a future member
-                each.of(self.symbols[k]).append(bar)
+
+        if timeframe == self.timeframe:
+            for each in self.histories:
+                if self.indicators.is_member[index] or self.symbols[index] in each:  # never a future member
+                    each.of(self.symbols[index]).append(bar)
 
     def _position(self, instrument: InstrumentState, shares: float, before: Position, bar: Bar) -> Position:
-        """Value a position at a bar's close. Of a bar that began before its first fill, only the close counts."""
+        """Return the `Position` that a rule sees at a bar's close. `before` is what it saw at the bar before."""
         if (trade := instrument.trade) is None:
             return Position()
         with localcontext(CONTEXT):
-            quantity, entry = map(float, trade.rolled or (instrument.held(trade.side), instrument.entry_price()))
+            quantity, entry_price = map(float, trade.rolled or (instrument.held(trade.side), instrument.entry_price()))
         side = float(trade.side)
-        entry = entry * shares
+        entry_price = entry_price * shares
+
         age = instrument.clock.age
         opened = float(age(0, trade.opened_at) // NS_PER_MIN)
         minutes = max(age(0, instrument.market.priced_at) // NS_PER_MIN - opened, 0.0)
-        peak, bars = (before.peak, before.bars) if (before.side, before.opened) == (side, opened) else (entry, 0.0)
+
+        # The best price and the count of bars start over with each trade. Of a bar that began before the trade's first
+        # fill, only the close counts.
+        is_same_trade = (before.side, before.opened) == (side, opened)
+        peak, bars = (before.peak, before.bars) if is_same_trade else (entry_price, 0.0)
         if 60 * minutes < self.desk.bar_s:
             best = bar.close
         elif side > 0.0:
@@ -337,9 +397,10 @@ class StrategyInputs:
         else:
             best = bar.low
         peak = best if side * (best - peak) > 0.0 else peak
-        profit_pct = 100.0 * (side * (bar.close - entry) / abs(entry)) if entry else 0.0
+
+        profit_pct = 100.0 * (side * (bar.close - entry_price) / abs(entry_price)) if entry_price else 0.0
         sizes = quantity / shares, trade.size
-        return Position(side, *sizes, entry, float(trade.adds), opened, minutes, profit_pct, peak, bars + 1.0)
+        return Position(side, *sizes, entry_price, float(trade.adds), opened, minutes, profit_pct, peak, bars + 1.0)
 
     # Corporate actions and rolls
 
@@ -352,44 +413,51 @@ class StrategyInputs:
         elif action.action == "delisting":
             self._follows_members = True
         elif waiting := self.moments.newest(instrument):
-            self._dividends.append((instrument.name, taken.per_share * self.shares[instrument.index], waiting.start))
+            amount = taken.per_share * self.shares[instrument.index]
+            self._queued_dividends.append((instrument.name, amount, waiting.start))
         else:
             self._reinvest(instrument.name, taken.per_share * self.shares[instrument.index])
 
-    def _reinvest(self, instrument: str, amount: float) -> None:
-        """Reinvest a dividend at the last price less the dividend, as Yahoo and LEAN do."""
-        holding = self.desk.instruments[instrument]
+    def _reinvest(self, name: str, amount: float) -> None:
+        """Note a dividend per share, for which the earlier prices are adjusted with the next bar.
+
+        It counts as reinvested at the last price less the dividend, as at Yahoo and in LEAN.
+        """
+        instrument = self.desk.instruments[name]
         values = self.indicators.values
-        k = holding.index
-        forming = holding.market.forming
-        last = forming.of_shares(self.shares[k]) if forming else self._last[k]
+        index = instrument.index
+        forming = instrument.market.forming
+        last = forming.of_shares(self.shares[index]) if forming else self._last[index]
         if not last or amount >= last.close:
             return
+
         volume = last.volume if forming else 0.0
-        earlier = self._due[k].factor if k in self._due else 1.0
-        self._due[k] = PendingDividend(earlier * (last.close - amount) / last.close, last.close, volume)
+        earlier = self._pending_dividends[index].factor if index in self._pending_dividends else 1.0
+        factor = earlier * (last.close - amount) / last.close
+        self._pending_dividends[index] = PendingDividend(factor, last.close, volume)
 
         if dividends := self.graph.dividends:
-            before = values[slot := self.indicators.slot(dividends, k)]
+            slot = self.indicators.slot(dividends, index)
+            before = values[slot]
             due = before.due * last.close / (last.close - amount)
             values[slot] = Reinvested(before.shares, due, last.close, volume)
 
-    def _adjust_past(self, k: int, bar: Candle) -> None:
-        """Lower the prices before this bar for a dividend, unless the bar only repeats the last of them."""
-        factor, close, volume = self._due[k]
-        if bar.close == close and bar.volume in (0.0, volume):
+    def _adjust_past(self, index: int, bar: Candle) -> None:
+        """Lower an instrument's earlier prices for its pending dividend, if `bar` has a price from after it."""
+        factor, close, volume = self._pending_dividends[index]
+        if bar.close == close and bar.volume in (0.0, volume):  # it only repeats the last price from before
             return
-        del self._due[k]
+        del self._pending_dividends[index]
 
-        adjust_indicators(self.indicators, self._price_nodes, k, factor)
-        for length_s, longer in self._forming[k].items():
+        adjust_indicators(self.indicators, self._price_nodes, index, factor)
+        for length_s, longer in self._forming[index].items():
             if longer:
-                self._forming[k][length_s] = replace(longer.of_shares(factor), volume=longer.volume)
+                self._forming[index][length_s] = replace(longer.of_shares(factor), volume=longer.volume)
         for each in self.histories:
-            if self.symbols[k] in each:
-                each[self.symbols[k]].adjust(factor)
+            if self.symbols[index] in each:
+                each[self.symbols[index]].adjust(factor)
         if self.rows:
-            self.rows.note_dividend(k, bar.start, factor)
+            self.rows.note_dividend(index, bar.start, factor)
 
     def follow_roll(self, old: int, new: int, spread: float) -> None:
         """Carry a position's peak price and age over a futures roll, from the instrument index `old` to `new`.
@@ -398,7 +466,7 @@ class StrategyInputs:
         """
         values = self.indicators.values
         slot = self.indicators.slot
-        for series, node in self._given:
+        for series, node in self._given_nodes:
             if node.kind == "position":
                 held = values[slot(series, old)]
                 values[slot(series, new)] = held._replace(peak=held.peak + spread)
@@ -411,51 +479,62 @@ class StrategyInputs:
         Unfinished bars are shared with it, and not copied.
         """
         learned = {each.name: self._learned(each.index) for each in self.desk.listed}
-        return SavedInputs(self.desk.bar_s, learned, self.moments.saved(), self._dividends)
+        return SavedInputs(self.desk.bar_s, learned, self.moments.saved(), self._queued_dividends)
 
-    def _learned(self, k: int) -> Learned:
-        symbol = self.symbols[k]
+    def _learned(self, index: int) -> Learned:
+        """Return the state of one instrument's inputs, for a snapshot."""
+        symbol = self.symbols[index]
         indicators = self.indicators
         longest = max((each[symbol] for each in self.histories if symbol in each), key=len, default=None)
         return Learned(
-            values=indicators.saved(k),
-            published=self.published.known[k],
-            shares=self.shares[k],
-            is_member=indicators.is_member[k],
-            last=self._last[k],
-            forming=self._forming[k],
+            values=indicators.saved(index),
+            published=self.published.known[index],
+            shares=self.shares[index],
+            is_member=indicators.is_member[index],
+            last=self._last[index],
+            forming=self._forming[index],
             history={self.graph.timeframes[self.timeframe]: longest.saved()} if longest else {},
-            rows=self.rows.saved(k) if self.rows else {},
-            dividend=self._due.get(k),
+            rows=self.rows.saved(index) if self.rows else {},
+            dividend=self._pending_dividends.get(index),
         )
 
     def restore(self, saved: SavedInputs) -> None:
         """Continue from a state. If that was saved under other settings, take what still applies."""
-        holdings = self.desk.instruments
+        instruments = self.desk.instruments
         has_same_bars = saved.bar_s == self.desk.bar_s
         self._estimate = None
         self._follows_members |= any(map(is_delisted, self.desk.listed))
+
+        # With another bar length, only the external series and the splits still apply.
         for name, each in saved.instruments.items():
-            if name in holdings:
-                self._learn(holdings[name].index, each if has_same_bars else Learned({}, each.published, each.shares))
+            if name in instruments:
+                learned = each if has_same_bars else Learned({}, each.published, each.shares)
+                self._learn(instruments[name].index, learned)
         if has_same_bars:
             self.moments.restore(saved.waiting)
-            self._dividends = [each for each in saved.dividends if each[0] in holdings]
+            self._queued_dividends = [
+                (name, amount, after) for name, amount, after in saved.dividends if name in instruments
+            ]
 
-    def _learn(self, k: int, learned: Learned) -> None:
-        self.indicators.restore(k, learned.values)
-        self.indicators.is_member[k] = learned.is_member or not self._follows_members
-        self.published.known[k] = {name: each for name, each in learned.published.items() if name in self.graph.series}
-        self.shares[k] = learned.shares
-        self._last[k] = learned.last
-        self._forming[k] = {
+    def _learn(self, index: int, learned: Learned) -> None:
+        """Restore one instrument's inputs from a snapshot, leaving out the series and timeframes that are not read."""
+        self.indicators.restore(index, learned.values)
+        self.indicators.is_member[index] = learned.is_member or not self._follows_members
+        self.published.known[index] = {
+            name: each for name, each in learned.published.items() if name in self.graph.series
+        }
+
+        self.shares[index] = learned.shares
+        self._last[index] = learned.last
+        self._forming[index] = {
             length_s: bar for length_s, bar in learned.forming.items() if length_s in self.graph.timeframes
         }
-        self._due.pop(k, None)
+        self._pending_dividends.pop(index, None)
         if learned.dividend:
-            self._due[k] = learned.dividend
+            self._pending_dividends[index] = learned.dividend
+
         if self.rows:
-            self.rows.restore(k, learned.rows)
+            self.rows.restore(index, learned.rows)
         if bars := learned.history.get(self.graph.timeframes[self.timeframe]):
             for each in self.histories:
-                each.of(self.symbols[k]).restore(bars)
+                each.of(self.symbols[index]).restore(bars)

@@ -37,8 +37,11 @@ def load_file(code: Code) -> Mapping[str, object]:
         return {"strategy": _FUNCTIONS[code]}
     if not built_in_name(code):
         guard_keys(code)
+
     name = USER_MODULE + code.sha256[:16]
-    module = sys.modules[name] = ModuleType(name)  # dataclasses and pickle look a class's module up there
+    module = ModuleType(name)
+    sys.modules[name] = module  # dataclasses and pickle look a class's module up there
+
     # Tracebacks and debuggers then show the text that runs, even if the file has been edited since.
     linecache.cache[code.file] = len(code.source), None, code.source.splitlines(keepends=True), code.file
     with as_book_error(code.file):
@@ -70,12 +73,15 @@ def rule_in(code: Code, defined: Mapping[str, object]) -> Definition:
     found = [each for each in defined.values() if isinstance(each, Definition) and each.role in roles]
     if len(found) != 1:
         raise BookError(f"{code.file}: has {len(found)} functions marked with @{' or @'.join(roles)}; mark exactly one")
-    if getattr(found[0], "weights", found[0].role == "portfolio") != code.has_portfolio:
-        mark = "@columns(weights=True)" if found[0].role == "columns" else "@portfolio"
+    (strategy,) = found
+
+    returns_weights = getattr(strategy, "weights", strategy.role == "portfolio")
+    if returns_weights != code.has_portfolio:
+        mark = "@columns(weights=True)" if strategy.role == "columns" else "@portfolio"
         raise BookError(f"{code.file}: a line must begin with `{mark}` if, and only if, it marks the strategy")
     if any(f"{name}[bar.instrument]" in code.source for name in re.findall(r"(\w+)\s*=\s*across\(", code.source)):
         raise BookError(f"{code.file}: `bar.instrument` is no place in `across`; take the own value as a parameter too")
-    return found[0]
+    return strategy
 
 
 def load_strategy(book: Book, load: Load = load_file) -> Definition | None:
@@ -91,6 +97,7 @@ def load_strategy(book: Book, load: Load = load_file) -> Definition | None:
         return rule_in(code, defined)
     if book.strategy.rule != "ema_cross":
         return None
+
     code = library()["ema_cross"]
     cross = rule_in(code, load(code))
     periods = book.features.ema_fast, book.features.ema_slow

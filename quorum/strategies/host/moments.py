@@ -28,7 +28,7 @@ Closed = list[tuple[InstrumentState, Candle]]
 
 def closed_of(desk: Desk, bars: Bars) -> Closed:
     """Return bars of the book's own length in the form in which the desk reports them."""
-    return [(desk.listed[k], candle_of(bar, desk.bar_s)) for _, k, bar in bars]
+    return [(desk.listed[index], candle_of(bar, desk.bar_s)) for _, index, bar in bars]
 
 
 class Waiting(Struct):
@@ -50,22 +50,26 @@ class Moments:
         self._compared = set(compared)
         self._grace = min(LONGEST_WAIT_S * NS_PER_S, desk.bar_s * NS_PER_S // 20)
         self.bars: dict[InstrumentState, Candle] = {}
-        """Those that wait for the others of their period."""
+        """The bars that wait for the others of their period."""
         self._later: Closed = []
-        """Those of later periods, in order."""
+        """The bars of later periods, oldest first."""
         self._awaited: dict[InstrumentState, int] = {}
         """Until when each missing bar is awaited."""
         self._missed = dict.fromkeys(desk.listed, 0)
+        """How many periods in a row each instrument was awaited in vain."""
         self._start = 0
+        """Start of the period that is being collected, or else of the last one, in s."""
         self.due = NEVER
         """When the bars that have been collected are handed on without the missing ones, in ns."""
 
     def complete(self, closed: Closed, now: int) -> Iterator[Closed]:
         """Add newly closed bars, and yield the bars of each period that is complete for all instruments, or overdue."""
+        # Usually nothing is waiting, and every instrument has a bar of the same period.
         if not self.bars and len(closed) == len(self._missed) and len({bar.start for _, bar in closed}) == 1:
             self.note_whole_period(closed[0][1].start)
             yield closed
             return
+
         for instrument, bar in sorted(closed, key=_start_of):
             if self._compared and (self._later or (self._awaited and instrument.market.bar_delay)):
                 self._sort_in(instrument, bar, now)
@@ -73,6 +77,8 @@ class Moments:
             if self._is_later(instrument, bar):
                 yield self._release()
             self._add(instrument, bar)
+
+        # Periods are handed on, oldest first, until one has to wait for a missing bar.
         is_catching_up = bool(self._later)
         while self.bars or self._later:
             while self._later and not self._is_later(*self._later[0]):
@@ -90,23 +96,27 @@ class Moments:
         self._start = start
 
     def _is_later(self, instrument: InstrumentState, bar: Candle) -> bool:
+        """Return whether a bar belongs to a later period than the one that is being collected."""
         return bool(self.bars) and (instrument in self.bars or bar.start >= self._start + self._desk.bar_s)
 
     def _add(self, instrument: InstrumentState, bar: Candle) -> None:
+        """Add a bar to the period that is being collected, and stop waiting for its instrument."""
         self._start = self._start if self.bars else bar.start
         self.bars[instrument] = bar
         self._missed[instrument] = 0
         self._awaited.pop(instrument, None)
 
     def _sort_in(self, instrument: InstrumentState, bar: Candle, now: int) -> None:
-        """Keep a live bar for its period. After an outage, all bars of one instrument come before the next one's."""
-        if bar.start + self._desk.bar_s <= self._start:  # its period comes first
+        """Queue a live bar in order of time. After an outage, all bars of one instrument come before the next one's."""
+        if bar.start + self._desk.bar_s <= self._start:  # it is older, so the collected bars go back into the queue
             self._later[:0] = self.bars.items()
             self.bars = {}
             self._awaited = {}
             self.due = NEVER
         elif self._is_later(instrument, bar):
-            self._awaited = {x: min(at, now + self._grace) for x, at in self._awaited.items() if x is not instrument}
+            self._awaited = {
+                other: min(at, now + self._grace) for other, at in self._awaited.items() if other is not instrument
+            }
         insort(self._later, (instrument, bar), key=_start_of)
 
     def newest(self, instrument: InstrumentState) -> Candle | None:
@@ -121,39 +131,48 @@ class Moments:
 
     def saved(self) -> Waiting:
         """Return a snapshot of the bars that are waiting for other instruments' bars, and of their deadlines."""
-        awaited, missed = (
-            {instrument.name: n for instrument, n in each.items()} for each in (self._awaited, self._missed)
+        return Waiting(
+            bars={instrument.name: bar for instrument, bar in self.bars.items()},
+            awaited={instrument.name: until for instrument, until in self._awaited.items()},
+            missed={instrument.name: count for instrument, count in self._missed.items()},
+            start=self._start,
+            later=[(instrument.name, bar) for instrument, bar in self._later],
         )
-        bars, later = (
-            [(instrument.name, bar) for instrument, bar in each] for each in (self.bars.items(), self._later)
-        )
-        return Waiting(dict(bars), awaited, missed, self._start, later)
 
     def restore(self, saved: Waiting) -> None:
         """Continue from a state, for the instruments that the book still has."""
-        holdings = self._desk.instruments
-        self.bars = {holdings[name]: bar for name, bar in saved.bars.items() if name in holdings}
-        self._later = [(holdings[name], bar) for name, bar in saved.later if name in holdings]
-        self._awaited = {holdings[name]: at for name, at in saved.awaited.items() if name in holdings and self.bars}
-        self._missed = {each: saved.missed.get(name, 0) for name, each in holdings.items()}
+        instruments = self._desk.instruments
+        self.bars = {instruments[name]: bar for name, bar in saved.bars.items() if name in instruments}
+        self._later = [(instruments[name], bar) for name, bar in saved.later if name in instruments]
+        self._awaited = {
+            instruments[name]: at for name, at in saved.awaited.items() if name in instruments and self.bars
+        }
+        self._missed = {each: saved.missed.get(name, 0) for name, each in instruments.items()}
         self._start = saved.start
         self.due = max(self._awaited.values(), default=self._desk.now) if self.bars or self._later else NEVER
 
     def _deadlines(self, now: int, *, is_catching_up: bool) -> Iterable[tuple[InstrumentState, int]]:
-        """Yield the instruments whose bars may still come. An archive's bars come exactly at their close, or never."""
+        """Yield each instrument whose bar for the present period may still come, with the time until which to wait.
+
+        An archive's bars come exactly at their close, or never.
+        """
         first, bar = next(iter(self.bars.items()))
         own_close = _close(first.calendar, bar)
         is_live = is_catching_up or first.market.bar_delay
         grace = self._grace if is_live or first.market.forming else 0
         free_until = self._free_until(now) if is_live else 0
         reads_other_bars = self._compared or self._desk.book.execution.route  # a route compares all listings
+
         for instrument, missed in self._missed.items():
             is_expected = missed < MAX_MISSED and instrument.market.closed_until < bar.end
             if is_expected and instrument not in self.bars and instrument.spec.is_member(bar.start * NS_PER_S):
                 close = _close(instrument.calendar, bar)
                 delay = instrument.market.bar_delay
-                is_usual = delay < self._desk.bar_s * NS_PER_S and not close <= now < free_until  # or an outage's
+                is_usual = delay < self._desk.bar_s * NS_PER_S and not close <= now < free_until  # not an outage's
                 usual = close + delay if is_usual else close
+
+                # A compared instrument is awaited even if its market closes later. Any other is awaited only if it
+                # closes at the same time, and the book reads the bars of several instruments together.
                 if instrument in self._compared and close >= own_close and (usual > own_close or is_live):
                     yield instrument, now + grace if self._later else max(max(usual, now) + grace, free_until)
                 elif close == own_close and reads_other_bars:
@@ -165,6 +184,7 @@ class Moments:
         return min(opens) - BEFORE_OPEN_NS if self._desk.bar_s >= DAY_S else 0
 
     def _release(self) -> Closed:
+        """Return the collected bars and start over. Each instrument that is still awaited has missed this period."""
         for instrument in self._awaited:
             self._missed[instrument] += 1
         closed = list(self.bars.items())

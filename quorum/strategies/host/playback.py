@@ -33,7 +33,7 @@ class Playback:
         self.inputs = StrategyInputs(self.desk, parameters)
         self._closed: Closed = []
         self._actions: list[CorporateActionTaken] = []
-        """Those that are still to come, the latest first."""
+        """The corporate actions that are still to come, the latest first."""
 
     def play(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken] = ()) -> Iterator[Bar]:
         """Process more market data and its corporate actions, and yield each bar that the strategy would receive.
@@ -45,8 +45,9 @@ class Playback:
         for frame in frames:
             desk.series = frame.series
             for row in frame.rows():
-                if row[4] > desk.now:
-                    yield from self.wait_until(row[4])
+                observed_at = row[4]
+                if observed_at > desk.now:
+                    yield from self.wait_until(observed_at)
                 instrument = desk.listed[row[1]]
                 self._closed += [(instrument, bar) for bar in on_market_data(desk, instrument, row)]
         yield from self.wait_until(desk.now)
@@ -70,6 +71,7 @@ class Playback:
         return [frozen(indicators.values[indicators.slot(each, bar.instrument)]) for each in self.inputs.read]
 
     def _take(self, now: int) -> Iterator[Bar]:
+        """Update the inputs with each period that is now complete, and yield its bars in the strategy's timeframe."""
         inputs = self.inputs
         closed = self._closed
         self._closed = []
@@ -79,6 +81,7 @@ class Playback:
                 yield from (bar for timeframe, _, bar in bars if timeframe == inputs.timeframe)
 
     def _follow(self, taken: CorporateActionTaken) -> None:
+        """Advance to a corporate action, and adjust the desk's prices and the strategy's inputs for it."""
         self.desk.now = taken.observed_at
         instrument = self.desk.instruments.get(taken.key)
         with localcontext(CONTEXT):

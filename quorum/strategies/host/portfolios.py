@@ -49,6 +49,7 @@ class PortfolioCaller:
         self._desk = desk
         self.definition = definition
         self._inputs = inputs
+
         count = definition.count
         self._period_s = {"bar": 0, "session": DAY_S, "week": count * WEEK_S, "month": count * MONTH_S}[definition.unit]
         self._every = count if definition.unit in ("bar", "session") else 1
@@ -56,25 +57,33 @@ class PortfolioCaller:
         self.schedule = RebalanceSchedule()
         self.state = deepcopy(declared(inputs.arguments))
         self._order = sorted(desk.listed, key=lambda each: inputs.symbols[each.index])
+
+        # A weight may name an instrument by its base, its pair or its whole id, if no other has that name.
         names = {each: {base_of(each.name), each.name.partition("@")[0], each.name} for each in desk.listed}
         uses = Counter(name for own in names.values() for name in own)
-        self._named = {name: holding for holding, own in names.items() for name in own if uses[name] == 1}
+        self._named = {name: instrument for instrument, own in names.items() for name in own if uses[name] == 1}
 
     def answer(self, closed: Closed) -> list[Target] | None:
         """Call the portfolio function if these bars end a rebalancing period, and return its weights as targets.
 
         There is a target for each instrument that has a weight now or had one before. Return None if no call is due, or
-        if the function returns None. The first call comes as soon as the indicators have values. Raises AnswerError, or
-        what the function raises.
+        if the function returns None. The first call comes as soon as the indicators have values. Raises
+        StrategyAnswerError, or what the function raises.
         """
+        # Of the (instrument, bar) pairs, only those of traded members count.
         is_member = self._inputs.indicators.is_member
-        closed = [each for each in closed if each[0].spec.traded and is_member[each[0].index]]
-        if not closed or closed[0][1].start <= self.schedule.newest:
+        closed = [pair for pair in closed if pair[0].spec.traded and is_member[pair[0].index]]
+        if not closed:
             return None
-        self.schedule.newest = closed[0][1].start
+        _, bar = closed[0]
+        if bar.start <= self.schedule.newest:
+            return None
+
+        self.schedule.newest = bar.start
         self.schedule.periods_left -= self._ends_period(closed)
         if self.schedule.periods_left > 0 or not (members := self._members()):
             return None
+
         answer = self.definition.function(self._day(closed, members), *self._arguments(members))
         for name, each in self.state.items():
             if type(answer) is tuple and is_record(each) and has_state(answer, each):
@@ -84,14 +93,19 @@ class PortfolioCaller:
         return targets
 
     def _ends_period(self, closed: Closed) -> bool:
-        """Return whether the last market has closed a period. One whose last bar is missing is noticed a bar late."""
-        bar = closed[0][1]
+        """Return whether these bars end a rebalancing period in the market that closes last.
+
+        If a period's last bar is missing, its end is noticed with the next bar.
+        """
+        _, bar = closed[0]
         if self._period_s <= self._desk.bar_s:
             return True
         calendars = {instrument.calendar for instrument, _ in closed}
+        # `period_of` returns a start and an end.
         ends_at = max(period_of(each, bar.start, bar.end - bar.start, self._period_s)[1] for each in calendars)
         if not ends_at:  # the bar lies in no session
             return False
+
         was_missed = 0 < self.schedule.ends_at <= bar.start
         ends_at = max(ends_at, self.schedule.ends_at)
         self.schedule.ends_at = ends_at if ends_at > bar.end else 0
@@ -111,9 +125,11 @@ class PortfolioCaller:
         ]
 
     def _arguments(self, members: list[InstrumentState]) -> list[object]:
+        """Return the present values of the function's parameters after `day`."""
         return [self._argument(each, members) for each in (self._inputs.arguments | self.state).values()]
 
     def _argument(self, argument: object, members: list[InstrumentState]) -> object:
+        """Return a parameter's present value. For `across`, that is a dict with each member's value by symbol."""
         values = self._inputs.indicators.values
         slot = self._inputs.indicators.slot
         if type(argument) is not NodeInput:
@@ -123,15 +139,17 @@ class PortfolioCaller:
         return {self._inputs.symbols[each.index]: frozen(values[slot(argument, each.index)]) for each in members}
 
     def _day(self, closed: Closed, members: list[InstrumentState]) -> Day:
+        """Build the function's first argument: the date, the members, the equity, and the held and last weights."""
         desk = self._desk
         symbols = self._inputs.symbols
         instrument, bar = closed[-1]
         date = datetime.fromtimestamp(min(bar.end, instrument.market.priced_at // NS_PER_S) - 1, UTC)
+
         with localcontext(CONTEXT):
             equity = float(desk.equity())
-            values = {symbols[x.index]: float(desk.value(x)) for x in self._order if x.position.quantity}
-        held = {name: x / (abs(equity) or 1.0) for name, x in values.items()}
-        names = [symbols[x.index] for x in members]
+            values = {symbols[each.index]: float(desk.value(each)) for each in self._order if each.position.quantity}
+        held = {name: value / (abs(equity) or 1.0) for name, value in values.items()}
+        names = [symbols[each.index] for each in members]
         return Day(
             date.year, date.month, date.day, date.weekday(), tuple(names), held, equity, dict(self.schedule.last)
         )
@@ -158,7 +176,9 @@ class PortfolioCaller:
             if len(wants) < len(answer):
                 raise StrategyAnswerError("an instrument has two weights; remove one")
             return wants
-        sees_symbols = code is None or code.sees_symbols or self._inputs.histories  # their order is another
+
+        # A list is in the book's order. A function that sees symbols gets them in another, so it must name them.
+        sees_symbols = code is None or code.sees_symbols or self._inputs.histories
         if sees_symbols or type(answer) not in (list, tuple):
             example = f'{{"{self._inputs.symbols[0]}": 0.5}}'
             raise StrategyAnswerError(
@@ -169,13 +189,16 @@ class PortfolioCaller:
         return dict(zip(listed, map(checked, answer), strict=True))
 
     def _targets(self, wants: dict[InstrumentState, Want]) -> list[Target]:
+        """Check the weights against the book's limits, and return them as targets. Raises StrategyAnswerError."""
         symbols = self._inputs.symbols
         most = self._desk.book.risk.max_exposure_pct or inf
         for instrument, want in wants.items():
             if wrong := self._wrong_weight(instrument, want):
                 raise StrategyAnswerError(f"the weight of {symbols[instrument.index]} {wrong}")
-        if 100 * (gross := fsum(abs(want.position) for want in wants.values())) > most * ROUNDING:
+        gross = fsum(abs(want.position) for want in wants.values())
+        if 100 * gross > most * ROUNDING:
             raise StrategyAnswerError(f"the weights add up to {_beyond(gross, 'max_exposure_pct', most)}")
+
         targets = []
         before = self.schedule.last
         self.schedule.last = {}
@@ -192,6 +215,7 @@ class PortfolioCaller:
         return targets
 
     def _wrong_weight(self, instrument: InstrumentState, want: Want) -> str:
+        """Return what is wrong with a weight, as the end of a sentence, or an empty string if it is valid."""
         weight = want.position
         most = self._desk.book.risk.max_position_pct or inf
         if not isfinite(weight):
@@ -206,4 +230,5 @@ class PortfolioCaller:
 
 
 def _beyond(weight: float, name: str, limit: float) -> str:
+    """Describe a weight that exceeds the risk limit `name`, for an error message."""
     return f"{100 * weight:.8g} % of equity, but risk.{name} is {limit:g}; ask for less, or raise the limit"

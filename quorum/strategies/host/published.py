@@ -26,7 +26,7 @@ class LatestReadings:
         self.known: list[dict[str, tuple[int, float]]] = [{} for _ in desk.listed]
         """By instrument and series: the time that its value is about, and that value."""
         self._rows_read = dict.fromkeys(defaults, 0)
-        """Of each series in an archive. Reading rows again changes nothing, so this is not saved."""
+        """How many rows of each archived series were read. Reading them again is harmless, so this is not saved."""
         self.missed: dict[str, int] = {}
         """For each series of an archive, the first rebalance that one of its numbers has just missed, in ns."""
 
@@ -34,8 +34,8 @@ class LatestReadings:
         """Return the latest value of an external series for an instrument, or else its default, or else NaN."""
         known = self.known[instrument.index]
         if name in QUOTED and (quote := instrument.market.quote):
-            known[name] = quote[3], of_quote(name, quote)
-        value = known[name][1] if name in known else self._defaults[name]
+            known[name] = quote[3], of_quote(name, quote)  # item 3 of a row is its `occurred_at`
+        value = known[name][1] if name in known else self._defaults[name]  # `known` has pairs of date and value
         return nan if value is None else float(value)
 
     def missing(self) -> list[str]:
@@ -51,12 +51,13 @@ class LatestReadings:
 
     def read_archive(self, now: int) -> None:
         """Load the values of the archive's series that have become known by now."""
-        for name, row in self._rows_read.items():
+        for name, first in self._rows_read.items():
             rows = self._desk.series.get(name)
-            if rows and row < len(rows.value) and rows.observed_at.item(row) <= now:
-                self._rows_read[name] = end = int(rows.observed_at.searchsorted(now, "right"))
-                for i in range(row, end):
-                    self.publish(name, rows.instrument.item(i), rows.occurred_at.item(i), rows.value.item(i))
+            if rows and first < len(rows.value) and rows.observed_at.item(first) <= now:
+                end = int(rows.observed_at.searchsorted(now, "right"))
+                self._rows_read[name] = end
+                for row in range(first, end):
+                    self.publish(name, rows.instrument.item(row), rows.occurred_at.item(row), rows.value.item(row))
 
     def note_missed(self, now: int) -> None:
         """Record in `missed` the series whose next value just misses a rebalance at `now`.
@@ -65,27 +66,28 @@ class LatestReadings:
         """
         for name, row in self._rows_read.items():
             rows = self._desk.series.get(name)
-            for at in rows.observed_at[row : row + 1].tolist() if rows else ():
+            if rows and row < len(rows.observed_at):
+                at = rows.observed_at.item(row)
                 if not any(instrument.clock.age(now, at) for instrument in self._desk.listed if instrument.spec.traded):
                     self.missed.setdefault(name, now)
 
-    def publish(self, name: str, k: int, about: int, value: float) -> None:
+    def publish(self, name: str, index: int, about: int, value: float) -> None:
         """Store a series' value for the date `about`, unless a value for a later date is already known.
 
-        `k` is the instrument's index, or `EVERY_INSTRUMENT`.
+        `index` is the instrument's, or `EVERY_INSTRUMENT`.
         """
-        for known in self.known if k == EVERY_INSTRUMENT else (self.known[k],):
-            if name not in known or about >= known[name][0]:
+        for known in self.known if index == EVERY_INSTRUMENT else (self.known[index],):
+            if name not in known or about >= known[name][0]:  # the date of the known value
                 known[name] = about, value
 
 
 def require_series(graph: Graph, read: Iterable[NodeInput], frame: Frame) -> None:
-    """Raise ArchiveError if a strategy needs an external series that the archive lacks, entirely or for
-    one instrument.
-    """
+    """Raise ArchiveError if the archive lacks an external series that a strategy reads, even for one instrument."""
+    # Which node is needed for which instrument. A node's inputs come before it, so the graph is walked backwards.
     needed = np.zeros((len(graph.nodes), len(graph.instruments)), np.bool_)
 
     def need(inputs: Iterable[NodeInput], among: np.ndarray) -> None:
+        """Mark nodes as needed: for the instruments `among`, or for the one that an input names."""
         for each in inputs:
             if each.instrument == OWN:
                 needed[each.node] |= among
@@ -93,16 +95,18 @@ def require_series(graph: Graph, read: Iterable[NodeInput], frame: Frame) -> Non
                 needed[each.node, each.instrument] = True
 
     need(read, np.ones(len(graph.instruments), np.bool_))
-    for n, node in reversed(list(enumerate(graph.nodes))):
-        need(node.inputs, needed[n])
+    for node_index, node in reversed(list(enumerate(graph.nodes))):
+        need(node.inputs, needed[node_index])
         if node.kind != "published" or node.name in QUOTED:
             continue
+
         lacks = f"the archive has no series {node.name!r} for"
         if (rows := frame.series.get(node.name)) is None:
             others = f", only {printable(', '.join(sorted(frame.series)))}" if frame.series else ""
             raise ArchiveError(f"{lacks} these instruments and this time{others}; add it with `quorum import series`")
-        if graph.series[node.name] is None and EVERY_INSTRUMENT not in rows.instrument:
-            for k in np.setdiff1d(np.flatnonzero(needed[n]), rows.instrument):
+        has_default = graph.series[node.name] is not None
+        if not has_default and EVERY_INSTRUMENT not in rows.instrument:
+            for index in np.setdiff1d(np.flatnonzero(needed[node_index]), rows.instrument):
                 raise ArchiveError(
-                    f"{lacks} {frame.instruments[k]}; import it, or write series({node.name!r}, default=0)"
+                    f"{lacks} {frame.instruments[index]}; import it, or write series({node.name!r}, default=0)"
                 )

@@ -38,9 +38,7 @@ E = TypeVar("E", bound=Event)
 
 
 class Watched(Struct):
-    """The saved state of the user's custom risk checks: peak equity, equity at the day's start, and
-    tripped breakers.
-    """
+    """The saved state of the user's risk file: peak equity, equity at the day's start, and tripped breakers."""
 
     peak: float
     day_start: float
@@ -72,25 +70,31 @@ class RiskFile:
         factor = equity / (equity - paid) if equity > paid else 1.0
         self.state = Watched(was.peak * factor, was.day_start * factor, was.day_end, dict(was.halted))
 
-    def follow(self, entry: Event, events: Sequence[Event]) -> Iterator[Event]:
+    def follow(self, record: Event, events: Sequence[Event]) -> Iterator[Event]:
         """Run the user's checks and breakers that an input calls for, and yield their results. Errors propagate."""
-        if type(entry) is BookResumed and not any(type(each) is AlertRaised and each.refuses for each in events):
+        # A resume resets the breakers, and losses count from the present equity.
+        if type(record) is BookResumed and not any(type(each) is AlertRaised and each.refuses for each in events):
             self.state.halted.clear()
             self.state.peak = float(self._desk.equity())
             self.state.day_start = self.state.peak
-        if type(entry) is ClockTicked and self._desk.now >= self.state.day_end and not self._desk.bars_due_at:
+
+        # A day ends once its late bars are in.
+        if type(record) is ClockTicked and self._desk.now >= self.state.day_end and not self._desk.bars_due_at:
             if self.state.day_end:
                 yield from self._call_breakers(self.state.day_end - NS_PER_S)  # with the day's last bar
             self.state.day_end = self._desk.day_end()
             self.state.day_start = float(self._desk.equity())
+
         if any(type(each) in (EquityMarked, PositionChanged, CheckRequested) for each in events):
             yield from self._call_breakers(self._desk.now)
         yield from (self._check(each) for each in events if isinstance(each, CheckRequested))
 
     def _named(self, role: str) -> list[tuple[str, Callable[..., object]]]:
+        """Return the name and the function of each `risk_check` or each `breaker` in the file."""
         return [(printable(each.function.__name__), each.function) for each in self._functions if each.role == role]
 
     def _call(self, function: Callable[..., object], checked: Callable[[object], T], *arguments: object) -> T:
+        """Call a user's function and validate its answer with `checked`. An error gets the file's name and the time."""
         try:
             return checked(function(*arguments))
         except (Exception, SystemExit) as error:
@@ -98,23 +102,25 @@ class RiskFile:
             raise
 
     def _account(self, now: int) -> Account:
-        """Return the account, and note its peak."""
+        """Return the account as the user's functions see it at `now`, and update the peak equity."""
         desk = self._desk
         time = now // NS_PER_S
         with localcontext(CONTEXT):
             equity = float(desk.equity())
             cash = float(desk.cash())
-            positions = {
-                name: float((x.held_or_ordered(1) - x.held_or_ordered(-1)) * abs(desk.unit(x, exact(x.market.price))))
-                for name, x in sorted(desk.instruments.items())
-                if (x.market.price and x.spec.is_member(desk.now)) or name in desk.active  # never a future member
-            }
+            positions = {}
+            for name, each in sorted(desk.instruments.items()):
+                if (each.market.price and each.spec.is_member(desk.now)) or name in desk.active:  # no future member
+                    quantity = each.held_or_ordered(1) - each.held_or_ordered(-1)
+                    positions[name] = float(quantity * abs(desk.unit(each, exact(each.market.price))))
+
         day_start = self.state.day_start if now < self.state.day_end else equity
         self.state.peak = max(self.state.peak, equity)
         clock = float(time), time % DAY_S / HOUR_S, weekday_of(time // DAY_S)
         return Account(equity, cash, positions, self.state.peak, day_start, *clock)
 
     def _check(self, request: CheckRequested) -> EntryChecked:
+        """Run each of the user's risk checks on a proposed entry, and return the caps that they put on its notional."""
         entry = Entry(request.key, float(SIGN[request.side]), request.price, request.notional, request.stop_price)
         account = self._account(self._desk.now)
         caps = []
@@ -124,7 +130,10 @@ class RiskFile:
         return self._answer(EntryChecked, request.id, request.key, request=request.id, caps=tuple(caps))
 
     def _call_breakers(self, now: int) -> Iterator[HaltRequested]:
-        """Call the breakers as of `now`. A halt for the rest of a day that is over trips nothing."""
+        """Call the user's breakers as of `now`, and yield a request to halt for each one that trips.
+
+        `now` may be the last second of a day that is over. A halt that would already have ended then trips nothing.
+        """
         desk = self._desk
         account = self._account(now)
         for name, function in self._named("breaker"):
@@ -138,6 +147,7 @@ class RiskFile:
                     )
 
     def _answer(self, kind: type[E], about: str, key: str, **fields: Any) -> E:
+        """Build an event of the risk file. Its id comes from `about` and the desk's `seq`, so it is repeatable."""
         book = self._desk.book.name
         now = self._desk.now
         id = derived_id(about, f"{book}/risk file", self._desk.seq)
@@ -150,7 +160,7 @@ def _copy(account: Account) -> Account:
 
 
 def _cap(answer: object) -> Cap | None:
-    """Return a risk check's answer. Raises AnswerError if it is invalid."""
+    """Return a risk check's answer. Raises StrategyAnswerError if it is invalid."""
     match answer:
         case None:
             return None
@@ -162,7 +172,7 @@ def _cap(answer: object) -> Cap | None:
 
 
 def _halt(answer: object) -> Halt | None:
-    """Return a breaker's answer. Raises AnswerError if it is invalid."""
+    """Return a breaker's answer. Raises StrategyAnswerError if it is invalid."""
     match answer:
         case None:
             return None

@@ -54,8 +54,9 @@ class RuleMemory(Struct):
     """What a rule last returned for one instrument, kept to supply `last` and to detect changes."""
 
     ending: SignalEnd
-    """The desk's, when the rule was last called. So is `filled_at`."""
+    """The instrument's `ending` when the rule was last called. A change means that the desk has ended a signal."""
     filled_at: int
+    """The instrument's `filled_at` when the rule was last called. A change means that an order has filled."""
     last: float = 0.0
     standing: list[StandingWant] = []
     must_state: bool = True
@@ -67,7 +68,7 @@ class RuleMemory(Struct):
     minutes: float = 0.0
     until: int = 0
     turned_at: int = 0
-    """When the rule last answered another side, and from which."""
+    """When the rule last changed sides. `turned_from` is the side that it left."""
     turned_from: int = 0
     full_quantity: float | None = None
     """The quantity that a position of 1 stands for in `standing`, if the rule has asked for quantities."""
@@ -80,30 +81,34 @@ class RuleCaller:
         self, instrument: InstrumentState, definition: Definition, function: Function, inputs: StrategyInputs, file: str
     ) -> None:
         self._desk = inputs.desk
-        self._holding = instrument
+        self._instrument = instrument
         self._inputs = inputs
         self._definition = definition
         self._function = function
         self._file = file
         indicators = inputs.indicators
-        k = instrument.index
+        index = instrument.index
         self.memory = RuleMemory(instrument.trading.ending, instrument.trading.filled_at)
         self.is_ready = False
         self._is_routed = len(instrument.listings) > 1
         self._values = indicators.values
-        own = deepcopy(declared(inputs.arguments))
         """All arguments are in this list, at their `_places`."""
-        self._places: dict[str, Any] = {name: indicators.place(x, k) for name, x in (inputs.arguments | own).items()}
+
+        # Each instrument gets its own copy of the state that the rule declares.
+        own = deepcopy(declared(inputs.arguments))
+        arguments = inputs.arguments | own
+        self._places: dict[str, Any] = {name: indicators.place(each, index) for name, each in arguments.items()}
         self._read = indicators.reader([*self._places.values()], is_users=True)
         self._declared = {name: self._places[name] for name in own}
         self._record = next((self._places[name] for name, each in own.items() if is_record(each)), None)
+
         self._shown: dict[str, int] = {}
         """The places of the numbers that the log gives as the reason for a target."""
         for name, each in inputs.arguments.items():
             if type(each) is NodeInput and each.instrument != ALL and indicators.nodes[each.node].is_number:
                 shares = {f"{name}.{signal}": node for signal, node in inputs.graph.shares.get(each.node, {}).items()}
                 for label, node in {name: each.node, **shares}.items():
-                    self._shown[label] = indicators.slot(each._replace(node=node), k)
+                    self._shown[label] = indicators.slot(each._replace(node=node), index)
 
     @property
     def state(self) -> dict[str, Any]:
@@ -118,23 +123,29 @@ class RuleCaller:
     def answer(self, bar: Bar, now: int) -> Target | None:
         """Call the rule with a closed bar, and return its target position if that has changed, or else None.
 
-        Raises AnswerError, or whatever the rule raises.
+        Raises StrategyAnswerError, or whatever the rule raises.
         """
         if not (self.is_ready or self.becomes_ready()):
             return None
         if self._is_routed:
-            self._holding = self._holding.trading
+            self._instrument = self._instrument.trading
+
+        # The rule's `last` must reflect what has filled, ended or lapsed since its last call.
         memory = self.memory
-        instrument = self._holding
+        instrument = self._instrument
         if instrument.filled_at != memory.filled_at or instrument.ending != memory.ending:
             self._follow_desk()
         has_lapsed = memory.may_lapse and self._count_bar()
+
+        # Most answers repeat `last`, and need no new target.
         answer = self.call(bar, memory.last)
         if answer is memory.last or answer is None or (isinstance(answer, NUMBERS) and answer == memory.last):
             memory.locked = 0
             if memory.must_state:
                 return self._target("") if memory.standing else self._restate(memory.last, now)
             return self._target("an order has lapsed") if has_lapsed else None
+
+        # A side whose trade has ended stays flat until the rule has returned something else.
         if memory.locked and type(answer) is Want and answer.position * memory.locked > 0.0:
             return None
         return self._restate(answer, now) or (self._target("an order has lapsed") if has_lapsed else None)
@@ -149,26 +160,30 @@ class RuleCaller:
     def becomes_ready(self) -> bool:
         """Return whether all of the rule's inputs have values now, and note that in `is_ready`."""
         inputs = self._inputs
-        k = self._holding.lead.index
+        index = self._instrument.lead.index
         for name, each in inputs.arguments.items():
             if isinstance(each, Histories):
-                self._values[self._places[name]] = each[inputs.symbols[k]]
-        self.is_ready = inputs.indicators.are_ready(inputs.read, k)
+                self._values[self._places[name]] = each[inputs.symbols[index]]
+        self.is_ready = inputs.indicators.are_ready(inputs.read, index)
         return self.is_ready
 
     # What has become of the last answer
 
     def _follow_desk(self) -> None:
+        """Update the rule's memory after a fill, or after the desk has ended its signal, as at a stop."""
         memory = self.memory
-        instrument = self._holding
-        ending = self._holding.ending
+        instrument = self._instrument
+        ending = self._instrument.ending
         if ending != memory.ending:
+            # Only the wants on a side that the desk still works on remain.
             sides = {leg.side for leg in instrument.goal.resting_entries} | {instrument.goal.side}
             sides |= {sign(size_of(each)) for each in self._desk.scheduled.get(instrument.lead.name, ())}
             ended = self._side_before_manual_trade() if ending.why == "manual" else ending.side
             memory.standing = [
                 each for each in memory.standing if each.want.position and sign(each.want.position) in sides
             ]
+
+            # If none remains and the end is final, its side is locked, so that the same signal does not enter again.
             is_final = not self._definition.reenters and ending.why in ENDS_OF_A_TRADE
             is_final |= ending.why in ("refused", "manual") and self._desk.book.strategy.mode == "advisory"
             if not memory.standing:
@@ -176,24 +191,31 @@ class RuleCaller:
                 memory.must_state |= self._desk.awaits_answers
                 memory.minutes = 0.0
                 memory.until = 0
+
+        # A time limit does not carry over to another side.
         if instrument.goal.timed_side not in (0, instrument.goal.side):
             memory.minutes = 0.0
             memory.until = 0
+
         memory.ending = ending
         memory.filled_at = instrument.filled_at
         memory.has_traded = True
         self._set_last()
 
     def _side_before_manual_trade(self) -> int:
-        """Return the side that the rule was on. Its target may name only the stop entry that would reverse that."""
+        """Return the side that the rule was on when an operator traded by hand, or 0 if it was flat.
+
+        The desk's `ending` may have the other side, if the target names only the stop entry that would reverse the
+        position.
+        """
         memory = self.memory
-        stated = self._holding.ending.side
+        stated = self._instrument.ending.side
         if any(each.want.trigger for each in memory.standing):
             return sign(memory.last) or stated
         return stated if memory.standing or memory.locked or memory.last else 0
 
     def _count_bar(self) -> bool:
-        """Return whether an order lapses with this bar."""
+        """Count a bar against the life of each resting order. Drop those that lapse, and return whether any did."""
         resting = self._resting()
         lapsed = [each for each in self.memory.standing if each.bars_left == 1 and each.want.position in resting]
         for each in self.memory.standing:
@@ -204,13 +226,16 @@ class RuleCaller:
         return bool(lapsed)
 
     def _resting(self) -> list[float]:
-        goal = self._holding.goal
+        """Return the signed position that each of the goal's resting entries and scale-outs leads to."""
+        goal = self._instrument.goal
         return [leg.side * leg.size for leg in (*goal.resting_entries, *goal.scale_outs)]
 
     def _unfinished(self) -> list[StandingWant]:
         """Return what is still to be done of the last answer. Stating the rest again would trade it twice."""
-        now = self._holding.goal.market_leg
-        positions = self._resting() + ([now.side * now.size] if now and now.size > abs(self._held()) else [])
+        market_leg = self._instrument.goal.market_leg
+        positions = self._resting()
+        if market_leg and market_leg.size > abs(self._held()):
+            positions.append(market_leg.side * market_leg.size)
         return [each for each in self.memory.standing if each.want.position in positions]
 
     def memory_after_edit(self) -> RuleMemory:
@@ -224,13 +249,11 @@ class RuleCaller:
         )
 
     def _held(self) -> float:
-        """Return the signed fraction that is held and is not being stopped out."""
-        trade = self._holding.trade
-        return (
-            trade.side * min(trade.size, float(largest_size(self._desk.limits)))
-            if trade and not trade.ended_by
-            else 0.0
-        )
+        """Return the signed fraction of a full position that is held, or 0 if it is being stopped out."""
+        trade = self._instrument.trade
+        if not trade or trade.ended_by:
+            return 0.0
+        return trade.side * min(trade.size, float(largest_size(self._desk.limits)))
 
     def _set_last(self) -> None:
         """Work out `last`: the first position that the rule asked for or, once a ladder has opened, what is held."""
@@ -259,18 +282,23 @@ class RuleCaller:
         own = self.memory
         before = old.memory
         side = sign(before.last)
-        rests = any(x.want.limit or x.want.trigger for x in (*own.standing, *before.standing))
+        rests = any(each.want.limit or each.want.trigger for each in (*own.standing, *before.standing))
         if own.turned_at > before.turned_at and own.turned_from == side and not (rests or before.locked):
             own.must_state = True
-            own.ending = self._holding.ending
+            own.ending = self._instrument.ending
             return False
-        early_s = self._holding.clock.age(own.turned_at, before.turned_at) // NS_PER_S
+
+        early_s = self._instrument.clock.age(own.turned_at, before.turned_at) // NS_PER_S
         is_same = sign(own.last) == side and early_s <= SAME_TRADE_BARS * (self._definition.every_s or self._desk.bar_s)
         if not is_same:
             self.state = old.state
+
+        # The prices of the standing orders move to the new contract.
         for each in before.standing:
             prices = {name: getattr(each.want, name) or 0.0 for name in ("stop", "take_profit", "limit", "trigger")}
-            moved: dict[str, Any] = {name: max(x + spread, MIN_PRICE) for name, x in prices.items() if x > 0}
+            moved: dict[str, Any] = {
+                name: max(price + spread, MIN_PRICE) for name, price in prices.items() if price > 0
+            }
             each.want = each.want._replace(**moved)
         self.memory = replace(before)
         self._follow_desk()
@@ -279,37 +307,46 @@ class RuleCaller:
     # A new answer
 
     def _restate(self, answer: Any, now: int) -> Target | None:
+        """Validate and remember an answer of the rule. Return its target, or None if it is locked out or unchanged."""
         memory = self.memory
         note = ""
         wants, full_quantity = as_fractions(self._checked(answer))
         if full_quantity is None and memory.last and any(want.position == memory.last for want in wants):
             full_quantity = memory.full_quantity  # as in `Want(last, stop=...)`, which must not resize the position
+
+        # A locked side is left out, and so is a short position that the instrument does not allow.
         wants = self._unlocked(wants) if memory.locked else wants
         if memory.locked and not wants:
             return None
-        if not self._holding.is_shortable and any(want.position < 0.0 for want in wants):
+        if not self._instrument.is_shortable and any(want.position < 0.0 for want in wants):
             wants = _long_only(wants)
             note = NOT_SHORTABLE
+
+        # An answer like the last needs no target, unless it has resting orders and the desk has traded since.
         rests = any(want.limit or want.trigger for want in wants)
         is_same = wants == [each.want for each in memory.standing] and not (rests and memory.has_traded)
         is_same &= full_quantity == memory.full_quantity
         memory.full_quantity = full_quantity
-        memory.standing = self._oriented(wants, self._holding.market.price) if rests else [*map(StandingWant, wants)]
+        memory.standing = self._oriented(wants, self._instrument.market.price) if rests else [*map(StandingWant, wants)]
         memory.may_lapse = rests and any(each.bars_left for each in memory.standing)
         memory.has_traded = False
         if is_same and not memory.must_state and not (len(wants) > 1 and self._has_had_auctions(now)):
             return None
+
         side_before = sign(memory.last)
         self._set_last()
         has_turned = sign(memory.last) != side_before
         if has_turned:
             memory.turned_at = now
             memory.turned_from = side_before
+
+        # The time limit starts with a new position, or when the rule asks for another number of minutes.
         minutes = max([want.minutes or 0.0 for want in wants], default=0.0)
         if has_turned or self._leaves_first() or minutes not in (0.0, memory.minutes):
-            until = self._holding.clock.after(now, ceil(minutes * NS_PER_MIN)) if minutes else 0
+            until = self._instrument.clock.after(now, ceil(minutes * NS_PER_MIN)) if minutes else 0
             memory.minutes = minutes
             memory.until = min(until, LATEST_NS - 1)
+
         reason = next((as_name(want.reason) for want in wants if want.reason), note)
         target = self._target(reason)
         if self._leaves_first():  # the exit is for the present position, and not for the one that the entries open
@@ -317,7 +354,7 @@ class RuleCaller:
         return target
 
     def _checked(self, answer: Any) -> list[Want]:
-        """Return an answer as a list of `Want`s. Raises AnswerError if it is invalid."""
+        """Return an answer as a list of `Want`s. Raises StrategyAnswerError if it is invalid."""
         wants = [*map(checked, answer)] if type(answer) in (list, tuple) else [checked(answer)]
         if len(wants) > MAX_LEGS:
             raise StrategyAnswerError(f"the rule returned {len(wants):,} orders; return the nearest {MAX_LEGS} at most")
@@ -337,8 +374,8 @@ class RuleCaller:
 
     def _has_had_auctions(self, now: int) -> bool:
         """Return whether the last answer's auctions are over. If it is repeated, it is meant for the next ones."""
-        timing = self._holding.goal.timing
-        return timing is not None and now > timing.at and self._holding.lead.name not in self._desk.scheduled
+        timing = self._instrument.goal.timing
+        return timing is not None and now > timing.at and self._instrument.lead.name not in self._desk.scheduled
 
     def _unlocked(self, wants: list[Want]) -> list[Want]:
         """Return what the lock leaves of an answer. One without the locked side lifts the lock."""
@@ -357,33 +394,40 @@ class RuleCaller:
         An exit wants less than is held once any market order is done, or less than an earlier Want at a better price
         than the market's. The orders of an answer that is repeated keep their roles, whatever has filled since.
         """
-        price = price * self._inputs.shares[self._holding.index]
+        price = price * self._inputs.shares[self._instrument.index]
         held = self._held()
-        now = next((want.position for want in wants if not (want.limit or want.trigger)), held)
-        most = 0.0
+        after_market_order = next((want.position for want in wants if not (want.limit or want.trigger)), held)
+        largest = 0.0
         is_repeated = [*map(_ORDER, wants)] == [_ORDER(each.want) for each in self.memory.standing]
         expiry_s = self._desk.book.strategy.limit_expiry_s or 0
+
         standing = []
-        for n, want in enumerate(wants):
+        for place, want in enumerate(wants):
             side = sign(want.position)
             size = abs(want.position)
             reduces = False
             if is_repeated:
-                reduces = self.memory.standing[n].reduces
+                reduces = self.memory.standing[place].reduces
             elif want.limit and not want.trigger:
-                reduces = not size or size < side * now - SAME or (size < most and side * (want.limit - price) > 0.0)
+                reduces = (
+                    not size
+                    or size < side * after_market_order - SAME
+                    or (size < largest and side * (want.limit - price) > 0.0)
+                )
             usual = 0 if reduces else ceil(expiry_s / (self._definition.every_s or self._desk.bar_s))
             standing.append(StandingWant(want, reduces, int(want.bars or usual) if want.limit or want.trigger else 0))
-            most = max(most, size)
+            largest = max(largest, size)
         return standing
 
     def _target(self, why: str) -> Target:
-        shares = self._inputs.shares[self._holding.index]
+        """Build the target for the rule's standing wants. Its reason has `why`, and the values of the indicators."""
+        shares = self._inputs.shares[self._instrument.index]
         values = self._values
         self.memory.must_state = False
         legs = tuple([leg_of(each.want, shares, reduces=each.reduces) for each in self.memory.standing])
         if problem := contradiction(legs):
             raise StrategyAnswerError(f"the rule returned {problem}")
+
         shown = in_words([(name, values[slot]) for name, slot in self._shown.items()])
         why = f"{why}; {shown}" if why and shown else why or shown
         is_two_sided = {-1, 1} <= {sign(each.want.position) for each in self.memory.standing}  # such as a breakout
@@ -391,9 +435,10 @@ class RuleCaller:
         if self._leaves_first():
             side = f"flat, then {side}"
         reason = f"{self._file} wants {side}{': ' if why else ''}{why}"
+
         full_quantity = self.memory.full_quantity
         return Target(
-            instrument=self._holding.lead.name,
+            instrument=self._instrument.lead.name,
             legs=legs,
             until=self.memory.until,
             reason=reason[:MAX_NOTE_CHARS],

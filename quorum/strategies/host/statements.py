@@ -15,7 +15,7 @@ from quorum.agents.goals.adoption import with_levels_of
 from quorum.agents.goals.missed import MISSED, would_open
 from quorum.agents.goals.sources import without_side
 from quorum.ledger.position import sign
-from quorum.schemas.events.targets import Target, TargetsStated, Unit
+from quorum.schemas.events.targets import Leg, Target, TargetsStated, Unit
 
 MAX_UNCONFIRMED = 10_000
 """Number of answers that are kept to be compared with the journal."""
@@ -27,12 +27,12 @@ class Statements(Struct):
     newest: dict[str, tuple[int, Target]] = {}
     """By instrument: the journal record after which its target was stated, and that target."""
     unsent: dict[str, int] = {}
-    """The instruments whose target the journal lacks, each with the entry from which answers contain it."""
+    """The instruments whose target the journal lacks, each with the journal record from which answers contain it."""
     ahead: dict[str, tuple[int, Target]] = {}
     """Like `newest`, for an unsent trade at the market after which the strategy has only stated legs that wait for a
     price. Those keep whatever is held, so they cannot replace it."""
     unconfirmed: dict[int, tuple[Target, ...]] = {}
-    """The targets of each answer, by the entry that it saw."""
+    """The targets of each answer, by the journal record that it saw."""
     missed: dict[str, list[tuple[int, int]]] = {}
     """By instrument, the entries at the market that were withdrawn while they were unsent. Each has the journal records
     after which it was stated and withdrawn."""
@@ -45,18 +45,26 @@ class Statements(Struct):
         self.tolerance_pct = stated.tolerance_pct
         for target in stated.targets:
             name = target.instrument
-            if name in self.unsent and self._hides_entry(desk, self.newest[name][1], target):
-                self.missed.setdefault(name, []).append((self.newest[name][0], stated.saw))
+            unsent_seq, unsent = self.newest[name] if name in self.unsent else (0, None)
+            if unsent and self._hides_entry(desk, unsent, target):
+                self.missed.setdefault(name, []).append((unsent_seq, stated.saw))
+
+            # A target that only waits for a price cannot replace an unsent trade at the market, so both are sent.
             if _trades_now(target):
                 self.ahead.pop(name, None)
-            elif name in self.unsent and _trades_now(self.newest[name][1]):
-                self.ahead[name] = self.newest[name]
-            merged = with_levels_of(self.newest[name][1], target) if name in self.unsent else target
+            elif unsent and _trades_now(unsent):
+                self.ahead[name] = (unsent_seq, unsent)
+
+            merged = with_levels_of(unsent, target) if unsent else target
             self.newest[name] = (stated.saw, merged)
             self.unsent[name] = stated.saw
 
     def _hides_entry(self, desk: Desk, unsent: Target, target: Target) -> bool:
-        """Return whether the desk will not hear of an entry, or of the end of the one that it still has to make."""
+        """Return whether replacing the `unsent` target with `target` hides a withdrawn entry from the desk.
+
+        Either the entry is in `unsent` and never reaches the desk, or the desk has yet to make it and `unsent` was what
+        withdrew it.
+        """
         known = desk.instruments[target.instrument].trading.goal.target
         if _withdraws_entry(desk, unsent, target):
             return True
@@ -68,7 +76,9 @@ class Statements(Struct):
         """Return the event to publish, with all target positions that the journal has not yet confirmed."""
         book = desk.book.name
         names = sorted(self.unsent.keys() & desk.instruments.keys())
-        targets = self.unconfirmed[desk.seq] = tuple(_unless_ended(desk, *each) for each in self._of(names))
+        targets = tuple(_unless_ended(desk, seq, target) for seq, target in self._of(names))
+
+        self.unconfirmed[desk.seq] = targets
         if len(self.unconfirmed) > MAX_UNCONFIRMED:
             del self.unconfirmed[next(iter(self.unconfirmed))]
         return TargetsStated(
@@ -84,6 +94,7 @@ class Statements(Struct):
         )
 
     def _of(self, names: Iterable[str]) -> list[tuple[int, Target]]:
+        """Return the targets to send for these instruments, each with the journal record after which it was stated."""
         return [each for name in names for each in (self.ahead.get(name), self.newest[name]) if each]
 
     def confirm(self, journaled: TargetsStated) -> list[str]:
@@ -93,15 +104,18 @@ class Statements(Struct):
         """
         own = self.unconfirmed.get(journaled.saw)
         if own is None:
-            own = tuple(x for _, x in self._of(name for name, seq in self.unsent.items() if seq <= journaled.saw))
-        ours, theirs = (
-            {(x.instrument, x.legs, x.until, x.full_quantity) for x in each} for each in (own, journaled.targets)
-        )
+            names = (name for name, seq in self.unsent.items() if seq <= journaled.saw)
+            own = tuple(target for _, target in self._of(names))
+
+        ours = _without_reasons(own)
+        theirs = _without_reasons(journaled.targets)
         is_same_unit = (journaled.unit, journaled.tolerance_pct) == (self.unit, self.tolerance_pct)
         differing = sorted({name for name, *_ in (ours ^ theirs if is_same_unit else ours | theirs)})
+
+        # What was stated up to the record that the answer saw is now settled, unless it differs.
         self.unconfirmed = {saw: each for saw, each in self.unconfirmed.items() if saw > journaled.saw}
         self.unsent = {name: seq for name, seq in self.unsent.items() if seq > journaled.saw}
-        self.ahead = {name: each for name, each in self.ahead.items() if each[0] > journaled.saw}
+        self.ahead = {name: (seq, target) for name, (seq, target) in self.ahead.items() if seq > journaled.saw}
         self.unsent |= {name: journaled.seq for name in differing if name in self.newest}
         return differing
 
@@ -112,12 +126,22 @@ class Statements(Struct):
         once.
         """
         counts = {name: sum(withdrawn <= saw for _, withdrawn in own) for name, own in self.missed.items()}
-        self.missed = {name: later for name, own in self.missed.items() if (later := [x for x in own if x[0] > saw])}
+        later = {
+            name: [(stated, withdrawn) for stated, withdrawn in own if stated > saw]
+            for name, own in self.missed.items()
+        }
+        self.missed = {name: own for name, own in later.items() if own}
+
         names = ", ".join(name if count == 1 else f"{name} ({count} times)" for name, count in counts.items() if count)
         return names and f"{MISSED}, because its signal came and went before the book could act: {names}"
 
 
+def _without_reasons(targets: Iterable[Target]) -> set[tuple[str, tuple[Leg, ...], int, float | None]]:
+    return {(each.instrument, each.legs, each.until, each.full_quantity) for each in targets}
+
+
 def _withdraws_entry(desk: Desk, before: Target, target: Target) -> bool:
+    """Return whether `target` leaves a side on which the target `before` would open a position at the market."""
     side = next((sign(leg.size) for leg in before.legs if not (leg.limit or leg.trigger)), 0)
     has_left = side != 0 and _trades_now(target) and all(leg.size * side <= 0.0 for leg in target.legs)
     return has_left and would_open(desk, desk.instruments[target.instrument].trading, side)

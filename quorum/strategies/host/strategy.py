@@ -61,8 +61,11 @@ class StrategyHost:
         self._desk = desk
         self.definition = strategy
         self.file = file
-        self.inputs = inputs = StrategyInputs(desk, Parameters.of(strategy, desk.book))
+        inputs = StrategyInputs(desk, Parameters.of(strategy, desk.book))
+        self.inputs = inputs
         self.columns = ColumnsCaller(inputs.rows, inputs, file) if inputs.rows else None
+
+        # A strategy is either one portfolio, or one rule for each instrument. A vectorized one may be either.
         self._portfolio: PortfolioCaller | None = None
         self.rules: list[RuleCaller] = []
         if isinstance(strategy, PortfolioDefinition):
@@ -73,6 +76,7 @@ class StrategyHost:
             self._portfolio = WeightsPortfolio(self.columns)
         else:
             self.rules = [SignalRule(each, self.columns) for each in desk.listed]
+
         self._markets = list({each.calendar: each for each in desk.listed if each.spec.traded}.values())
         """One traded instrument for each calendar."""
         self._warnings: list[str] = []
@@ -89,17 +93,19 @@ class StrategyHost:
         asked = self._asked
         if self._successors:
             asked = self._follow_rolls()
+
+        # A book with one instrument has no other bars to wait for.
         for period in (closed,) if len(asked) == len(closed) == 1 else inputs.periods(closed, now):
             rounds = inputs.rounds(period)
             for bars in rounds:
-                self._answer_round(asked, bars, period[0][1].start, now, journal)
+                self._answer_round(asked, bars, period[0][1].start, now, journal)  # its first bar's start
             if self._portfolio and rounds:
                 self._rebalance(self._portfolio, period, now, journal)
 
     def answer_each(self, moments: Iterator[Bars], journal: Journal) -> None:
         """Do what `answer` does for one moment after another, until targets are stated or a bar is awaited.
 
-        The desk must have seen each moment's bars when they are yielded. Whole periods take a shorter way.
+        The desk must have seen each moment's bars when they are yielded.
         """
         desk = self._desk
         inputs = self.inputs
@@ -110,7 +116,9 @@ class StrategyHost:
 
         for bars in moments:
             seq = desk.seq
-            start = bars[0][2].time
+            start = bars[0][2].time  # each item is (timeframe, instrument index, bar)
+
+            # A period with a bar of every instrument needs no waiting or grouping, so it takes a shorter way.
             if is_in_step and len(bars) == count and (count == 1 or all(each[2].time == start for each in bars)):
                 newest = inputs.adjusted(bars) if has_actions else bars
                 self._answer_round(self._asked, newest, start, desk.now, journal)
@@ -123,13 +131,17 @@ class StrategyHost:
                 if inputs.moments.due < NEVER:
                     break
                 is_in_step = inputs.are_in_step and not self._successors
-            if desk.seq != seq:
+            if desk.seq != seq:  # targets were journaled
                 break
         inputs.note_last(newest)
 
     def _one_of_each_market(self, bars: Bars) -> Closed:
-        """Return as much of a whole period as a portfolio's schedule needs. Its bars differ only in their prices."""
-        candle = candle_of(bars[0][2], self._desk.bar_s)
+        """Return one bar for each calendar, which is all that a portfolio's schedule needs of a whole period.
+
+        The schedule reads only times, so the period's first bar stands for all.
+        """
+        _, _, bar = bars[0]
+        candle = candle_of(bar, self._desk.bar_s)
         return [(instrument, candle) for instrument in self._markets]
 
     def _answer_round(
@@ -148,34 +160,39 @@ class StrategyHost:
         # The rules go on after one has failed, because a live book must miss no exit.
         targets = []
         failure = None
-        for timeframe, k, bar in bars:
-            rule = asked[k]
-            if rule and timeframe == inputs.timeframe and inputs.indicators.is_member[k]:
+        for timeframe, index, bar in bars:
+            rule = asked[index]
+            if rule and timeframe == inputs.timeframe and inputs.indicators.is_member[index]:
                 try:
                     target = rule.answer(bar, self._desk.now)
                 except (Exception, SystemExit) as error:  # noqa: BLE001 - raised below
-                    failure = failure or (error, k)
+                    failure = failure or (error, index)
                     continue
-                if target and k not in self._successors:
+                if target and index not in self._successors:
                     targets.append(target)
+
         if targets:
             self.state(sorted(targets, key=lambda each: each.instrument), now, journal)
         if failure:
-            self._locate(failure[0], start, failure[1])
-            raise failure[0]
+            first_error, index = failure
+            self._locate(first_error, start, index)
+            raise first_error
 
     def _rebalance(self, portfolio: PortfolioCaller, period: Closed, now: int, journal: Journal) -> None:
+        """Show a period's bars to the portfolio, and journal its targets if it rebalances."""
         try:
             targets = portfolio.answer(period)
         except (Exception, SystemExit) as error:
-            self._locate(error, period[0][1].start, None)
+            _, bar = period[0]
+            self._locate(error, bar.start, None)
             raise
         if targets is not None:
             self.inputs.published.note_missed(now)
             self.state(targets, now, journal)
 
-    def _locate(self, error: BaseException, start: float, k: int | None) -> None:
-        name = "" if k is None else f" of {self._desk.listed[k].name}"
+    def _locate(self, error: BaseException, start: float, index: int | None) -> None:
+        """Add the strategy's file, the bar's `start` in s, and the instrument if there is one, to an error."""
+        name = "" if index is None else f" of {self._desk.listed[index].name}"
         locate(error, self.file, f"on the bar{name} that opened at {moment(int(start) * NS_PER_S)} UTC")
 
     def state(self, targets: list[Target], now: int, journal: Journal) -> None:
@@ -196,22 +213,22 @@ class StrategyHost:
             )
         )
 
-    def follow(self, entry: Event, events: Sequence[Event]) -> Sequence[Event]:
+    def follow(self, record: Event, events: Sequence[Event]) -> Sequence[Event]:
         """Update the strategy's inputs for a corporate action, a series' value or warm-up data.
 
-        Return any warnings. `entry` is a journal record, and `events` are what the desk has produced from it.
+        Return any warnings. `record` is from the journal, and `events` are what the desk has produced from it.
         """
-        if type(entry) is CorporateActionTaken:
+        if type(record) is CorporateActionTaken:
             for action in events:
                 if isinstance(action, CorporateActionApplied):
-                    self.inputs.follow_action(entry, action)
-        elif type(entry) is SeriesPublished or type(entry) is FundingSettled:
-            self.inputs.published.record(entry)
-        elif type(entry) is HistoryGiven:
+                    self.inputs.follow_action(record, action)
+        elif type(record) is SeriesPublished or type(record) is FundingSettled:
+            self.inputs.published.record(record)
+        elif type(record) is HistoryGiven:
             is_refused = any(type(each) is AlertRaised and each.refuses for each in events)
-            if entry.series and not is_refused and (problem := adopt(self.inputs, entry.series)):
+            if record.series and not is_refused and (problem := adopt(self.inputs, record.series)):
                 self._warnings.append(f"{problem}, so {self.file} warms up on live bars")
-        elif self._checks_series and type(entry) is TargetsStated:
+        elif self._checks_series and type(record) is TargetsStated:
             self._checks_series = False
             if missing := ", ".join(self.inputs.published.missing()):
                 self._warnings.append(
@@ -220,6 +237,7 @@ class StrategyHost:
         return self._warned() if self._warnings else ()
 
     def _warned(self) -> list[Event]:
+        """Return the collected warnings as one event, and forget them."""
         book = self._desk.book.name
         now = self._desk.now
         text = ". ".join(self._warnings)[:MAX_NOTE_CHARS]
@@ -230,13 +248,18 @@ class StrategyHost:
     # Futures
 
     def _note_rolls(self, rolled_into: list[str]) -> None:
-        """Work out whose rules are asked. That of a future which is not traded yet is, unless it reads the position."""
+        """Work out which instruments' rules are called, given the futures that the book has already rolled into.
+
+        The rule of a future that is not traded yet is called too, unless it reads the position.
+        """
         desk = self._desk
         reads_position = self.inputs.graph.reads("position")
         self._rolled_into = [name for name in rolled_into if name in desk.predecessors]
         self._successors = [desk.instruments[name].index for name in desk.predecessors if name not in rolled_into]
         """The futures that have not taken over yet. Their targets are not stated."""
+
         self._asked: list[RuleCaller | None] = [None] * len(desk.listed)
+        """By instrument index, the rule to call with its bars, if any."""
         for each, rule in zip(desk.listed, self.rules, strict=False):
             is_idle = each.spec.roll_to in rolled_into or (reads_position and each.index in self._successors)
             if each.spec.traded and each.lead is each and not is_idle:
@@ -264,7 +287,7 @@ class StrategyHost:
 
     @property
     def _owners(self) -> dict[str, RuleCaller | PortfolioCaller]:
-        """Whatever has declared state."""
+        """The callers that may hold state which the strategy declares, by their key in `SavedStrategy.states`."""
         return {"": self._portfolio} if self._portfolio else {**self._rule_of}
 
     def saved(self) -> SavedStrategy:
@@ -274,7 +297,9 @@ class StrategyHost:
             inputs=self.inputs.saved(),
             memories={name: rule.memory for name, rule in self._rule_of.items()},
             schedule=self._portfolio.schedule if self._portfolio else RebalanceSchedule(),
-            states={key: {name: save(x) for name, x in each.state.items()} for key, each in self._owners.items()},
+            states={
+                key: {name: save(value) for name, value in each.state.items()} for key, each in self._owners.items()
+            },
             rolled_into=self._rolled_into,
             warnings=self._warnings,
             checks_series=self._checks_series,
@@ -290,11 +315,12 @@ class StrategyHost:
             self._portfolio.schedule = saved.schedule
         for name, rule in self._rule_of.items():
             rule.memory = saved.memories.get(name, rule.memory)
+
         defaults = self.inputs.arguments
         defined = self.definition.function.__globals__
         for key, each in self._owners.items():
             states = saved.states.get(key, {}).items()
-            each.state |= {name: declared_state.restored(x, defaults[name], defined) for name, x in states}
+            each.state |= {name: declared_state.restored(state, defaults[name], defined) for name, state in states}
 
     def continue_from(self, old: StrategyHost) -> None:
         """Take what still applies from the strategy that the book ran under its earlier settings.
@@ -306,14 +332,19 @@ class StrategyHost:
         book = self._desk.book
         saved = unpack(pack(old.saved()), SavedStrategy)
         saved.checks_series = self._checks_series
+
         if rebalances(before, book):
             saved.schedule = RebalanceSchedule()
         if strategy_of(before) != strategy_of(book):
             saved.schedule = RebalanceSchedule()
-            was = old.inputs.arguments
-            now = declared_state.declared(self.inputs.arguments)
+            old_defaults = old.inputs.arguments
+            new_defaults = declared_state.declared(self.inputs.arguments)
             saved.memories = {name: rule.memory_after_edit() for name, rule in old._rule_of.items()}
-            kept = [name for name in declared_state.declared(was) if declared_state.is_alike(was[name], now.get(name))]
+            kept = [
+                name
+                for name in declared_state.declared(old_defaults)
+                if declared_state.is_alike(old_defaults[name], new_defaults.get(name))
+            ]
             saved.states = {key: {name: each[name] for name in kept} for key, each in saved.states.items()}
         if old.definition.name != self.definition.name:
             saved.memories = {}

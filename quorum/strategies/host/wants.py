@@ -17,7 +17,8 @@ from quorum.strategies.host.errors import StrategyAnswerError
 MAX_MINUTES = 10_000_000
 MAX_LEGS = 50
 _PRICE = MIN_PRICE, MAX_PRICE, "a price above 0"
-_PERCENT = *PERCENTS, "above 0 and below 100"
+_MIN_PERCENT, _MAX_PERCENT = PERCENTS
+_PERCENT = _MIN_PERCENT, _MAX_PERCENT, "above 0 and below 100"
 _BOUNDS = {
     "stop": _PRICE,
     "take_profit": _PRICE,
@@ -37,10 +38,11 @@ _REMOVABLE = "stop", "take_profit", "trail_pct"
 def checked(answer: Any) -> Want:
     """Validate what a rule has returned, a number or a `Want`, and return it as a `Want` of plain floats.
 
-    NumPy's numbers count too. Raises AnswerError if a value is invalid, or contradicts another.
+    NumPy's numbers count too. Raises StrategyAnswerError if a value is invalid, or contradicts another.
     """
     if type(answer) is float:
         return Want._make((answer, *_NO_TERMS))
+
     fields: tuple[Any, ...] = answer if type(answer) is Want else Want(answer)
     position, *terms, reason, at, quantity = fields
     if not (isinstance(position, float | Real | np.bool_) and isinstance(reason, str)):
@@ -48,14 +50,16 @@ def checked(answer: Any) -> Want:
             f"the strategy returned a {type(position).__name__} that is not a position; return LONG, SHORT, FLAT, a"
             " number between them, Want(position, reason=text), or a list of these"
         )
-    for n, (name, (low, high, words)) in enumerate(_BOUNDS.items()):
-        if (term := terms[n]) is not None:
+
+    for place, (name, (low, high, words)) in enumerate(_BOUNDS.items()):
+        if (term := terms[place]) is not None:
             if not (
                 (isinstance(term, (float, Real)) and low <= float(term) <= high)
                 or (term == REMOVE and name in _REMOVABLE)
             ):
                 raise StrategyAnswerError(f"the strategy returned {term} as its {name}, which must be {words}")
-            terms[n] = float(term)
+            terms[place] = float(term)
+
     want = Want._make((float(position), *terms, reason, at, _checked_quantity(quantity)))
     if want.quantity == 0.0:  # as when half of one share is rounded down
         want = want._replace(position=0.0, quantity=None)
@@ -65,6 +69,7 @@ def checked(answer: Any) -> Want:
 
 
 def _checked_quantity(quantity: Any) -> float | None:
+    """Return a `Want`'s quantity as a float, or None if it has none. Raises StrategyAnswerError if it is invalid."""
     if quantity is None:
         return None
     if not (isinstance(quantity, Real) and (quantity == 0 or MIN_SIZE <= float(quantity) <= MAX_SIZE)):
@@ -78,8 +83,8 @@ def _checked_quantity(quantity: Any) -> float | None:
 def as_fractions(wants: list[Want]) -> tuple[list[Want], float | None]:
     """Return an answer in fractions of a full position, and the quantity of that position if the answer has quantities.
 
-    The largest quantity keeps its `position`, and the others get theirs in proportion. Raises AnswerError if only some
-    of the positions have a quantity.
+    The largest quantity keeps its `position`, and the others get theirs in proportion. Raises StrategyAnswerError if
+    only some of the positions have a quantity.
     """
     quantities = [want.quantity for want in wants if want.quantity]
     if not quantities:
@@ -106,6 +111,7 @@ def sizes_up_to(most: int) -> str:
 
 
 def _contradiction(want: Want) -> str:
+    """Describe the terms of a `Want` that cannot go together, for an error message; empty if there are none."""
     if want.at not in (None, "open", "close"):
         return f'at={want.at!r}; write at="open" or at="close"'
     if (want.stop and want.stop_pct) or (want.take_profit and want.take_profit_pct):
@@ -116,7 +122,7 @@ def _contradiction(want: Want) -> str:
         return "FLAT with a `trigger`; to leave at a worse price, set a `stop`"
     if want.bars and (want.bars % 1 or not (want.limit or want.trigger)):
         return f"bars={want.bars:g}; give a whole number, and only beside a `limit` or a `trigger`"
-    is_unreachable = want.position < 0.0 and (want.take_profit_pct or 0.0) > _PERCENT[1]
+    is_unreachable = want.position < 0.0 and (want.take_profit_pct or 0.0) > _MAX_PERCENT
     return "a take_profit_pct of 100 or more for a short position; give less" if is_unreachable else ""
 
 

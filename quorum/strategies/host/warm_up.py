@@ -40,11 +40,12 @@ def learned(
     except Exception as error:  # noqa: BLE001 - whatever a user's indicator raises
         raise ValueError(described(error)) from None
     past.inputs.published.read_archive(now)
+
+    # A delisted instrument counts as never listed, so that its id can return.
     saved = past.inputs.saved()
-    for instrument in past.desk.listed:  # a delisted instrument counts as never listed, so that its id can return
-        if any(
-            at >= instrument.market.priced_at for kind, at in instrument.market.actions.items() if kind in DELISTINGS
-        ):
+    for instrument in past.desk.listed:
+        market = instrument.market
+        if any(at >= market.priced_at for kind, at in market.actions.items() if kind in DELISTINGS):
             del saved.instruments[instrument.name]
     return saved
 
@@ -70,21 +71,26 @@ def adopt(inputs: StrategyInputs, series: bytes) -> str:
     try:
         given = unpack(series, SavedInputs)
         trial.restore(given)
-        fits = given.bar_s == own.bar_s and all([*x.values] == inputs.graph.keys for x in given.instruments.values())
+        states = given.instruments.values()
+        fits = given.bar_s == own.bar_s and all([*state.values] == inputs.graph.keys for state in states)
     except (ValueError, msgspec.DecodeError):
         fits = False
     if not fits:
         return "the history was computed for other settings"
+
     past = trial.saved()
     waits = inputs.bars_needed()
     waits_after = trial.bars_needed()
     problem = ""
-    for k, (name, mine) in enumerate(own.instruments.items()):
+    for index, (name, mine) in enumerate(own.instruments.items()):
         theirs = past.instruments[name]
         for key, (about, value) in theirs.published.items():
-            if key not in mine.published or about > mine.published[key][0]:
+            own_about, _ = mine.published.get(key, (None, None))
+            if own_about is None or about > own_about:
                 mine.published[key] = about, value
-        if (waits_after[k], -_length(theirs)) < (waits[k], -_length(mine)):
+
+        # The shorter warm-up wins, and in a tie the longer history.
+        if (waits_after[index], -_length(theirs)) < (waits[index], -_length(mine)):
             if mine.shares == 1.0:
                 own.instruments[name] = _joined(inputs, theirs, mine)
             else:
@@ -94,11 +100,15 @@ def adopt(inputs: StrategyInputs, series: bytes) -> str:
 
 
 def _length(learned: Learned) -> int:
+    """Return the size in bytes of an instrument's saved bars, by which the lengths of two histories are compared."""
     return sum(map(len, (*learned.history.values(), *learned.rows.values())))
 
 
 def _joined(inputs: StrategyInputs, past: Learned, own: Learned) -> Learned:
-    """Return the past without the longer bars that are over, which a rule must not answer. The position stays."""
+    """Return an instrument's state with the indicators and history of the warm-up, but with its own position.
+
+    The warm-up's unfinished longer bars are left out if their time is over, because a rule must not answer them.
+    """
     graph = inputs.graph
     now_s = inputs.desk.now // NS_PER_S
     held = {key: own.values[key] for key, node in zip(graph.keys, graph.nodes, strict=True) if node.kind == "position"}

@@ -34,18 +34,22 @@ class EmbeddedAlerter(Alerting):
         return Outbox(self._dispatch.routes, self._record, self._event_log.events(NOTICES, ""))
 
     def _record(self, changes: Sequence[Change]) -> None:
+        """Store the outbox's changes in one commit. A string is the key of a notice to delete."""
         events = [(NOTICES, change) for change in changes if not isinstance(change, str)]
-        self._store.append(
-            events, time.time_ns(), deleted=[f"{NOTICES}/{key}" for key in changes if isinstance(key, str)]
-        )
+        deleted = [f"{NOTICES}/{key}" for key in changes if isinstance(key, str)]
+        self._store.append(events, time.time_ns(), deleted=deleted)
 
     def _scan(self, outbox: Outbox) -> Generator[bool, None, None]:
+        """Read the log's new rows for ever, and yield each time that its end is reached."""
         store = self._store
         now = time.time_ns()
+
+        # Rows up to the positions in `scanned` do not count as new. Earlier equity marks are still read.
         after = dict.fromkeys(READ, 0) | {JOURNAL: store.position_before(JOURNAL)}
         scanned = {topic: store.position_before(topic, now - FIRST_SCAN_NS) for topic in SCANNED} | outbox.offsets
         marks = min(scanned[PORTFOLIO], store.position_before(PORTFOLIO, now - MARKS_NS))
         cursor = Cursor(store, after | scanned | {PORTFOLIO: marks})
+
         while True:
             for row in chain.from_iterable(cursor.catch_up()):
                 if row.topic == JOURNAL:

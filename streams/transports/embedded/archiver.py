@@ -83,7 +83,7 @@ class EmbeddedArchiver(WorkerPart):
         self._is_tidy = True
 
     def _needed_from(self) -> int:
-        """Return the first position that a start may read."""
+        """Return the first position that a restart of the book may read. Rows from there on must stay in SQLite."""
         store = self._store
         saved = store.last(SNAPSHOTS)
         waiting = store.page(dict.fromkeys(INPUTS, store.fact("inputs_read")))
@@ -91,9 +91,13 @@ class EmbeddedArchiver(WorkerPart):
         return min(remembered, saved.position if saved else 0, *(row.position for row in waiting))
 
     def _write_segment(self) -> bool:
-        """Write the next segment if it is full. Its end depends only on the rows, so a repeat writes the same files."""
+        """Archive the next segment of rows if it is full, old and no longer needed. Return whether it was.
+
+        Its end depends only on the rows, so a repeat writes the same files.
+        """
         if not (needed := self._needed_from()):
             return False
+
         previous = self._store.newest_manifest()
         first = previous.last + 1 if previous else 1
         if not self._end or self._end.position < first:
@@ -101,6 +105,7 @@ class EmbeddedArchiver(WorkerPart):
         end = self._end
         if not end or end.written_at > self._clock() - RECENT_NS or end.position >= needed:
             return False
+
         EmbeddedWatcher.save(self._store)  # while its rows are still at hand
         self._store.add_segment(write_in_child(self._store, first, end.position))
         return True
@@ -114,7 +119,7 @@ class EmbeddedArchiver(WorkerPart):
             if file.place != self._place:
                 self._lake.write(file.name, self._lake.read(file), self._place)
                 moved = file._replace(place=self._place)
-                self._lake.read(moved)
+                self._lake.read(moved)  # checks the uploaded copy against its digest
                 self._store.relocate(moved)
                 yield
             if file.name in local:

@@ -27,6 +27,7 @@ def back_up(store: SqliteStore, out: Path) -> None:
         is_earlier = (out / MARK).is_file() and (out / MARK).read_bytes() in (source, b"")
         if (out / LOCK).exists() or (any(out.iterdir()) and not is_earlier):
             raise QuorumError(f"{out} is neither empty nor a backup of this log; choose another folder")
+
         with (out / MARK).open("ab", buffering=0) as mark:
             lock_file(mark, wait=True)
             mark.truncate(0)
@@ -41,7 +42,7 @@ def back_up(store: SqliteStore, out: Path) -> None:
 
 
 def _complete(store: SqliteStore, copy: Path) -> None:
-    """Put the files that a copy lists beside it, and have it choose a new `lake_id` when it is started."""
+    """Put the archived files that a copied log lists beside it, and have it choose a new `lake_id` at its start."""
     lake = Lake(copy.parent)
     with closing(sqlite3.connect(copy, isolation_level=None)) as connection:
         connection.execute("PRAGMA journal_mode = OFF")

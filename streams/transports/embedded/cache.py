@@ -47,10 +47,12 @@ class Cache:
                 data = file.read()
             if hmac.compare_digest(signature, signature_of(self._code + data)):
                 row, state = self._unpickled(zlib.decompress(data))
-                return state if self._store.page({row.topic: row.position - 1})[:1] == [row] else None
+                is_same_history = self._store.page({row.topic: row.position - 1})[:1] == [row]
+                return state if is_same_history else None
         return None
 
     def _unpickled(self, data: bytes) -> Any:  # noqa: ANN401 - as above
+        """Unpickle a saved state. Each `Shelf` in it opens its file in the cache's present folder."""
         folder = self._path.parent
 
         class Unpickler(pickle.Unpickler):

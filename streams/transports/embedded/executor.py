@@ -30,6 +30,8 @@ from quorum.streams.workers.sequencer.clock import SteadyClock
 SAVE_EVERY_EVENTS = 1_000
 REMEMBERED_EVENTS = 10_000
 """Number of events among which a saved state recognizes a repeat. Unlike Kafka, the file itself repeats none."""
+_Replay = tuple[ExecutorState, ExecutorState, list[tuple[type[Event], str]], dict[str, int]]
+"""A cached replay: the state at its start, that at its end, the last events applied, and the positions read."""
 
 
 class EmbeddedVenueExecutor(Executing):
@@ -78,23 +80,25 @@ class DriverLog:
         A cached replay with the same `start` is continued and saved again. The cache holds only what follows from the
         log, never the running driver's state.
         """
-        saved: tuple[ExecutorState, ExecutorState, list[tuple[type[Event], str]], dict[str, int]] | None = (
-            self._cache.load()
-        )
-        if not saved or saved[0] != start:
+        saved: _Replay | None = self._cache.load()
+        cached_start = saved[0] if saved else None
+        if not saved or cached_start != start:
             saved = start, deepcopy(start), [], {ORDERS: 0, FILLS: 0}
         self._start, state, known, self._cursor.after = saved
+
         events = self.read()
         applied = dict.fromkeys(known)
         self._unsaved = 0
         replayed(state, events, applied)
+
         if len(events) >= SAVE_EVERY_EVENTS:
-            for inst in state.instruments.values():
-                forget_booked(inst)
+            for instrument in state.instruments.values():
+                forget_booked(instrument)
             self._cache.save((start, state, list(applied)[-REMEMBERED_EVENTS:], self._cursor.after))
         return state
 
     def read(self) -> list[Event]:
+        """Return the events that were stored since the last read, with all orders before all of the venue's answers."""
         rows = sorted(chain.from_iterable(self._cursor.catch_up()), key=lambda row: row.topic == FILLS)
         return list(map(self._store.event, rows))
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from itertools import chain
 
 from quorum.schemas.base import Event
@@ -52,11 +52,13 @@ class EmbeddedGateway(WorkerPart):
         """Build the `Answering` that calls the models, with the last day's spending and verdicts from the log."""
         publish = self._log.publisher(self._clock).publish
         answering = Answering(self._books, publish, self._clock, outside=live_clients(self._log))
+
         calls = [call for call in self._recent(CALLS) if isinstance(call, ModelCall)]
         for account in answering.accounts.values():
             for call in calls:
                 account.budget.apply(call)
             account.log = self
+
         verdicts = [each for each in self._recent(VERDICTS) if isinstance(each, VerdictGiven | VerdictFailed)]
         answering.remember([call for call in calls if isinstance(call, ModelCallStarted)], verdicts)
         return answering
@@ -78,8 +80,11 @@ class EmbeddedGateway(WorkerPart):
 
         Raises LogError if a start cannot be stored. If an end cannot be stored, the call counts at its worst-case cost.
         """
-        with suppress(*(() if isinstance(event, ModelCallStarted) else (LogError,))):
+        try:
             self._log.store.append([(CALLS, event)], self._clock())
+        except LogError:
+            if isinstance(event, ModelCallStarted):
+                raise
 
     def _recent(self, topic: str) -> Iterator[Event]:
         return chain.from_iterable(self._log.tail(topic, since=self._since).catch_up())

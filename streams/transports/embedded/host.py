@@ -1,8 +1,8 @@
 """Sequencer, desk and paper executor of one book, as three steps of one turn.
 
-    inputs ─▶ Intake, Entries ─▶ BookHost ─▶ strategy ─▶ BookHost ─▶ PaperBook ─▶ one commit
+    inputs ─▶ Intake, JournalNumbering ─▶ BookHost ─▶ strategy ─▶ BookHost ─▶ PaperBook ─▶ one commit
 
-The steps are those of the roles on Kafka. A turn's entries and all that follows from them are committed together, and
+The steps are those of the roles on Kafka. A turn's records and all that follows from them are committed together, and
 nobody sees them before. So the log never has an order without its cause. If a commit fails, the state in memory is
 dropped and built again from the log, as after a crash.
 
@@ -60,16 +60,16 @@ class Uncommitted:
     emitted: list[Event] = field(default_factory=list)
     """The uncommitted events that the desk has produced."""
     queued: int = 0
-    """Number of records that were read from the inbox."""
+    """Number of inputs that were read from the inbox."""
     inputs_read: int = 0
     """Position of the last stored input that was read; 0 if none was."""
     topics: list[str] = field(default_factory=list)
-    """The topic of each record that was read."""
+    """The topic of each input that was read."""
 
-    def add(self, written: Written, records: Iterable[RawRecord], queued: int, stored: Sequence[StoredEvent]) -> None:
+    def add(self, written: Written, inputs: Iterable[RawRecord], queued: int, stored: Sequence[StoredEvent]) -> None:
         """Add what one iteration of the host's loop has read and produced."""
         self.written += written
-        self.topics += (record.topic for record in records)
+        self.topics += (raw.topic for raw in inputs)
         self.queued += queued
         self.inputs_read = stored[-1].position if stored else self.inputs_read
 
@@ -78,19 +78,24 @@ class TradingState:
     """A book's desk and its paper account, restored from the snapshots and the journal in its SQLite log."""
 
     def __init__(self, event_log: EmbeddedLog, now: int) -> None:
-        """Restore both from their snapshots, and repeat the journal since. This writes nothing."""
+        """Restore the desk and the account from their snapshots, and repeat the journal since. This writes nothing."""
         self._log = event_log
         store = event_log.store
         self.desk, self.account, self.position = self._restore()
         self._has_account = True
         self._differences: list[Event] = []
+
+        # The account must not give the answers again that the log already has.
         produced = chain.from_iterable(store.pages({PAPER_FILLS: self.position}))
         self.account.mark_produced([each for each in map(store.event, produced) if isinstance(each, Answer)])
         if progress := store.last(PROGRESS):
             self._repeat(cast("JournalProcessed", store.event(progress)), now)
 
     def _restore(self) -> tuple[BookHost, PaperBook, int]:
-        """Return both, and the position in the log after which their journal continues."""
+        """Return the desk and the paper account from their snapshots, and the log position to continue after.
+
+        Without a usable pair of snapshots, both are new and the position is 0.
+        """
         store = self._log.store
         name = self._log.book
         desk = BookHost(name)
@@ -102,34 +107,47 @@ class TradingState:
             if state.seq == account_state.seq and desk.restore(state) and account.restore(account_state):
                 return desk, account, saved.position
             log.warning("snapshots cannot be used, so the whole journal is repeated", extra={"book": name})
+
+        # The new desk notes the last other release that ran the book, so that the takeover is logged.
         desk = BookHost(name)
         for change in (each for each in self._log.events(BOOKS, name) if isinstance(each, SoftwareChanged)):
-            if (software := Software(change.version, change.code_sha256)) != this_software():
+            software = Software(change.version, change.code_sha256)
+            if software != this_software():
                 desk.software = software
         return desk, PaperBook(name, is_live=True), 0
 
     def _repeat(self, published: JournalProcessed, now: int) -> None:
-        """Repeat the entries whose output is stored, and stop the book if they lead to another."""
+        """Decide again on the journal records that the desk's last progress report, `published`, covers.
+
+        Their output is already stored, so this only rebuilds the state. If the output now differs, as it may after an
+        upgrade, the book is stopped.
+        """
         store = self._log.store
         desk = self.desk
         for rows in store.pages({JOURNAL: self.position}):
-            decided = [(row, entry) for row in rows if (entry := store.event(row)).seq <= published.seq]
-            self.decide([entry for _, entry in decided], {entry.seq: row.written_at for row, entry in decided}.get)
-            self.position = decided[-1][0].position if decided else self.position
+            page = [(row, store.event(row)) for row in rows]
+            decided = [(row, record) for row, record in page if record.seq <= published.seq]
+            committed_at = {record.seq: row.written_at for row, record in decided}
+            self.decide([record for _, record in decided], committed_at.get)
+            if decided:
+                last_row, _ = decided[-1]
+                self.position = last_row.position
             if len(decided) < len(rows) or desk.failure:
                 break
+
+        # A progress report's id contains a hash of all events that the desk has emitted.
         if desk.processed().id != published.id:
             desk.stop(desk.takeover_error(published), now)
 
-    def decide(self, entries: Sequence[Event], sent_at: Callable[[int], int | None]) -> list[Event]:
+    def decide(self, records: Sequence[Event], sent_at: Callable[[int], int | None]) -> list[Event]:
         """Pass journal records to the desk and return the events that it produces.
 
-        The paper account receives each order as of the time at which the entry that caused it was committed.
+        The paper account receives each order as of the time at which the record that caused it was committed.
         """
-        emitted = self.desk.feed(entries)
+        emitted = self.desk.feed(records)
         if self._has_account:
             try:
-                self._execute([entry for entry in entries if entry.seq <= self.desk.seq], emitted, sent_at)
+                self._execute([record for record in records if record.seq <= self.desk.seq], emitted, sent_at)
             except Exception as error:  # noqa: BLE001 - the desk must go on, to halt the book
                 log.critical("book is no longer executed", extra={"book": self.desk.name, "error": repr(error)})
                 self._differences = [self.account.given_up(error, self.desk.now)]
@@ -137,11 +155,12 @@ class TradingState:
         return emitted
 
     def _execute(
-        self, entries: Sequence[Event], emitted: Sequence[Event], sent_at: Callable[[int], int | None]
+        self, records: Sequence[Event], emitted: Sequence[Event], sent_at: Callable[[int], int | None]
     ) -> None:
+        """Pass journal records to the paper account, with the orders and settings that the desk has emitted."""
         account = self.account
-        for entry in entries:
-            account.add_entry(0, entry)
+        for record in records:
+            account.add_entry(0, record)  # 0 stands for the Kafka offset, here and below
         for event in emitted:
             if (topic := TOPIC_OF[type(event)]) == ORDERS:
                 account.add_order(0, cast("Order", event), sent_at(event.seq) or 0)
@@ -190,7 +209,8 @@ class EmbeddedHost(WorkerPart):
         self._steady = clock
         self._latest = latest or clock
         self._strategy = strategy
-        self.inbox = event_log.inbox = event_log.inbox or InputQueue()
+        self.inbox = event_log.inbox or InputQueue()
+        event_log.inbox = self.inbox
         self._sequenced = metrics.SequencerMeter(0)
         self._decided = metrics.DeskMeter(0)
 
@@ -207,7 +227,7 @@ class EmbeddedHost(WorkerPart):
                 while not self.trading.desk.running.is_retired:
                     yield 0
                     due = min(self._next_tick, self.trading.due, self.trading.desk.due)
-                    longest_s = HOLD_S if self._open.written else POLL_S
+                    longest_s = HOLD_S if self._uncommitted.written else POLL_S
                     self.inbox.wake.wait(min(max(due - self._clock(), 0) / NS_PER_S, longest_s))
                     self.inbox.wake.clear()
                     with urgent():
@@ -224,50 +244,57 @@ class EmbeddedHost(WorkerPart):
         store = self._store
         if self._strategy:
             self._strategy.forget()
-        self._entries = JournalNumbering()
+        self._numbering = JournalNumbering()
         self._intake = Intake(())
         self._intake.deployment = self._log.deployment()
         self._settings: Book | None = None
-        self._open = Uncommitted()
+        self._uncommitted = Uncommitted()
         self._committed_s = 0.0
+
+        # The newest records say where the numbering continues, and which inputs would be duplicates.
         identities: list[str] = []
         for heads in store.entries(read_head, store.position_before(JOURNAL, 0, most=REMEMBERED_IDS)):
-            self._entries.seqs[heads[-1].book] = heads[-1].seq
-            identities += map(self._entries.recall, heads)
+            self._numbering.seqs[heads[-1].book] = heads[-1].seq
+            identities += map(self._numbering.recall, heads)
         self._intake.remember(identities)
-        self._clock = JournalClock(self._steady, self._entries.last.get(self._name, 0))
+
+        self._clock = JournalClock(self._steady, self._numbering.last.get(self._name, 0))
         self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.fact("inputs_read")))
         self._inputs.wake = self.inbox.wake
         saved = store.last(SNAPSHOTS)  # counted from this start, a book that keeps crashing would never be saved
         self._next_tick = 0
         self._next_snapshot = saved.written_at + SNAPSHOT_EVERY_NS if saved else 0
-        self._sequenced.resume(self._entries.seqs)
+        self._sequenced.resume(self._numbering.seqs)
         self._resume_trading()
 
     def _report_crash(self) -> None:
         """Warn if the last host has not shut down, because its process has died or its disk has failed."""
-        last = self._entries.last.get(self._name)
+        last = self._numbering.last.get(self._name)
         if last and self._store.fact("is_running"):
             now = self._steady()
             self._store.append(_with_topics([crash_alert(self._name, last, now)]), now)
         self._store.mark_running(is_running=True)
 
     def _resume_trading(self) -> None:
-        """Restore desk and account, and decide the entries that were journaled while the book was stopped."""
+        """Restore desk and account, and decide the records that were journaled while the book was stopped."""
         store = self._store
         now = self._clock()
-        self.trading = trading = TradingState(self._log, now)
+        trading = TradingState(self._log, now)
+        self.trading = trading
         self._has_decided = False
         desk = trading.desk
         self._decided.caught_up([desk])
+
         if desk.failure:
             log.critical("book stopped", extra={"book": desk.name, "seq": desk.seq, "error": desk.failure.error})
             store.append(_with_topics([desk.failure]), now)
         elif desk.seq and desk.software != this_software():
             log.warning("another software version has taken over", extra={"book": desk.name, "seq": desk.seq})
             store.append(_with_topics(desk.switch_software()) + self._snapshots(), now)
-        for rows in () if desk.failure else store.pages({JOURNAL: trading.position}):
-            store.append(self._decide(list(map(store.event, rows)), now) + self._progress(), now)
+
+        if not desk.failure:
+            for rows in store.pages({JOURNAL: trading.position}):
+                store.append(self._decide(list(map(store.event, rows)), now) + self._progress(), now)
         self._follow_settings()
 
     # One turn
@@ -278,40 +305,45 @@ class EmbeddedHost(WorkerPart):
         `is_last` also saves the snapshots. With `may_hold`, a turn without urgent output leaves its commit to a later
         turn, and inputs from other processes may wait up to `HOLD_S`.
         """
-        may_hold = may_hold and self._clock() < self._next_tick  # no input may be left behind a clock entry
+        may_hold = may_hold and self._clock() < self._next_tick  # no input may be left behind a clock event
         stored = self._inputs.read(HOLD_S if may_hold else 0)
-        queued = self.inbox.oldest(PAGE, self._open.queued)
-        records = [*queued, *map(record_of, stored)]
+        queued = self.inbox.oldest(PAGE, self._uncommitted.queued)
+        inputs = [*queued, *map(record_of, stored)]
         now = self._clock()
-        entries, letters = self._sequence(sorted(records, key=attrgetter("timestamp_ms")), now)
+        records, dead_letters = self._sequence(sorted(inputs, key=attrgetter("timestamp_ms")), now)
+
         if max(len(stored), len(queued)) == PAGE:
-            self.inbox.wake.set()  # clock entries wait until no older inputs are left
-        elif now >= self._next_tick or self._entries.last.get(self._name, 0) < self.trading.desk.due <= now:
+            self.inbox.wake.set()  # clock events wait until no older inputs are left
+        elif now >= self._next_tick or self._numbering.last.get(self._name, 0) < self.trading.desk.due <= now:
             self._next_tick = now - now % TICK_NS + TICK_NS
             if self._settings:
-                self._entries.append_clock(self._name, now, entries)
-        written = self._journal(entries, letters, now)
+                self._numbering.append_clock(self._name, now, records)
+        written = self._journal(records, dead_letters, now)
 
         # The strategy's answer joins the bar in this commit, and with it the order.
-        is_asked = bool(entries) and self.trading.desk.awaits_strategy
+        is_asked = bool(records) and self.trading.desk.awaits_strategy
         if is_asked and self._strategy and max(len(stored), len(queued)) < PAGE:
-            targets = self._strategy.ask(_entries_in(self._open.written + written))
-            entries, refused = self._sequence([own_record(TARGETS, each, 0, now) for each in targets], now)
-            written += self._journal(entries, refused, now)
-            letters += refused
+            targets = self._strategy.ask(_records_in(self._uncommitted.written + written))
+            records, refused = self._sequence([own_record(TARGETS, each, 0, now) for each in targets], now)
+            written += self._journal(records, refused, now)
+            dead_letters += refused
 
+        # The paper account's fills are inputs too, and so the desk sees them in the same turn.
         if answers := self.trading.answers(now):
-            own = [own_record(PAPER_FILLS, each, 0, now + n) for n, each in enumerate(answers)]
-            entries, refused = self._sequence(own, now)
-            written += [(PAPER_FILLS, answer) for answer in answers] + self._journal(entries, refused, now)
-            records = records + own
-            letters = letters + refused
+            own = [own_record(PAPER_FILLS, each, 0, now + place) for place, each in enumerate(answers)]
+            records, refused = self._sequence(own, now)
+            written += [(PAPER_FILLS, answer) for answer in answers] + self._journal(records, refused, now)
+            inputs = inputs + own
+            dead_letters = dead_letters + refused
             metrics.executed(answers)
+
         if self._settings and self._settings.accounts:
             written += _with_topics(self.trading.desk.overdue_exits())
         if is_last or now >= self._next_snapshot:
             written += self._snapshots()
-        self._open.add(written, records, len(queued), stored)
+        self._uncommitted.add(written, inputs, len(queued), stored)
+
+        # A turn on which nobody acts may leave its commit to a later one.
         desk = self.trading.desk
         is_urgent = is_asked or desk.failure or desk.awaits_strategy
         can_wait = all(topic in _MAY_WAIT for topic, _ in written) and not is_urgent
@@ -319,36 +351,42 @@ class EmbeddedHost(WorkerPart):
             return
         self._commit(now)
         self._follow_settings()
-        self._sequenced.wrote(self._entries.seqs, letters)
+        self._sequenced.wrote(self._numbering.seqs, dead_letters)
         self._decided.sent(self._steady())
 
-    def _journal(self, entries: Sequence[Event], letters: Iterable[RecordRefused], now: int) -> Written:
-        """Return entries and dead letters, a clock entry if the desk now has to decide, and all that follows."""
-        written: Written = [(JOURNAL, entry) for entry in entries]
-        for letter in letters:
+    def _journal(self, records: Sequence[Event], dead_letters: Iterable[RecordRefused], now: int) -> Written:
+        """Run the desk on new journal records, and return them, the dead letters and all that follows, to be stored."""
+        written: Written = [(JOURNAL, record) for record in records]
+        for letter in dead_letters:
             written += _with_topics(filter(None, [letter, alert_about(letter, self._name)]))
-        written += self._decide(entries, now)
-        if (desk := self.trading.desk).due <= desk.now:
+        written += self._decide(records, now)
+
+        # If the desk now has to decide, a clock event ends the moment.
+        desk = self.trading.desk
+        if desk.due <= desk.now:
             tick: list[Event] = []
-            self._entries.end_moment(self._name, tick)
+            self._numbering.end_moment(self._name, tick)
             written += _with_topics(tick) + self._decide(tick, now)
         return written
 
     def _commit(self, now: int) -> None:
-        done = self._open
-        self._open = Uncommitted()
+        """Store all uncommitted events in one transaction, and hand the journal records among them to the strategy."""
+        done = self._uncommitted
+        self._uncommitted = Uncommitted()
         if done.written or done.inputs_read:
             end = self._store.append(done.written + self._progress(), now, inputs_read=done.inputs_read)
             self._committed_s = time.monotonic()
-            entries = _entries_in(done.written)
-            if entries and self._strategy:
-                self._strategy.take(JournalBatch(entries, end))
+            records = _records_in(done.written)
+            if records and self._strategy:
+                self._strategy.take(JournalBatch(records, end))
+
+        # Inputs leave the inbox only now, so a failed commit loses none.
         self.inbox.remove(done.queued)
         self._sequenced.processed(done.topics)
         self._decided.processed(self._name, self.trading.desk.seq, self.trading.desk.now, done.emitted)
 
     def _progress(self) -> Written:
-        """Return the desk's report, if it has taken entries since the last one. It ends each commit of its output."""
+        """Return the desk's progress report, which ends each commit of its output, if the desk has advanced."""
         if not self._has_decided:
             return []
         progress = self.trading.desk.processed()
@@ -356,41 +394,46 @@ class EmbeddedHost(WorkerPart):
         metrics.show_value(progress)
         return [(PROGRESS, progress)]
 
-    def _sequence(self, records: Iterable[RawRecord], now: int) -> tuple[list[Event], list[RecordRefused]]:
-        """Return the entries of the records that concern the book, and the dead letters of those that are refused."""
-        entries: list[Event] = []
-        letters: list[RecordRefused] = []
+    def _sequence(self, inputs: Iterable[RawRecord], now: int) -> tuple[list[Event], list[RecordRefused]]:
+        """Validate and number raw inputs. Return the book's new journal records, and dead letters for the refused."""
+        records: list[Event] = []
+        dead_letters: list[RecordRefused] = []
         latest = NEVER if self._clock.is_ahead else self._latest()
-        for record in records:
-            accepted = self._intake.accept(record, now, latest)
+        for raw in inputs:
+            accepted = self._intake.accept(raw, now, latest)
             if isinstance(accepted, RecordRefused):
-                letters.append(accepted)
-            elif self._name in accepted[1]:
-                self._entries.append(accepted[0], self._name, now, entries)
-            elif accepted[1]:
-                letters.append(refusal(record, accepted[0].id, f"only the book {self._name} runs here", now))
-            else:
-                self._sequenced.unread(record.topic)
-        return entries, letters
+                dead_letters.append(accepted)
+                continue
 
-    def _decide(self, entries: Sequence[Event], now: int) -> Written:
-        """Return what follows from entries."""
+            event, books = accepted
+            if self._name in books:
+                self._numbering.append(event, self._name, now, records)
+            elif books:
+                dead_letters.append(refusal(raw, event.id, f"only the book {self._name} runs here", now))
+            else:
+                self._sequenced.unread(raw.topic)
+        return records, dead_letters
+
+    def _decide(self, records: Sequence[Event], now: int) -> Written:
+        """Run the desk on journal records, and return its events with their topics."""
         desk = self.trading.desk
-        if not entries or self.trading.desk.failure:
+        if not records or self.trading.desk.failure:
             return []
-        first = [] if desk.seq else [desk.software_event(entries[0].observed_at)]
-        emitted = self.trading.decide(entries, lambda _: now)
+
+        # A book's log begins with the version of the software that runs it.
+        first = [] if desk.seq else [desk.software_event(records[0].observed_at)]
+        emitted = self.trading.decide(records, lambda _: now)
         self._has_decided = True
-        self._open.emitted += emitted
+        self._uncommitted.emitted += emitted
         if failure := desk.failure:
             log.critical("book stopped", extra={"book": desk.name, "seq": desk.seq, "error": failure.error})
         return _with_topics([*first, *emitted])
 
     def _snapshots(self) -> Written:
-        """Return the states of account and desk, if they reflect all entries before their own positions."""
+        """Return snapshots of the account and the desk to store; none unless both work and have seen every record."""
         trading = self.trading
         self._next_snapshot = 0
-        if not trading.can_be_saved or trading.desk.seq != self._entries.seqs.get(self._name):
+        if not trading.can_be_saved or trading.desk.seq != self._numbering.seqs.get(self._name):
             return []
         self._next_snapshot = self._clock() + SNAPSHOT_EVERY_NS
         return _with_topics([trading.account.saved(Offsets()), trading.desk.saved()])
@@ -402,12 +445,12 @@ class EmbeddedHost(WorkerPart):
         if settings is None or settings is not self._settings:
             self._settings = settings
             self._intake.running = [settings] if settings else []
-            self._intake.set_books(self._intake.running, self._entries.seqs)
+            self._intake.set_books(self._intake.running, self._numbering.seqs)
 
 
 def _with_topics(events: Iterable[Event]) -> Written:
     return [(TOPIC_OF[type(event)], event) for event in events]
 
 
-def _entries_in(written: Written) -> list[Event]:
+def _records_in(written: Written) -> list[Event]:
     return [event for topic, event in written if topic == JOURNAL]

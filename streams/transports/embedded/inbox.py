@@ -1,7 +1,7 @@
 """Market data and texts on their way from this process's feeds to its journal.
 
 They are stored only there, so a price is written once. A crash loses what has waited here, as it would lose what is in
-a socket's buffer, and the feeds continue from the newest entries.
+a socket's buffer, and the feeds continue from the newest journal records.
 """
 
 from __future__ import annotations

@@ -92,12 +92,15 @@ class EmbeddedLog(EventLog):
         return EmbeddedPublisher(self, clock)
 
     def submit(self, command: Command, until: float) -> CommandOutcome:
+        """Store a command, and wait until the book has journaled or refused it, or until the monotonic time `until`."""
         store = self.store
         position = store.append([(CONTROL, command)], time.time_ns())
         while store.fact("inputs_read") < position:
             if time.monotonic() >= until:
                 return CommandOutcome()
             time.sleep(SUBMIT_POLL_S)
+
+        # The book has read it, so it is either among the dead letters or in the journal.
         for letter in map(store.event, chain.from_iterable(store.pages({DEAD_LETTERS: position}))):
             if isinstance(letter, RecordRefused) and letter.position == f"{CONTROL}/0/{position}":
                 return CommandOutcome(refused=letter.reason)
@@ -112,7 +115,7 @@ class EmbeddedLog(EventLog):
 
     def inputs_read(self, book: str) -> dict[tuple[str, int], int]:
         read = {(topic, 0): self.store.fact("inputs_read") + 1 for topic in ADDRESSED}
-        return read | {(PAPER_FILLS, 0): self.store.position_before(JOURNAL)}  # each is committed with its entry
+        return read | {(PAPER_FILLS, 0): self.store.position_before(JOURNAL)}  # each is committed with its record
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
         return (self._events_in(rows, book) for rows in self.store.newest(topic))
@@ -131,9 +134,8 @@ class EmbeddedLog(EventLog):
     def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         topic = TOPIC_OF[types[0]]
         since = span.lo - MAX_SKEW_NS if span else 0
-        for row in takewhile(
-            lambda row: row.written_at >= since, self._backwards(JOURNAL if topic in {*PUBLIC, TARGETS} else topic)
-        ):
+        stored_in = JOURNAL if topic in {*PUBLIC, TARGETS} else topic
+        for row in takewhile(lambda row: row.written_at >= since, self._backwards(stored_in)):
             if any(mark in row.value for mark in marks):
                 event = self.store.event(row)
                 if isinstance(event, types):
@@ -147,17 +149,16 @@ class EmbeddedLog(EventLog):
 
     def follower(self, history_s: float) -> EmbeddedFollower:
         is_first = self.store.is_owned and self._following.acquire(blocking=False)
-        return (
-            SavedFollower(self.store, history_s, self._following.release)
-            if is_first
-            else EmbeddedFollower(self.store, history_s)
-        )
+        if is_first:  # only one follower at a time may use the cache's files
+            return SavedFollower(self.store, history_s, self._following.release)
+        return EmbeddedFollower(self.store, history_s)
 
     def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
         answers = list(self.events(FILLS, book))  # first, so that none answers an order that is not read
         return [*self.events(ORDERS, book), *answers], []
 
     def _backwards(self, name: str, *, by_stream: bool = False) -> Iterator[StoredEvent]:
+        """Iterate over the rows of a topic or a stream, newest first."""
         return chain.from_iterable(map(reversed, self.store.newest(name, by_stream=by_stream)))
 
     def _events_in(self, rows: Iterable[StoredEvent], book: str) -> list[Event]:
@@ -198,6 +199,7 @@ class EmbeddedPublisher:
         self.confirm()
 
     def _flush(self, wait_s: float) -> bool:
+        """Store the waiting events. Return whether those in the inbox were journaled within `wait_s` seconds."""
         events = self._unstored
         self._unstored = []
         if events:
@@ -254,6 +256,7 @@ class EmbeddedWatcher(Watcher):
         self._read()
 
     def _read(self) -> None:
+        """Apply the log's new rows to the overview, and note where the journal ends and whether the book is down."""
         last = self._store.last(JOURNAL)  # before the progress, which is written with it
         for row in chain.from_iterable(self._cursor.catch_up()):
             give_way()
@@ -288,25 +291,32 @@ class EmbeddedFollower(TimelineFollower):
         return rows
 
     def _load(self) -> None:
+        """Build the timeline at the start, from all decisions but only the recent part of the journal."""
         store = self._store
         cursor = self._cursor
         start = store.position_before(JOURNAL, time.time_ns() - self._history_ns, least=MIN_WINDOW, most=MAX_WINDOW)
+
+        # Of the journal before that part, only commands and fills are loaded.
         if start:
             skipped = read_head(store.page({JOURNAL: start - 1})[0].value)
-            self._skipped[skipped.book] = self._journaled[skipped.book] = skipped.seq
+            self._skipped[skipped.book] = skipped.seq
+            self._journaled[skipped.book] = skipped.seq
             for stream in (CONTROL, FILLS):
                 inputs = chain.from_iterable(store.newest(stream, by_stream=True))
                 self._pending[skipped.book] += (store.event(row) for row in inputs if row.position <= start)
-        end = max(start, store.position_before(JOURNAL, 0, most=1))  # the last entry is read as a row, for its time
+
+        # The other topics are read first, and then the journal in large blocks.
+        end = max(start, store.position_before(JOURNAL, 0, most=1))  # the last record is read as a row, for its time
         letters = store.position_before(DEAD_LETTERS, 0, most=MAX_NOTICES)
         cursor.after = {topic: 0 for topic in READ if topic != JOURNAL} | {DEAD_LETTERS: letters, REQUESTS: start}
         for rows in cursor.catch_up():
             self._sort(rows)
             if len(rows) == PAGE and rows[-1].position < start:
                 self._shelve()
-        for entries in store.entries(decode_own, start, end):
-            self._on_entries(entries)
+        for records in store.entries(decode_own, start, end):
+            self._on_entries(records)
             self.apply(())
+
         cursor.after[JOURNAL] = end
         for rows in cursor.catch_up():
             self.apply(rows)
@@ -322,19 +332,20 @@ class EmbeddedFollower(TimelineFollower):
                 timeline.forget_before(complete)
                 timeline.first_seq = self._skipped[book] + 1
 
-    def _sort(self, records: Sequence[StoredEvent]) -> None:
-        entries = []
+    def _sort(self, rows: Sequence[StoredEvent]) -> None:
+        """Pass journal records and the events of other topics each to their own handler."""
+        records = []
         written_at = 0
-        for row in records:
+        for row in rows:
             give_way()
             if row.topic == JOURNAL:
-                entries.append(self._store.event(row))
+                records.append(self._store.event(row))
                 written_at = row.written_at
             else:
                 self._on_output(self._store.event(row))
-        if entries:
-            self._on_entries(entries)
-            self.overview.at_end_of_journal({entries[-1].book: entries[-1].seq}, written_at)
+        if records:
+            self._on_entries(records)
+            self.overview.at_end_of_journal({records[-1].book: records[-1].seq}, written_at)
 
 
 class SavedFollower(EmbeddedFollower):
@@ -361,6 +372,7 @@ class SavedFollower(EmbeddedFollower):
             self._cache.save((self._history_ns, self._cursor.after, state))
 
     def _load(self) -> None:
+        """Continue from the cached timeline if its length of history is the same, or else build it from the log."""
         history_ns, after, state = self._cache.load() or (None, {}, {})
         if history_ns == self._history_ns:
             vars(self).update(state)

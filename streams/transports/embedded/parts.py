@@ -95,6 +95,7 @@ def parquet_of(rows: Iterable[StoredEvent]) -> bytes:
     for position, topic, written_at, value in rows:
         own = {"offset": position, "topic": topic, "written_at": written_at, "event": value.decode()}
         lines += msgspec.json.encode(msgspec.structs.asdict(decode(value)) | own) + b"\n"
+
     schema = pa.schema(dict.fromkeys(_NUMBERS, pa.int64()) | dict.fromkeys((*_NAMES, "event"), pa.string()))
     whole = json.ReadOptions(use_threads=False, block_size=len(lines))
     file = pa.BufferOutputStream()

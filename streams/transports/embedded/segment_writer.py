@@ -34,10 +34,12 @@ def write_segment(store: SqliteStore, first: int, last: int) -> list[PartFile]:
     groups: dict[tuple[str, str], list[StoredEvent]] = defaultdict(list)
     for row, stream in store.rows_between(first, last):
         groups[row.topic, stream].append(row)
+
     previous = store.newest_manifest()  # after the rows, of which a successor may have deleted some
     if previous and previous.last >= first:
         raise LogError(f"{store.folder}: the events from {first:,} on have already been archived")
-    files = dict(_write_file(store, first, *kind, rows) for kind, rows in sorted(groups.items()))
+
+    files = dict(_write_file(store, first, topic, stream, rows) for (topic, stream), rows in sorted(groups.items()))
     digest = previous.sha256 if previous else ""
     data = encode(
         PartManifest(book=store.folder.name, first=first, next=last + 1, files=[*files.values()], previous=digest)
@@ -50,6 +52,7 @@ def write_segment(store: SqliteStore, first: int, last: int) -> list[PartFile]:
 def _write_file(
     store: SqliteStore, first: int, topic: str, stream: str, rows: list[StoredEvent]
 ) -> tuple[PartFile, File]:
+    """Write rows to a Parquet file and check that it reads back. Return its listing for the log and the manifest."""
     name = f"{topic}/{first:020d}{stream and '-'}{stream}.parquet"
     try:
         data = parquet_of(rows)

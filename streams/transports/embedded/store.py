@@ -129,6 +129,7 @@ class SqliteStore:
         self.lake = Lake(folder)
         self._decoded: dict[PartFile, list[StoredEvent]] = {}
         self._own_ends: dict[str, int] | None = None
+        """What `_ends` returns, kept in memory by the process that owns the log, because only it changes that."""
         self._idle: list[sqlite3.Connection] = []
         self._writing = threading.Lock()
         self._cursors: tuple[Cursor, ...] = ()
@@ -178,6 +179,7 @@ class SqliteStore:
                     f"{self.folder}: another process runs this book; see `quorum status`, or stop that one first"
                 ) from None
             lock_file(alive, wait=True)  # `is_down` tries this lock, since trying the other could make a start fail
+
             if not self.exists:
                 self._create()
             if self.fact("lake_id") == "":
@@ -201,7 +203,10 @@ class SqliteStore:
         return True
 
     def _check_owned(self, now: int) -> None:
-        """Raise ReplacedError if the file or its lock is gone: writes would still succeed, beside a second process."""
+        """Raise ReplacedError if the file or its lock was deleted or replaced. It looks once in `CHECK_NS` at most.
+
+        Writes would still succeed, while a second process could run the same book.
+        """
         if abs(now - self._checked_at) < CHECK_NS:
             return
         for path, inode in self._owned.items():
@@ -212,7 +217,7 @@ class SqliteStore:
         self._checked_at = now
 
     def _create(self) -> None:
-        """Build the file under another name, so that no crash leaves half of one."""
+        """Create the SQLite file. It is built under another name, so that no crash leaves half of one."""
         part = self._path.with_suffix(".part")
         for leftover in (*self.folder.glob(f"{part.name}*"), *self.folder.glob(f"{FILE}-*")):
             leftover.unlink()
@@ -226,6 +231,7 @@ class SqliteStore:
 
     @contextmanager
     def _translated(self) -> Iterator[None]:
+        """Turn a SQLite error within the block into a LogError that says what to do."""
         try:
             yield
         except sqlite3.Error as error:
@@ -249,6 +255,7 @@ class SqliteStore:
             self._idle.append(connection)
 
     def _connect(self) -> sqlite3.Connection:
+        """Open a connection whose commits are durable. Raises LogError if the file has an unknown format."""
         uri = f"{self._path.absolute().as_uri()}?mode=rw"
         connection = sqlite3.connect(
             uri, BUSY_S, isolation_level=None, check_same_thread=False, cached_statements=_CACHED_STATEMENTS, uri=True
@@ -287,8 +294,10 @@ class SqliteStore:
             )
             for topic, event in events
         ]
+
+        # Small rows share a statement. Several statements need an explicit transaction.
         statements: list[tuple[str, Sequence[object]]] = []
-        for is_large, alike in groupby(rows, lambda row: len(row[2]) >= _LARGE_BYTES):
+        for is_large, alike in groupby(rows, _is_large):
             while some := list(islice(alike, 1 if is_large else _MAX_INSERTED)):
                 values = [value for row in some for value in row]
                 statements.append((_INSERT + ",".join(["(?,?,?,?,?)"] * len(some)), values))
@@ -297,6 +306,7 @@ class SqliteStore:
             statements.append(("UPDATE facts SET value = ? WHERE name = 'inputs_read'", [inputs_read]))
         if len(statements) > 1:
             statements = [("BEGIN IMMEDIATE", ()), *statements, ("COMMIT", ())]
+
         last = 0
         try:
             with self._writing, self._connection() as connection:
@@ -306,11 +316,14 @@ class SqliteStore:
             self.failure = str(error)
             raise
         self.failure = ""
-        topics = {row[0] for row in rows}
+
+        # This process's readers of these topics need not wait for their next poll.
+        topics = {topic for topic, _, _, _, _ in rows}
         for cursor in self._cursors:
             if not topics.isdisjoint(cursor.wakes_on):
                 cursor.read_s = -inf
                 cursor.wake.set()
+
         if next(self._commits) % CHECKPOINT_COMMITS == 0:
             with suppress(LogError):  # the events are stored, and a full disk also fails a later commit
                 self._query("PRAGMA wal_checkpoint(PASSIVE)")
@@ -367,10 +380,11 @@ class SqliteStore:
                 self._query("SELECT DISTINCT stream FROM events WHERE stream NOT NULL") if topic == JOURNAL else ()
             )
             ends = {name: self._nth_newest("stream", name, PAGE) for (name,) in streams if _is_public(name)}
+
             sql = "SELECT position, stream FROM events WHERE topic = ? AND position > ? AND position <= ?"
             after = 0
             while rows := self._query(f"{sql} ORDER BY position LIMIT ?", topic, after, end, PRUNED_ROWS):
-                after = rows[-1][0]
+                after, _ = rows[-1]
                 old = [position for position, stream in rows if position <= ends.get(stream, end)]
                 with self._writing:
                     self._query("DELETE FROM events WHERE position IN (SELECT value FROM json_each(?))", str(old))
@@ -378,8 +392,12 @@ class SqliteStore:
                 yield
 
     def _nth_newest(self, column: str, name: str, skipped: int, last: int = _LAST) -> int:
+        """Return the position of a topic's or a stream's newest row up to `last`, not counting the `skipped` newest.
+
+        Return 0 if it has too few rows.
+        """
         sql = f"SELECT position FROM events WHERE {column} = ? AND position <= ? ORDER BY position DESC"  # noqa: S608
-        return next((row[0] for row in self._query(f"{sql} LIMIT 1 OFFSET ?", name, last, skipped)), 0)
+        return next((position for (position,) in self._query(f"{sql} LIMIT 1 OFFSET ?", name, last, skipped)), 0)
 
     def relocate(self, file: PartFile) -> None:
         """Record that an archived file is now stored at `file.place`."""
@@ -389,13 +407,14 @@ class SqliteStore:
     # Reading parts
 
     def _ends(self) -> dict[str, int]:
-        """Return the position up to which each topic is read from parts.
+        """Return, by topic, the position up to which rows are read from Parquet files and not from SQLite.
 
         It grows before rows are deleted. So a query has missed no later row if this is called after it.
         """
         return json.loads(self.fact("archived") or "{}") if self._own_ends is None else self._own_ends
 
     def _files(self, clause: str, *values: object) -> list[PartFile]:
+        """Return the archived files that an SQL clause selects; none if nothing has been archived."""
         found = self._query(f"SELECT * FROM parts {clause}", *values) if self.fact("archived") else ()  # noqa: S608
         return list(map(PartFile._make, found))
 
@@ -422,7 +441,8 @@ class SqliteStore:
     def _segments(self, topic: str, after: int) -> Iterator[list[PartFile]]:
         """Yield a topic's files that have rows after a position, by segment."""
         while found := self._files("WHERE topic = ? AND last > ? ORDER BY last LIMIT ?", topic, after, len(TOPICS)):
-            yield (files := [each for each in found if each.segment == found[0].segment])
+            files = [each for each in found if each.segment == found[0].segment]
+            yield files
             after = files[-1].last
 
     def _old_rows(self, after: Mapping[str, int], ends: Mapping[str, int]) -> Iterator[StoredEvent]:
@@ -431,12 +451,13 @@ class SqliteStore:
         files = merge(*(chain.from_iterable(self._segments(*each)) for each in after.items()), key=segment)
         for _, alike in groupby(files, segment):
             known = self._decoded
-            self._decoded = found = {x: known.get(x) or rows_of(self.content_of(x), x.topic) for x in alike}
-            yield from merge(*(_within(rows, after[x.topic], ends[x.topic]) for x, rows in found.items()))
+            found = {file: known.get(file) or rows_of(self.content_of(file), file.topic) for file in alike}
+            self._decoded = found
+            yield from merge(*(_within(rows, after[file.topic], ends[file.topic]) for file, rows in found.items()))
         self._decoded = {}
 
     def _old_blocks(self, topic: str, stream: str, last: int) -> Iterator[list[StoredEvent]]:
-        """Yield the archived rows up to a position as `newest` does."""
+        """Yield a topic's archived rows up to the position `last`, newest block first, each block oldest row first."""
         files = self._files(
             "WHERE topic = ? AND ? IN ('', stream) AND segment <= ? ORDER BY last DESC", topic, stream, last
         )
@@ -478,6 +499,8 @@ class SqliteStore:
         while True:
             sql, values = _page({**after, **ends})
             rows = list(map(StoredEvent._make, self._query(sql, *values)))
+
+            # Rows may have been archived meanwhile, so the query is repeated until it has assumed the right ends.
             assumed = ends
             ends = {topic: end for topic, end in self._ends().items() if after.get(topic, end) < end}
             if not ends:
@@ -490,26 +513,27 @@ class SqliteStore:
         return Cursor(self, after).catch_up()
 
     def entries(self, decode: Callable[[bytes], T], after: int, until: int = _LAST) -> Iterator[list[T]]:
-        """Yield the journal between two positions in blocks, faster than `pages`.
+        """Yield the decoded journal records between two positions in blocks, faster than `pages`.
 
-        Each block is one result, because every row of a query gives up the interpreter lock.
+        SQLite joins each block into one value, because every row of a query gives up the interpreter lock.
         """
         lines = "CAST(group_concat(value, char(10)) AS BLOB)"
         block = f"{_SELECT} WHERE topic = ? AND position > ? AND position <= ? ORDER BY position LIMIT {PAGE}"
         while after < until:
             ((last, found),) = self._query(f"SELECT max(position), {lines} FROM ({block})", JOURNAL, after, until)  # noqa: S608
-            if after < self._ends().get(JOURNAL, 0):
+            if after < self._ends().get(JOURNAL, 0):  # these rows are archived
                 rows = self.page({JOURNAL: after})
                 last = rows[-1].position
                 found = b"\n".join(row.value for row in _within(rows, after, until))
             if not found:
                 return
+
             after = last
             try:
-                entries = sorted(map(decode, found.split(b"\n")), key=attrgetter("seq"))
+                records = sorted(map(decode, found.split(b"\n")), key=attrgetter("seq"))
             except UNREADABLE:
                 raise self._unreadable(f"an event up to {after:,}") from None
-            yield entries
+            yield records
 
     def newest(self, name: str, *, by_stream: bool = False) -> Iterator[list[StoredEvent]]:
         """Yield the rows of the topic `name` in growing blocks, newest block first, each block oldest row first.
@@ -526,11 +550,14 @@ class SqliteStore:
         while True:
             found = self._query(sql, name, before, size)
             end = 0 if _is_public(stream) else self._ends().get(topic, 0)
-            if not (rows := [StoredEvent._make(row) for row in reversed(found) if row[0] > end]):
+            rows = [row for row in map(StoredEvent._make, reversed(found)) if row.position > end]
+            if not rows:
                 break
             before = rows[0].position
             size = min(8 * size, PAGE)
             yield rows
+
+        # The rows up to `end` are archived.
         if end:
             yield from self._old_blocks(topic, stream, min(end, before - 1))
 
@@ -547,11 +574,16 @@ class SqliteStore:
         newest = "SELECT position, written_at FROM events WHERE topic = ? ORDER BY position DESC LIMIT ? OFFSET ?"
         sql = f"SELECT position FROM ({newest}) WHERE written_at < ? LIMIT 1"  # noqa: S608
         older = self._query(sql, topic, most, least, at) if at else []
-        found: int = next((row[0] for row in older or self._query(newest, topic, 1, most)), 0)
+        found: int = next((position for position, *_ in older or self._query(newest, topic, 1, most)), 0)
         if found > self._ends().get(topic, -1):
             return found
+
+        # The position may lie among the archived rows, which SQL cannot count.
         rows = enumerate(chain.from_iterable(map(reversed, self.newest(topic))))
-        return next((row.position for n, row in rows if n >= most or (n >= least and row.written_at < at)), 0)
+        for newer_rows, row in rows:
+            if newer_rows >= most or (newer_rows >= least and row.written_at < at):
+                return row.position
+        return 0
 
     def watch(self, cursor: Cursor, *, is_watching: bool) -> None:
         """Start or stop waking a cursor when this process writes to its topics."""
@@ -619,11 +651,18 @@ def _page(after: Mapping[str, int]) -> tuple[str, list[object]]:
     return f"{ranges} ORDER BY position LIMIT {PAGE}", [value for pair in after.items() for value in pair]
 
 
+def _is_large(row: tuple[str, int, bytes, str | None, str | None]) -> bool:
+    _topic, _written_at, value, _stream, _slot = row
+    return len(value) >= _LARGE_BYTES
+
+
 def _is_public(stream: str) -> bool:
+    """Return whether a stream has market data or texts. Only their names have the form `TYPE/KEY`."""
     return "/" in stream
 
 
 def _within(rows: list[StoredEvent], after: int, last: int) -> list[StoredEvent]:
+    """Return the sorted rows whose positions are above `after`, and at most `last`."""
     return rows[bisect_right(rows, after, key=_position) : bisect_right(rows, last, key=_position)]
 
 

@@ -57,6 +57,8 @@ class EmbeddedWorker:
             raise self._replaced
 
     def _decide(self, stopping: threading.Event, stop: threading.Event) -> None:
+        """Run the host, and restart it after a failure. Once it has ended for good, tell the other parts to stop."""
+
         def work() -> None:
             self._health.running(HOST)
             try:
@@ -83,6 +85,7 @@ class EmbeddedWorker:
             "strategy": lambda: self._strategy,
             **extra_parts,
         }
+
         dangers: list[str] = []
 
         def work(name: str, make: Callable[[], WorkerPart], stop: threading.Event) -> None:

@@ -71,7 +71,7 @@ class StrategyAgent:
         self._clock = clock
         self.partitions: dict[int, Strategies] = {}
         self._taken_over_at: dict[int, int] = {}
-        """Offset of each partition's newest record at that time."""
+        """Offset of each partition's newest record when this worker took it over."""
         self._is_idle = True
 
     def on_assigned(self, partitions: set[int]) -> None:
@@ -88,9 +88,12 @@ class StrategyAgent:
         self._is_idle = False
         if strategies is None:
             connect = partial(PartitionLog, self._kafka, partition, self._clock)
-            strategies = self.partitions[partition] = Strategies(connect, self._clock)
+            strategies = Strategies(connect, self._clock)
+            self.partitions[partition] = strategies
             self._taken_over_at[partition], position = newest_record(self._kafka, partition)
             strategies.start(position.seqs)
+
+        # The start has read all earlier records.
         first = self._taken_over_at[partition]
         needed = (each for each in records if each.offset >= first)
         strategies.process(JournalBatch(each.entries() or (), each.offset + 1) for each in needed)
@@ -99,10 +102,12 @@ class StrategyAgent:
 
     def save(self) -> None:
         """Save a snapshot of every strategy, unless a journal record has been only partly processed."""
-        for strategies in self.partitions.values() if self._is_idle else ():
-            strategies.save()
+        if self._is_idle:
+            for strategies in self.partitions.values():
+                strategies.save()
 
     def close(self) -> None:
         """End the strategies' processes."""
         while self.partitions:
-            self.partitions.popitem()[1].close()
+            _, strategies = self.partitions.popitem()
+            strategies.close()

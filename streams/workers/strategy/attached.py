@@ -39,21 +39,21 @@ class AttachedStrategies(WorkerPart):
 
     # In the writer's thread
 
-    def ask(self, entries: Sequence[Event]) -> list[Event]:
-        """Show entries to the strategies before they are committed, and return the answers that come in time.
+    def ask(self, records: Sequence[Event]) -> list[Event]:
+        """Show records to the strategies before they are committed, and return the answers that come in time.
 
-        The writer must then either `take` these entries, or `forget` them.
+        The writer must then either `take` these records, or `forget` them.
         """
-        return self._call(lambda strategies: strategies.ask(entries)) or []
+        return self._call(lambda strategies: strategies.ask(records)) or []
 
     def take(self, batch: JournalBatch) -> None:
-        """Hand over committed entries."""
+        """Run the strategies on committed records, or else queue these for this part's own thread."""
         if not self._call(lambda strategies: strategies.take(batch)):
             self._waiting.append(batch)
             self._wake.set()
 
     def forget(self) -> None:
-        """Start the strategies again from the log, because they may have seen entries that were not committed."""
+        """Start the strategies again from the log, because they may have seen records that were not committed."""
         self._is_outdated = True
 
     def _call(self, work: Callable[[Strategies], T]) -> T | None:
@@ -84,7 +84,7 @@ class AttachedStrategies(WorkerPart):
                     self._strategies.save()
 
     def turn(self, wait_s: float = 0.0) -> None:
-        """Wait up to `wait_s` for entries that the writer's thread has left, and run the strategies on them."""
+        """Wait up to `wait_s` for records that the writer's thread has left, and run the strategies on them."""
         self._wake.wait(wait_s)
         self._wake.clear()
         if not (self._waiting or self._failure):

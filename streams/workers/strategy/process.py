@@ -81,18 +81,18 @@ class FollowerProcess:
         threading.Thread(target=_log_output, args=(name, self._process.stdout), daemon=True).start()
         log.info("strategy process started", extra={"book": name, "pid": self._process.pid})
 
-    def feed(self, entries: Iterable[Event]) -> None:
+    def feed(self, records: Iterable[Event]) -> None:
         """Pass journal records to the strategy in the child process."""
-        self._call("feed", *map(encode, entries))
+        self._call("feed", *map(encode, records))
 
     def answers(self, now: int) -> list[Event]:
         """Return the validated events that the strategy and the risk file want published at `now`, in ns."""
         return self.respond((), now)
 
-    def respond(self, entries: Iterable[Event], now: int) -> list[Event]:
+    def respond(self, records: Iterable[Event], now: int) -> list[Event]:
         """Do `feed` and `answers` in one round trip."""
         try:
-            answers = [*map(decode, self._call("respond", b"%d" % now, *map(encode, entries))[:MAX_ANSWERS])]
+            answers = [*map(decode, self._call("respond", b"%d" % now, *map(encode, records))[:MAX_ANSWERS])]
         except RefusedError as error:
             raise ProcessLostError(f"has sent an invalid answer: {error}") from None
         if not all(isinstance(each, Answer) and each.book == self._name for each in answers):
@@ -121,13 +121,16 @@ class FollowerProcess:
             self._process.stdin.close()
 
     def _call(self, method: str, *values: bytes) -> list[bytes]:
+        """Call a method of the follower in the child process, and return its results. Raises ProcessLostError."""
         try:
             self._pipe.send((method, values))
             waited_s = 0.0  # counted, because time also passes while both processes are suspended
             while waited_s < HUNG_S:
                 if not self._pipe.poll(POLL_S):
-                    waited_s += POLL_S if self.code else 0.0
+                    waited_s += POLL_S if self.code else 0.0  # only a user's code can count as hung
                     continue
+
+                # Before its reply, the child sends the digests of any code that it is about to load.
                 reply: _Reply | str = msgspec.msgpack.decode(self._pipe.recv_bytes(MAX_REPLY_BYTES), type=_Reply | str)
                 if isinstance(reply, _Reply):
                     self.seq = reply.seq
@@ -165,6 +168,7 @@ def main(descriptor: int) -> NoReturn:
     banned = msgspec.json.decode(sys.argv[2], type=dict[str, str])
 
     def objection(book: Book) -> str:
+        """Tell the parent which code is about to be loaded, and return why it is banned, if it is."""
         code = " ".join(each.sha256 for each in book.hosted_code)
         pipe.send_bytes(msgspec.msgpack.encode(code))
         return banned.get(code, "")

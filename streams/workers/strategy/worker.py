@@ -1,10 +1,10 @@
 """Runs the strategies of the books in one journal, on Kafka or in an embedded log.
 
-A book's position shows whether an entry is its next one. If not, its follower starts from its saved state, reads to the
+A book's position shows whether a record is its next one. If not, its follower starts from its saved state, reads to the
 journal's end, and answers only then. The library's rules run in the caller's thread. A book with a user's code gets a
 process, and a thread that waits for it.
 
-A writer in this process may `ask` before its commit. A strategy that has seen uncommitted entries is ahead of the log,
+A writer in this process may `ask` before its commit. A strategy that has seen uncommitted records is ahead of the log,
 and neither publishes nor saves anything until they are committed.
 """
 
@@ -45,7 +45,7 @@ log = getLogger("quorum.strategy")
 class JournalBatch(NamedTuple):
     """Journal records, and the position in the log from which to read on."""
 
-    entries: Sequence[Event]
+    records: Sequence[Event]
     end: int
 
 
@@ -77,18 +77,20 @@ class HostedBook:
     def __init__(self, name: str, follower: StrategyFollower | FollowerProcess) -> None:
         self.name = name
         self.follower = follower
-        self.position = self.now = self.save_at = 0
+        self.position = 0
+        self.now = 0
+        self.save_at = 0
         self.seq = 0
-        """The last committed entry that the strategy has got."""
+        """Number of the last committed record that the strategy has received."""
         self._answered_seq = -1
         self._early: list[Event] = []
         """The answers to `ask` that no commit has contained."""
         self.journaled: list[Event] = []
-        """Those that a commit has contained, until they are copied to `targets`."""
+        """The answers to `ask` that a commit has contained, until they are copied to `targets`."""
 
     @property
     def is_ahead(self) -> bool:
-        """Whether the strategy has seen entries that are not committed."""
+        """Whether the strategy has seen records that are not committed."""
         return self.follower.seq > self.seq
 
     def restore(self, saved: StateSaved) -> bool:
@@ -97,42 +99,47 @@ class HostedBook:
             snapshot = zlib.decompress(saved.state)
         except zlib.error:
             return False
-        if is_restored := saved.book == self.name and self.follower.restore(snapshot):
+
+        is_restored = saved.book == self.name and self.follower.restore(snapshot)
+        if is_restored:
             self.now = saved.observed_at
             self.seq = self.follower.seq
         return is_restored
 
-    def is_continued_by(self, entries: Sequence[Event]) -> bool:
-        """Return whether no entries are missing before these."""
-        return entries[0].seq <= self.follower.seq + 1
+    def is_continued_by(self, records: Sequence[Event]) -> bool:
+        """Return whether no records are missing before these."""
+        return records[0].seq <= self.follower.seq + 1
 
-    def ask(self, entries: Sequence[Event], now: int) -> list[Event]:
-        """Pass entries to the strategy before their commit, and return its answers, which are dated `now`."""
-        answers = self.follower.respond(self._unseen(entries), now)
+    def ask(self, records: Sequence[Event], now: int) -> list[Event]:
+        """Pass records to the strategy before their commit, and return its answers, which are dated `now`."""
+        answers = self.follower.respond(self._unseen(records), now)
         self._answered_seq = self.follower.seq
         self._early += answers
         return answers
 
     def feed(self, batch: JournalBatch) -> bool:
-        """Pass committed entries to the strategy. Return False, and pass none, if earlier entries are missing."""
-        if not self.is_continued_by(batch.entries):
+        """Pass committed records to the strategy. Return False, and pass none, if earlier records are missing."""
+        if not self.is_continued_by(batch.records):
             return False
-        last = batch.entries[-1]
+
+        last = batch.records[-1]
         if last.seq > self.seq:
-            if unseen := self._unseen(batch.entries):
+            if unseen := self._unseen(batch.records):
                 self.follower.feed(unseen)
             self.seq = last.seq
             self.position = batch.end
             self.now = last.observed_at
+
+        # An early answer that is in this commit need not be published.
         if self._early:
-            committed = {entry.id for entry in batch.entries}
+            committed = {record.id for record in batch.records}
             self.journaled += [answer for answer in self._early if answer.id in committed]
             self._early = [answer for answer in self._early if answer.id not in committed]
         return True
 
-    def _unseen(self, entries: Sequence[Event]) -> list[Event]:
+    def _unseen(self, records: Sequence[Event]) -> list[Event]:
         seq = self.follower.seq
-        return [entry for entry in entries if entry.seq > seq]
+        return [record for record in records if record.seq > seq]
 
     def answers(self, now: int) -> list[Event]:
         """Return what to publish: the answers that have missed their commit, and new ones, which are dated `now`."""
@@ -144,13 +151,13 @@ class HostedBook:
         return answers
 
     def is_retried_by(self, batches: Iterable[JournalBatch]) -> bool:
-        """Return whether these entries call for another attempt to load code that could not be loaded.
+        """Return whether these records call for another attempt to load code that could not be loaded.
 
         That is the case if an operator resumes the book without changing its settings, as after trusting its file.
         """
         if self.follower.is_loaded:
             return False
-        kinds = {type(entry) for batch in batches for entry in batch.entries if entry.seq > self.seq}
+        kinds = {type(record) for batch in batches for record in batch.records if record.seq > self.seq}
         return BookResumed in kinds and BookChangeRequested not in kinds
 
     def save(self, to: StrategyLog, now: int) -> None:
@@ -188,12 +195,12 @@ class Followers:
         self.books.pop(name, None)
         self.dropped.add(name)
 
-    def ask(self, name: str, entries: Sequence[Event]) -> list[Event]:
-        """Return the answers of a book's strategy to uncommitted entries; none unless it is up to date and loaded."""
+    def ask(self, name: str, records: Sequence[Event]) -> list[Event]:
+        """Return the answers of a book's strategy to uncommitted records; none unless it is up to date and loaded."""
         book = self.books.get(name)
-        if not (book and book.follower.is_loaded and book.is_continued_by(entries)):
+        if not (book and book.follower.is_loaded and book.is_continued_by(records)):
             return []
-        answers = book.ask(entries, self._answer_time())
+        answers = book.ask(records, self._answer_time())
         return [] if name in self.dropped else answers  # new settings may have moved it to a process
 
     def needs_log(self, name: str, batch: JournalBatch) -> bool:
@@ -201,31 +208,43 @@ class Followers:
         book = self.books.get(name)
         if book is None:
             return name not in self.dropped
-        return not book.is_continued_by(batch.entries) or batch.entries[-1].observed_at < self._clock() - BEHIND_NS
+        return not book.is_continued_by(batch.records) or batch.records[-1].observed_at < self._clock() - BEHIND_NS
 
     def process(self, batches: Iterable[tuple[str, JournalBatch]], starting: Iterable[str] = ()) -> None:
         """Pass each (book name, batch) to that book's strategy, and publish the answers.
 
         Books in `starting` are restored and brought up to date even if they have no batch.
         """
+        # A book is lost if it is not running yet, or if records are missing before its batch.
         advanced = set[str]()
         lost = set(starting)
         for name, batch in batches:
             book = self.books.get(name)
-            if book is None or batch.entries[-1].seq > book.seq:
-                (advanced if book and book.feed(batch) else lost).add(name)
+            if book is None:
+                lost.add(name)
+            elif batch.records[-1].seq > book.seq:
+                if book.feed(batch):
+                    advanced.add(name)
+                else:
+                    lost.add(name)
+
         new = {name: HostedBook(name, self._start(name)) for name in lost - {*self.books, *self.dropped}}
         self.books |= new
-        for name, position in self._log.restore(new).items() if new else ():
-            new[name].position = position
+        if new:
+            for name, position in self._log.restore(new).items():
+                new[name].position = position
+
+        # A book that is lost or far behind reads to the journal's end first, so that its answer is not stale.
         old = self._clock() - BEHIND_NS
         self._catch_up(lost | {book.name for book in self._among(advanced) if book.now < old})
         self._answer(self._among(advanced | lost))
 
     def _among(self, names: set[str]) -> list[HostedBook]:
+        """Return the running books that have these names, in alphabetical order."""
         return [self.books[name] for name in sorted(names & self.books.keys())]
 
     def _catch_up(self, names: set[str]) -> None:
+        """Feed these books the journal from their positions to its end. Drop a book whose records have a gap."""
         if not (behind := self._among(names)):
             return
         for name, batch in by_book(self._log.read(min(book.position for book in behind))):
@@ -237,10 +256,14 @@ class Followers:
                 return
 
     def _answer_time(self) -> int:
-        """Dated now, a prompt answer would move the book's time past the bars on their way, and make them late."""
+        """Return the time at which answers are dated, which is slightly in the past.
+
+        Dated now, a prompt answer would move the book's time past the bars on their way, and make them late.
+        """
         return self._clock() - TICK_NS
 
     def _answer(self, books: Sequence[HostedBook]) -> None:
+        """Publish these books' answers, save one snapshot that is due, and drop the books that have ended."""
         books = [book for book in books if not book.is_ahead]
         self._log.publish([answer for book in books for answer in book.answers(self._answer_time())])
         for book in books:
@@ -264,10 +287,10 @@ class Followers:
 
 
 class StrategyRequest:
-    """Uncommitted entries on their way to a strategy's process, and its answers once it is `done`."""
+    """Uncommitted records on their way to a strategy's process, and its answers once it is `done`."""
 
-    def __init__(self, entries: Sequence[Event]) -> None:
-        self.entries = entries
+    def __init__(self, records: Sequence[Event]) -> None:
+        self.records = records
         self.answers: list[Event] = []
         self.done = threading.Event()
 
@@ -275,7 +298,7 @@ class StrategyRequest:
 class IsolatedBook:
     """Feeds the process of one book, and replaces it if it is lost.
 
-    Code that hangs, or crashes twice at the same entry, would do so at every attempt. It is banned until the book is
+    Code that hangs, or crashes twice at the same record, would do so at every attempt. It is banned until the book is
     resumed, so the next process reports the failure, and can reach a corrected file further on in the journal.
     """
 
@@ -287,26 +310,26 @@ class IsolatedBook:
         self._clock = clock
         self._waiting = deque[JournalBatch](maxlen=MAX_WAITING)
         self._question: StrategyRequest | None = None
-        """The one that the process has yet to answer."""
+        """The request that the process has yet to answer."""
         self._is_up_to_date = False
         self._wake = threading.Event()
         self._stopping = threading.Event()
         self._banned: dict[str, str] = {}
         self._crashed_at = -1
         self._warnings: list[Event] = []
-        """About lost processes. The next one publishes them."""
+        """Warnings about lost processes, which are published when the next one starts."""
         self._process: FollowerProcess | None = None
 
     def add(self, batch: JournalBatch) -> None:
-        """Hand over entries without waiting."""
+        """Hand over records without waiting."""
         self._waiting.append(batch)
         self._wake.set()
 
-    def ask(self, entries: Sequence[Event]) -> StrategyRequest | None:
-        """Hand over uncommitted entries without waiting. Return None if the process is starting, or behind."""
+    def ask(self, records: Sequence[Event]) -> StrategyRequest | None:
+        """Hand over uncommitted records without waiting. Return None if the process is starting, or behind."""
         if self._question or not self._is_up_to_date:
             return None
-        question = StrategyRequest(entries)
+        question = StrategyRequest(records)
         self._question = question
         self._wake.set()
         return question
@@ -322,6 +345,7 @@ class IsolatedBook:
             self._process.kill()
 
     def _run(self) -> None:
+        """Run one process after another, until the book is stopped or has ended."""
         while not self._stopping.is_set():
             try:
                 self._run_process()
@@ -330,7 +354,9 @@ class IsolatedBook:
                 self._stopping.wait(RETRY_S)
 
     def _run_process(self) -> None:
-        self._process = process = FollowerProcess(self._book, self._banned)
+        """Start a process and feed it. If it is lost, ban its code or queue a warning, and raise ProcessLostError."""
+        process = FollowerProcess(self._book, self._banned)
+        self._process = process
         try:
             strategy_log = self._connect()
             strategy_log.publish(self._warnings)
@@ -349,12 +375,17 @@ class IsolatedBook:
             process.close()
 
     def _restart_warning(self, error: ProcessLostError) -> StrategyWarned:
+        """Build the warning that tells the operator why the strategy's process was restarted."""
         at = self._clock() - TICK_NS
         text = f"the strategy was restarted, and continues from its saved state: {error}"[:MAX_NOTE_CHARS]
         name = f"{HOST_PREFIX}{self._book}/restarted/{at}"
         return StrategyWarned(id=name, key=self._book, book=self._book, occurred_at=at, observed_at=at, text=text)
 
     def _follow(self, followers: Followers) -> None:
+        """Bring the process up to date, and then pass it batches and questions as they come, until it must stop.
+
+        This returns early if a resume calls for a new process, which tries to load the code again.
+        """
         followers.process((), starting=[self._book])
         self._is_up_to_date = True
         while not followers.dropped:
@@ -369,7 +400,7 @@ class IsolatedBook:
                 return
             followers.process((self._book, batch) for batch in batches)
             if question:
-                question.answers = followers.ask(self._book, question.entries)
+                question.answers = followers.ask(self._book, question.records)
                 self._question = None
                 question.done.set()
 
@@ -393,18 +424,18 @@ class Strategies:
     def start(self, names: Iterable[str]) -> None:
         """Restore the named books' strategies from their snapshots, and run them up to the journal's end.
 
-        Any other book's strategy starts when its next entry arrives.
+        Any other book's strategy starts when its next record arrives.
         """
         self._followers.process((), starting=names)
 
-    def ask(self, entries: Sequence[Event]) -> list[Event]:
-        """Pass on entries that are about to be committed, and return the answers that come within `ASK_S`.
+    def ask(self, records: Sequence[Event]) -> list[Event]:
+        """Pass on records that are about to be committed, and return the answers that come within `ASK_S`.
 
         If the commit fails, call only `save` and `close`.
         """
-        own = list(by_book([JournalBatch(entries, 0)]))
-        questions = [self._isolated[name].ask(batch.entries) for name, batch in own if name in self._isolated]
-        answers = [answer for name, batch in own for answer in self._followers.ask(name, batch.entries)]
+        own = list(by_book([JournalBatch(records, 0)]))
+        questions = [self._isolated[name].ask(batch.records) for name, batch in own if name in self._isolated]
+        answers = [answer for name, batch in own for answer in self._followers.ask(name, batch.records)]
         until_s = time.monotonic() + ASK_S
         for question in filter(None, questions):
             if question.done.wait(max(until_s - time.monotonic(), 0.0)):
@@ -412,14 +443,14 @@ class Strategies:
         return answers
 
     def take(self, batch: JournalBatch) -> bool:
-        """Process committed entries, unless that takes reading from the log. Return whether they were processed."""
+        """Process committed records, unless that takes reading from the log. Return whether they were processed."""
         if any(self._followers.needs_log(name, own) for name, own in by_book([batch])):
             return False
         self.process([batch])
         return True
 
     def process(self, batches: Iterable[JournalBatch]) -> None:
-        """Take the journal's newest entries. Raises what the log raises; the state is then unusable."""
+        """Take the journal's newest records. Raises what the log raises; the state is then unusable."""
         own = list(by_book(batches))
         self._followers.process(own)
         for name, batch in own:
@@ -452,8 +483,8 @@ class Strategies:
 
 def by_book(batches: Iterable[JournalBatch]) -> Iterable[tuple[str, JournalBatch]]:
     """Split each batch by book."""
-    for entries, end in batches:
+    for records, end in batches:
         own: dict[str, list[Event]] = {}
-        for entry in entries:
-            own.setdefault(entry.book, []).append(entry)
+        for record in records:
+            own.setdefault(record.book, []).append(record)
         yield from ((name, JournalBatch(each, end)) for name, each in own.items())

@@ -196,7 +196,7 @@ def _share(headroom: Headroom, entries: list[OrderIntent]) -> dict[Limit, Asks]:
         notional = entry.quantity * exposure.unit
         for limit in headroom.limits:
             if not limit.is_shared:
-                used = ZERO if limit.is_passing else limit.keeps(exposure, side) + asked
+                used = ZERO if limit.is_temporary else limit.keeps(exposure, side) + asked
                 notional = min(notional, limit.most(headroom.equity) - used)
         asks[name, side] = asked + max(notional, ZERO)
     return headroom.shares(asks, exposures)
@@ -269,7 +269,7 @@ def _cut(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks]) -> A
 
     # A limit that frees up by itself does not settle the size of a weight or a roll. The rest is entered later.
     goes_on = instrument.goal.unit == "weight" or (instrument.trade and instrument.trade.rolled)
-    is_final = not (tightest and tightest.is_passing and goes_on)
+    is_final = not (tightest and tightest.is_temporary and goes_on)
     max_notional = _max_notional(headroom, bounds, exposure.on(side), notional)
     return ApprovedSize(quantity, exposure.unit, price, max_notional, clamps, bounds, is_final)
 

@@ -70,7 +70,7 @@ class Limit:
 
     is_shared = True
     """Whether it adds up several instruments."""
-    is_passing = False
+    is_temporary = False
     """Whether the headroom comes back as orders fill, so that a rebalance enters the rest later."""
     bounds_fill = True
     """Whether a higher price at the fill could break it."""
@@ -141,7 +141,7 @@ class OrderSize(Limit):
     """A risk limit on the notional of a single order."""
 
     is_shared = False
-    is_passing = True
+    is_temporary = True
 
     def most(self, equity: Decimal) -> Decimal:
         return self.value
@@ -159,7 +159,7 @@ class Net(Limit):
     An opposite position offsets it only once filled, and not while it is being closed.
     """
 
-    is_passing = True
+    is_temporary = True
 
     def __init__(self, desk: Desk, name: str, value: Decimal, side: int) -> None:
         super().__init__(desk, name, value)

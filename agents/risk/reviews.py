@@ -107,7 +107,7 @@ def oversized(desk: Desk) -> Iterator[InstrumentState]:
         for side in dict.fromkeys(order.terms.side for order in entries):
             headroom = headroom or Headroom(desk, max(desk.equity(), ZERO) * ROUNDING)
             bounds = headroom.bounds(_at_own_prices(desk, instrument, side), side)
-            if any(bound.left < ZERO for bound in bounds if is_due or bound.limit.is_passing):
+            if any(bound.left < ZERO for bound in bounds if is_due or bound.limit.is_temporary):
                 yield instrument
                 break
 

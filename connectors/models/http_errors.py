@@ -59,14 +59,14 @@ def refusal(
     may_have_run |= outcome == "refused" and error_code == "content_filter"  # Azure bills a prompt that it blocks
     quote = quotable(message, secret) if status in _QUOTED else ""
     is_about_request = status in _COMPLAINING and outcome != "refused"
-    is_passing = (is_broken or outcome == "throttled") and error_code != _NO_CREDIT
+    is_temporary = (is_broken or outcome == "throttled") and error_code != _NO_CREDIT
     wait_s = retry_delay_s(headers or {}, time.time_ns()) or advised_delay_s(str(message)[:_COMPLAINT_CHARS])
     return CallError(
         outcome,
         f"{what} (HTTP {status}{f', {error_code}' if error_code else ''}){f': {quote}' if quote else ''}",
         LOST if may_have_run else FREE,
-        may_retry=is_passing and not may_have_run,
-        retry_after_s=wait_s if is_passing else 0.0,
+        may_retry=is_temporary and not may_have_run,
+        retry_after_s=wait_s if is_temporary else 0.0,
         complaint=message[:_COMPLAINT_CHARS].lower() if isinstance(message, str) and is_about_request else "",
     )
 

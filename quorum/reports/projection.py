@@ -128,7 +128,7 @@ class Projection:
         failed = self._failure
         if failed is None or processed >= failed.seq:
             return ""
-        return f"agent {failed.agent} failed at entry {failed.seq}: {failed.error}"
+        return f"agent {failed.agent} failed at record {failed.seq}: {failed.error}"
 
     def status(self, instruments: Collection[str], processed: int) -> Status:
         """Return the status of a book with these instruments, whose desk has `processed` this journal record."""

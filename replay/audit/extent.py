@@ -36,7 +36,7 @@ class Point(NamedTuple):
     at: int = 0
 
     def __str__(self) -> str:
-        return f"entry {self.seq:,} ({moment(self.at)} UTC)"
+        return f"record {self.seq:,} ({moment(self.at)} UTC)"
 
 
 class Extent(NamedTuple):
@@ -72,19 +72,19 @@ def extent_of(run: RunDir, book: str, length: int, progress: Event | None, on_re
         is_overdue = record.observed_at < overdue_before
         why = ""
         if events is None and record.seq > reached.seq:
-            why = f"the desk cannot process entry {record.seq:,}"
+            why = f"the desk cannot process record {record.seq:,}"
         elif events and (is_own or not is_overdue):  # another release may never have emitted them
             counts = Counter(TOPIC_OF[type(event)] for event in events)
             if short := [f"`{topic}`" for topic, count in counts.items() if lacks(topic, record.seq, count)]:
-                why = f"the lake's copy of {' and '.join(short)} ends before the events of entry {record.seq:,}"
+                why = f"the lake's copy of {' and '.join(short)} ends before the events of record {record.seq:,}"
         if why:
-            return Extent(last, f"entries {record.seq:,} to {max(length, reached.seq):,}, because {why}", is_overdue)
+            return Extent(last, f"records {record.seq:,} to {max(length, reached.seq):,}, because {why}", is_overdue)
         last = Point(record.seq, record.observed_at)
 
     # Every record has its events, but the other topics may go on beyond the journal's end.
     if reached.seq <= last.seq:
         return Extent(last)
-    rest = f"entries {last.seq + 1:,} to {reached.seq:,}, because the lake's copy of `{JOURNAL}` ends before them"
+    rest = f"records {last.seq + 1:,} to {reached.seq:,}, because the lake's copy of `{JOURNAL}` ends before them"
     return Extent(last, rest, last.at < overdue_before)
 
 

@@ -115,7 +115,7 @@ class _IncompleteLog(CheckedLog):
             if seqs := [head.seq for _, head in keys]:
                 by_topic = Counter(topic for topic, _ in keys)
                 counts = ", ".join(f"{count:,} in {topic}.jsonl" for topic, count in by_topic.items())
-                yield f"the {what} some events (entries {min(seqs):,} to {max(seqs):,}: {counts})"
+                yield f"the {what} some events (records {min(seqs):,} to {max(seqs):,}: {counts})"
 
 
 def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack, on_record: OnRecord) -> Audited:

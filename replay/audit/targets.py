@@ -149,14 +149,14 @@ class CheckingFollower(StrategyFollower):
         is_answer = isinstance(record, EntryChecked) or (isinstance(record, HaltRequested) and not record.is_failure)
         if is_answer and _content(record) not in self._given:
             raise DivergedError(
-                f"{JOURNAL}.jsonl: the risk file, run again, does not give the answer in entry {record.seq}"
+                f"{JOURNAL}.jsonl: the risk file, run again, does not give the answer in record {record.seq}"
             )
         super()._follow_input(desk, record, events)
         self._given.update(_content(each) for each in self._state.owed if not isinstance(each, TargetsStated))
 
     def _differ(self, _desk: Desk, record: TargetsStated, instrument: str) -> None:
         raise DivergedError(
-            f"{JOURNAL}.jsonl: the strategy, run again, states another target for {instrument} than entry {record.seq}"
+            f"{JOURNAL}.jsonl: the strategy, run again, states another target for {instrument} than record {record.seq}"
         )
 
 

@@ -82,13 +82,13 @@ class BookView(msgspec.Struct, kw_only=True):
     seq: int | None = None
     """Last journal record that the desk has processed."""
     gross_quantity: Decimal | None = None
-    """Sum of the absolute position quantities that the desk reported at entry `seq`, used as a checksum."""
+    """Sum of the absolute position quantities that the desk reported at record `seq`, used as a checksum."""
     desk_positions: dict[str, Decimal] | None = None
-    """Signed quantity by instrument, as the desk reported at entry `seq`; None if unknown or too many to list."""
+    """Signed quantity by instrument, as the desk reported at record `seq`; None if unknown or too many to list."""
     desk_orders: int = 0
-    """Number of working orders that the desk reported at entry `seq`."""
+    """Number of working orders that the desk reported at record `seq`."""
     valuation: BookValue | None = None
-    """The book's equity and position values, as the desk reported at entry `seq`."""
+    """The book's equity and position values, as the desk reported at record `seq`."""
     manual: tuple[str, ...] = ()
     locked: tuple[str, ...] = ()
     """Instruments in which the book awaits a new signal. `manual` lists those left to an operator."""
@@ -129,7 +129,7 @@ class BookView(msgspec.Struct, kw_only=True):
     executors: dict[str, ExecutorReported] = {}
     """The newest report of each venue's executor."""
     unanswered_since: int = 0
-    """Since when an order has had no answer, in ns, as the desk reported at entry `seq`; 0 if none has."""
+    """Since when an order has had no answer, in ns, as the desk reported at record `seq`; 0 if none has."""
     rejected: OrderRejected | None = None
     """The newest rejection by an executor or a venue."""
     latency_ns: int = 0

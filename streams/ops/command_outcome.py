@@ -122,7 +122,7 @@ class CommandOutcome(msgspec.Struct, frozen=True):
                     f"it {why}{still_open}"
                 )
             case "journaled":
-                why = "has not decided on the trade" if self.is_undecided else f"is at entry {self.taken_seq:,}"
+                why = "has not decided on the trade" if self.is_undecided else f"is at record {self.taken_seq:,}"
                 why = f"has stopped ({self.stopped})" if self.stopped else f"{why} {after}"
                 advice = still_open or ": nothing has changed yet; if it is urgent, act at the venue"
                 return f"{entry}, but its desk {why}{advice}"

@@ -169,7 +169,7 @@ class _Check:
                 unchecked["they were probably refused, although no dead letter was found"].append(name)
             elif is_due:
                 versions = self._journal.versions(event).values()
-                missing.append(f"{name}, which differs from entry {min(versions):,}" if versions else name)
+                missing.append(f"{name}, which differs from record {min(versions):,}" if versions else name)
 
         doubts = [f"inputs that the journal lacks ({why}): {_named(x)}" for why, x in unchecked.items()]
         return Unjournaled(missing=_named(missing), unchecked="; ".join(doubts))

@@ -263,7 +263,7 @@ def _about_workers(view: BookView, state: State, now: int) -> str:
         case "behind" if view.lag is None:
             return f"no desk has read its journal recently; start one, or wait until it catches up{asked}"
         case "behind":
-            return f"the desk is {age_text(now - view.entry_at)} and {view.lag:,} entries behind, or not running{asked}"
+            return f"the desk is {age_text(now - view.entry_at)} and {view.lag:,} records behind, or not running{asked}"
         case _:
             return "; ".join(view.venue_problems(now)) + asked
 
@@ -290,7 +290,9 @@ def _why_no_worker(view: BookView, now: int) -> str:
     if view.is_down:
         return f"its process is not running; continue it with `quorum {'live' if view.accounts else 'paper'} BOOK.yaml`"
     if view.journal_seq is None and view.seq:
-        return f"its journal is missing, although a desk had reached entry {view.seq:,}; see docs/runbook/lost-topic.md"
+        return (
+            f"its journal is missing, although a desk had reached record {view.seq:,}; see docs/runbook/lost-topic.md"
+        )
     if view.journal_seq is None:
         return "no sequencer has started its journal; start `quorum live` or a sequencer"
     silent = age_text(now - (view.entry_at if view.lag == 0 and view.entry_at else view.journal_at))

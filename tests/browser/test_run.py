@@ -87,11 +87,11 @@ def test_keys_step_through_the_decisions(page: Page, client: httpx2.Client, book
     second, third = list(sentences)[1:3]
     visit(page, "book", seq=1)
     page.keyboard.type("kkk")
-    expect(card(page, "Moment")).to_contain_text(f"entry {third:,} of")
+    expect(card(page, "Moment")).to_contain_text(f"record {third:,} of")
     expect(page.get_by_role("status")).to_contain_text(sentences[third])
     assert_accessible(page)
     press(page, "Previous decision")
-    expect(card(page, "Moment")).to_contain_text(f"entry {second:,} of")
+    expect(card(page, "Moment")).to_contain_text(f"record {second:,} of")
     page.keyboard.press("l")
     expect(card(page, "Moment")).not_to_contain_text("Past")
 
@@ -244,7 +244,7 @@ def test_a_page_says_when_it_has_lost_its_server_or_its_login(page: Page, compla
     page.get_by_role("slider").fill("7")
     page.context.set_offline(False)
     expect(banner).to_be_empty()
-    expect(card(page, "Moment")).to_contain_text("entry 7 of")
+    expect(card(page, "Moment")).to_contain_text("record 7 of")
     other = page.context.new_page()
     other.goto(page.url)
     press(other, "Log out")

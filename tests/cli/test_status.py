@@ -73,7 +73,7 @@ def test_the_table_shows_lag_equity_positions_and_breakers_in_80_columns() -> No
     text = shown(busy())
     assert max(map(len, text.splitlines())) <= 80
     for part in (
-        "b: the desk is 1m 0s and 1,000 entries behind, or not running",
+        "b: the desk is 1m 0s and 1,000 records behind, or not running",
         "101,234.57",
         f"{BTC}     -0.25",
         f"takes no new risk: flash_move {BTC} until 01-01 00:30:00",
@@ -109,7 +109,7 @@ def test_a_stopped_book_shows_the_failed_agent_and_error() -> None:
     overview = busy()
     overview.apply(event(ProcessingFailed, 20, agent="risk", error="boom"))
     text = shown(overview, width=200)
-    assert "b: stopped, agent risk failed at entry 20: boom" in text
+    assert "b: stopped, agent risk failed at record 20: boom" in text
 
 
 def test_unknown_values_are_null_instead_of_zero() -> None:

@@ -70,7 +70,8 @@ def omissions(item: Any, options: dict[str, Any]) -> Iterator[str]:
 
     # Only the classes that users construct show their parameters. Those of a dataclass are listed as attributes.
     if item.is_function or options.get("merge_init_into_class"):
-        taken = [each.name for each in item.parameters if each.name != "self" and each.name not in item.members]
+        fields = item.members if "dataclass" in item.labels else ()
+        taken = [each.name for each in item.parameters if each.name != "self" and each.name not in fields]
         if (documented := described(item, "parameters")) != taken:
             yield f"{item.name} takes {taken}, but documents {documented}"
     if item.is_function and str(item.returns) != "None" and not sections(item, "returns"):

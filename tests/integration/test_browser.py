@@ -141,7 +141,7 @@ def test_tabs_follow_the_book_over_one_stream_while_the_past_stands_still(page: 
     assert not any(url.endswith("/stream") for url in requests)
     newest = int(other.get_by_role("slider").input_value())
     wait_for(lambda: int(page.get_by_role("slider").get_attribute("max") or 0) >= newest)
-    expect(card(page, "Moment")).to_contain_text(re.compile(f"Past.*entry {seq:,} of"))
+    expect(card(page, "Moment")).to_contain_text(re.compile(f"Past.*record {seq:,} of"))
     expect(card(page, "Positions and orders")).to_contain_text("40,001.00")
     expect(page.get_by_role("slider")).to_be_focused()
     press(page, "Now")

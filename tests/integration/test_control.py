@@ -128,7 +128,7 @@ def unfinished(code: int, *command: str) -> str:
 def test_the_kill_switch_completes_once_all_positions_are_closed(kafka: Kafka) -> None:
     with sequencing(kafka):
         journaled = unfinished(5, "kill", "btc", "--yes")
-        assert re.search(r"but its desk is at entry 0 after \d+ s\. POSITIONS MAY STILL BE OPEN", journaled)
+        assert re.search(r"but its desk is at record 0 after \d+ s\. POSITIONS MAY STILL BE OPEN", journaled)
         assert commanded() == ""
         with deciding(kafka):
             reported_seq(patiently("control", "pause", "btc"))  # the desk is running

@@ -42,7 +42,7 @@ from quorum.schemas.events.operations import JournalProcessed
 from quorum.streams.workers.desk import worker as desk
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.progress import processed
-from quorum.streams.transports.kafka.publisher import Publisher
+from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.schemas.topics import JOURNAL
 from tests.support.replay.market import book_of
@@ -50,7 +50,7 @@ from tests.support.replay.market import book_of
 arguments = json.loads(sys.argv[1])
 desk.SNAPSHOT_EVERY_NS = arguments["snapshot_every_ns"]
 
-class Mortal(Publisher):
+class Mortal(KafkaPublisher):
     # Dies before or after it publishes a given progress record, once everything before that is on the broker.
     def send(self, event, *headers, **options):
         is_progress = isinstance(event, JournalProcessed)

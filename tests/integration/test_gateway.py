@@ -55,7 +55,7 @@ HOLD = Opinion(action="HOLD", confidence=0.5, reasoning="Wait.")
 CHILD = """
 import json, sys, threading, time
 from quorum.connectors.voters import Opinion, computed
-from quorum.streams.workers.gateway.gateway import Gateway
+from quorum.streams.workers.gateway.gateway import KafkaGateway
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.replay.test_gateway import book
 
@@ -67,7 +67,7 @@ class Slow:
         return computed(Opinion(action="HOLD", confidence=0.5, reasoning="Wait."))
 
 kafka = Kafka(bootstrap=arguments["bootstrap"], namespace=arguments["namespace"])
-gateway = Gateway(kafka, [book()], worker=arguments["worker"], voters=lambda _: {"words": Slow(), "chart": Slow()})
+gateway = KafkaGateway(kafka, [book()], worker=arguments["worker"], voters=lambda _: {"words": Slow(), "chart": Slow()})
 gateway.run(threading.Event())
 """
 

@@ -55,7 +55,7 @@ pytestmark = pytest.mark.topics_of("gateway")
 ROOT = Path(__file__).parents[2]
 CHILD = """
 import json, sys, threading
-from quorum.streams.workers.gateway.gateway import Gateway
+from quorum.streams.workers.gateway.gateway import KafkaGateway
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.connectors.models.asking import PRICES
 from tests.support.connectors.models.servers import VOTE, ChatWire, serving
@@ -68,7 +68,7 @@ def hang(_):
     threading.Event().wait()
 
 kafka = Kafka(bootstrap=arguments["bootstrap"], namespace=arguments["namespace"])
-Gateway(kafka, [paid_book(per_day_usd="0.9")], outside=fake_paid_clients(hang)).run(threading.Event())
+KafkaGateway(kafka, [paid_book(per_day_usd="0.9")], outside=fake_paid_clients(hang)).run(threading.Event())
 """
 
 

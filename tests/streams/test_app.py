@@ -96,7 +96,7 @@ def test_the_agent_of_bars_publishes_a_finished_minute_unless_a_rebalance_has_ov
     ticks = {n: encode(tick(trade(KEY, n, n * NS_PER_MIN // 4))) for n in range(8)}
     fetched = fetch_of(TP("ticks", 0), ticks)._replace(generation=generation)
     published: list[Event] = []
-    monkeypatch.setattr("quorum.streams.workers.feeds.workers.Publisher", lambda _: Mock(send=published.append))
+    monkeypatch.setattr("quorum.streams.workers.feeds.workers.KafkaPublisher", lambda _: Mock(send=published.append))
     monkeypatch.setattr("quorum.streams.workers.feeds.workers.SETTLE_S", 0)
     monkeypatch.setattr(WindowHandler, "_read_states", lambda *_: {("ticks", 0): PartitionState(-1, Watermark(), 0, 8)})
     monkeypatch.setattr(WindowHandler, "_read_ends", lambda _: {("ticks", 0): 8})
@@ -113,7 +113,7 @@ def test_the_agent_of_bars_publishes_a_finished_minute_unless_a_rebalance_has_ov
 
 
 def test_a_desk_saves_no_state_that_another_has_continued(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.workers.desk.agent.Publisher", Mock())
+    monkeypatch.setattr("quorum.streams.workers.desk.agent.KafkaPublisher", Mock())
     agent = DeskAgent(Kafka())
     desks = {n: Mock() for n in range(4)}
     agent.partitions.update(desks)

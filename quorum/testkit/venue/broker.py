@@ -113,7 +113,7 @@ class Broker(MatchingEngine):
         sessions: The trading hours of each day, in order. Without them, the market never closes.
         multiplier: Positions may be worth this multiple of equity. 1 allows no loan and no short sale, and 2 is a
             margin account.
-        **more: Options of the underlying matching `MatchingEngine`, such as `unique_ids`.
+        **more: Options of the underlying `MatchingEngine`, such as `unique_ids`.
     """
 
     def __init__(

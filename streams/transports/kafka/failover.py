@@ -75,13 +75,13 @@ def persist(request: Callable[[float], T], refresh: Callable[[float], int], time
             return request(wait_s)
         except KafkaException as error:
             name = error.args[0].name()
-            is_passing = name in _PASSING or name in also
-            if not is_passing and name not in _UNKNOWN:
+            is_temporary = name in _PASSING or name in also
+            if not is_temporary and name not in _UNKNOWN:
                 raise
             if brokers > 1 or time.monotonic() - began < timeout_s:
                 with suppress(KafkaException):
                     brokers = max(brokers, refresh(wait_s))
-            alone_s, replicated_s = (timeout_s, max(timeout_s, FAILOVER_S)) if is_passing else (0.0, STALE_S)
+            alone_s, replicated_s = (timeout_s, max(timeout_s, FAILOVER_S)) if is_temporary else (0.0, STALE_S)
             waited_s = time.monotonic() - began
             left_s = (replicated_s if brokers > 1 else alone_s) - waited_s
             if left_s < PAUSE_S:

@@ -49,7 +49,7 @@ def kind_of(alert: AlertRaised) -> NoticeKind | None:
 def _notice(event: Event) -> NoticeQueued | None:
     match event:
         case ProcessingFailed():
-            text = f"agent {event.agent} failed at entry {event.seq}: {event.error}"
+            text = f"agent {event.agent} failed at record {event.seq}: {event.error}"
             return _about(event, "stopped", "critical", text, incident=f"{event.book}/stopped/{event.seq}")
         case AlertRaised() if kind := kind_of(event):
             return _about(event, kind, event.severity, event.text)

@@ -140,7 +140,7 @@ class BookHost:
         if not new or self.failure is not None:
             return []
         if new[0].seq != self.seq + 1:
-            reason = f"entry {new[0].seq:,} follows {self.seq:,}; restore the journal with `quorum ops lake restore`"
+            reason = f"record {new[0].seq:,} follows {self.seq:,}; restore the journal with `quorum ops lake restore`"
             return [self.stop(StoppedError("journal", new[0].id, self.seq + 1, reason), new[0].observed_at)]
 
         emitted: list[Event] = []
@@ -339,7 +339,7 @@ class BookHost:
     def takeover_error(self, published: JournalProcessed) -> StoppedError:
         """Build the error for an upgrade in which the new version does not reproduce the old one's last decisions."""
         reason = (
-            f"{self.software} decided up to journal record {published.seq:,} and saved its state at entry {self.seq:,};"
+            f"{self.software} decided up to record {published.seq:,} and saved its state at record {self.seq:,};"
             f" {this_software()} decides otherwise in between. Start that version once and stop it with Ctrl-C, which"
             " saves its state, then start this one"
         )

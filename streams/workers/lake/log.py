@@ -59,7 +59,7 @@ class Lacking(NamedTuple):
 
     def __str__(self) -> str:
         return (
-            f"the originals of {len(self.entries):,} of the journal's entries, from {self.entries[0]} on, because they"
+            f"the originals of {len(self.entries):,} of the journal's records, from {self.entries[0]} on, because they"
             f" are not in the lake's copy of {' or '.join(f'`{topic}`' for topic in self.topics)}"
         )
 

@@ -220,7 +220,7 @@ class PaperBook:
         """
         if self.has_unexpected_orders:
             raise KafkaError(
-                f"book {self.name}: {self._arrived} orders up to entry {self._desk_seq}, but the desk reported "
+                f"book {self.name}: {self._arrived} orders up to record {self._desk_seq}, but the desk reported "
                 f"{self._desk_orders}; check that desk and executor use the same journal"
             )
         if self._entries and self._desk_seq > self.seq and self._arrived == self._desk_orders:

@@ -245,7 +245,7 @@ def test_one_cap_holds_over_all_samples_and_resumes(lab: Lab) -> None:
 def test_periods_are_chained_and_quorum_luck_repeats_the_verdict(lab: Lab) -> None:
     middle = day(DAY + 3 * NS_PER_DAY)
     summary = lab.summary(parameters=SIZES, periods=[{"from": middle}, {"to": middle}], rank_by="sharpe")
-    assert (summary["rows"], summary["verdict"]["days"]) == (4, 6)
+    assert (summary["rows"], summary["significance"]["days"]) == (4, 6)
     assert summary["conclusion"] in " ".join(quorum("explain", lab.out).out.split())
 
 

@@ -133,7 +133,7 @@ def test_a_failed_book_is_stopped_until_it_passes_the_failed_entry() -> None:
     failed = event(ProcessingFailed, 7, agent="risk", error="ZeroDivisionError")
     seen = overview([processed(6), failed])
     assert state(seen) == "stopped"
-    assert "risk failed at entry 7" in seen.books["b"].stopped
+    assert "risk failed at record 7" in seen.books["b"].stopped
     seen.apply(processed(6))
     assert state(seen) == "stopped"
     seen.apply(processed(7))

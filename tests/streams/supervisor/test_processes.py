@@ -29,9 +29,9 @@ from tests.support.streams.children import SECRET, work
 
 PARENT = """
 import pathlib, sys, threading, functools
-from quorum.streams.supervisor.child_processes import Child, Health, Job
+from quorum.streams.supervisor.child_processes import Child, Health, ChildJob
 from tests.support.streams.children import work
-job = Job(functools.partial(work, pathlib.Path(sys.argv[1])), "w", [], False)
+job = ChildJob(functools.partial(work, pathlib.Path(sys.argv[1])), "w", [], False)
 Child("desk", job, Health("w")).run(threading.Event())
 """
 

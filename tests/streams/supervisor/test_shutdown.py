@@ -61,7 +61,7 @@ def test_a_second_signal_ends_a_hanging_process(first: str, second: str, code: i
 def test_a_process_that_hangs_after_a_signal_ends_by_itself() -> None:
     script = """
 import signal, threading
-from quorum.streams import shutdown
+from quorum.streams.supervisor import shutdown
 
 asked, end_process = threading.Event(), shutdown.end_process
 shutdown.END_S = 0.2

@@ -151,7 +151,7 @@ class Trading(VenueSession):
         until = time.monotonic() + PATIENCE_S
         while True:
             done = self.command("audit", self._lake, "--book", book)
-            equal = re.search(r"equal up to entry ([\d,]+)", " ".join(done.stdout.split()))
+            equal = re.search(r"equal up to record ([\d,]+)", " ".join(done.stdout.split()))
             is_equal = not done.returncode and equal is not None and int(equal[1].replace(",", "")) >= last
             if is_equal or done.returncode or time.monotonic() > until:  # otherwise the archiver is not there yet
                 return is_equal, f"{book}, last fill at entry {last:,}: {done.stdout}{done.stderr}"

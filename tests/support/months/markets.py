@@ -34,6 +34,7 @@ SPLITS = date(2014, 6, 9), date(2020, 8, 31)
 FUNDING_NS = 8 * NS_PER_HOUR
 FUNDING_RATE = Decimal("0.0001")
 VOLUME = 10**9
+ACTION_KINDS = {StockSplit: "split", BrokerDividend: "dividend"}
 _LEAN = REAL_DATA / "lean" / "equity" / "usa"
 
 
@@ -106,7 +107,7 @@ class Market:
             "funding": [_text(name, at, float(FUNDING_RATE)) for name in self.bars for at in fundings],
             "news": [_text("BTC", at, "wire", title, "", "") for at, title in self.headlines],
             "actions": [
-                _text(x.instrument, time_on(x.ex_date), type(x).__name__.lower(), float(x[2]), "") for x in self.actions
+                _text(x.instrument, time_on(x.ex_date), ACTION_KINDS[type(x)], float(x[2]), "") for x in self.actions
             ],
         }
         for kind, own in rows.items():

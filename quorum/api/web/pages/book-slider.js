@@ -20,7 +20,7 @@ export function slider(moment, isPast) {
   const { state, health, first_seq, last_seq } = moment;
   const at = format.time(isPast ? state.at : moment.last_at);
   const ago = format.duration(((health?.now ?? moment.last_at) - state.at) / format.NS_PER_S);
-  const place = `entry ${format.count(state.seq)} of ${format.count(last_seq)}`;
+  const place = `record ${format.count(state.seq)} of ${format.count(last_seq)}`;
   const keyed = (key, label, text) =>
     button([text, h("kbd", key.toUpperCase())], KEYS[key], { "aria-label": label, "aria-keyshortcuts": key });
   const words = health ? LIVE_WORDS : RUN_WORDS;

@@ -103,7 +103,7 @@ def test_ignores_repeated_entries_and_stops_at_a_gap() -> None:
     gapped = after(10)
     (failed,) = gapped.feed(JOURNAL[11:])
     assert isinstance(failed, ProcessingFailed)
-    assert "entry 12 follows 10" in failed.error
+    assert "record 12 follows 10" in failed.error
     assert (gapped.seq, gapped.feed(JOURNAL[10:])) == (10, [])
 
 

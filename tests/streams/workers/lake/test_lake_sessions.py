@@ -63,7 +63,7 @@ def rig() -> Iterator[Rig]:
 
 
 def up_to(entry: Event) -> str:
-    return f"equal up to entry {entry.seq:,} ({moment(entry.observed_at)} UTC)"
+    return f"equal up to record {entry.seq:,} ({moment(entry.observed_at)} UTC)"
 
 
 @pytest.mark.parametrize("version", RECORDED)
@@ -115,9 +115,9 @@ def test_a_topic_that_ends_early_limits_the_audit_to_the_entry_before(rig: Rig, 
             lake = cluster_lake(tmp_path / f"{topic}{kept}", topics | {topic: events[:kept]})
             first = events[kept].seq
             audited = succeed("audit", lake)
-            assert f"entries, {up_to(topics['journal'][first - 2])}" in audited
+            assert f"journal records, {up_to(topics['journal'][first - 2])}" in audited
             assert (
-                f"not checked: entries {first} to {len(topics['journal'])}, because the lake's copy of `{topic}`"
+                f"not checked: records {first} to {len(topics['journal'])}, because the lake's copy of `{topic}`"
                 in audited
             )
 
@@ -181,7 +181,7 @@ def test_inputs_that_only_the_journal_has_are_reported(rig: Rig, topic: str, tmp
         kept = [replace(each, book="other") if each in lost else each for each in events] if n else []
         audited = succeed("audit", cluster_lake(tmp_path / str(n), topics | {topic: kept}))
         first = next(entry.seq for entry in topics["journal"] if entry.id == lost[0].id)
-        assert f"not checked: the originals of {len(lost)} of the journal's entries, from entry {first} (" in audited
+        assert f"not checked: the originals of {len(lost)} of the journal's records, from record {first} (" in audited
         assert f"`{topic}`" in audited
         assert "every byte equal" not in audited
 
@@ -233,7 +233,7 @@ def test_a_fill_that_differs_from_its_original_fails(rig: Rig, tmp_path: Path) -
     first = rig.entries(OrderFilled)[0]
     error = failure(cluster_lake(tmp_path / "lake", topics | {"paper-fills": fills}))
     assert first.id in error
-    assert f"differs from entry {first.seq}" in error
+    assert f"differs from record {first.seq}" in error
 
 
 def test_orders_are_not_proven_by_blaming_them_on_another_release(rig: Rig, tmp_path: Path) -> None:

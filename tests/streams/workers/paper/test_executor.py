@@ -177,7 +177,7 @@ def test_more_orders_than_the_desk_reported_stop_the_book(history: History) -> N
     for order in orders:
         book.add_order(0, order, 0)
     book.update_progress(history.progress[first.seq - 1])
-    with pytest.raises(KafkaError, match=f"{len(orders)} orders up to entry"):
+    with pytest.raises(KafkaError, match=f"{len(orders)} orders up to record"):
         book.advance()
 
 

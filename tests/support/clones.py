@@ -30,6 +30,7 @@ COMMITS = {
     "nautechsystems/nautilus_trader": "a95c8042b001",
     "pydantic/pydantic-ai": "4fda38988f29",
     "slnparadise2018-inov/GMBTradeFlaskAPI": "cfef800351b4",
+    "Trevor5008/market-sentiment-analysis": "fabeb87bcd4c",
     "ZenHive/bourse": "6dc15c8e4fca",
 }
 CCXT = {
@@ -46,13 +47,22 @@ def _folder(repository: str) -> Path:
     return Path(os.environ.get("QUORUM_CLONES", ".."), repository.partition("/")[2])
 
 
+def _git(repository: str, *words: str) -> str:
+    if not _folder(repository).is_dir():
+        pytest.skip(f"{repository} is not in QUORUM_CLONES; see `python -m tests.support.clones`")
+    return subprocess.check_output(["git", "-C", str(_folder(repository)), *words], text=True)
+
+
 @cache
 def recorded(repository: str, path: str) -> str:
     """Return a file's text, or a folder's list of names. Skip the test without the clone."""
-    if not _folder(repository).is_dir():
-        pytest.skip(f"{repository} is not in QUORUM_CLONES; see `python -m tests.support.clones`")
-    command = ["git", "-C", str(_folder(repository)), "show", f"{COMMITS[repository]}:{path}"]
-    return subprocess.check_output(command, text=True)
+    return _git(repository, "show", f"{COMMITS[repository]}:{path}")
+
+
+def versions(repository: str, path: str) -> list[str]:
+    """Return each text that a file has had. Skip the test without the clone."""
+    commits = _git(repository, "log", "--full-history", "--diff-filter=AM", "--format=%H", COMMITS[repository], "--", path)
+    return [_git(repository, "show", f"{commit}:{path}") for commit in commits.split()]
 
 
 def recorded_by_ccxt(name: str) -> str:

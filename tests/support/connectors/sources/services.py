@@ -29,6 +29,7 @@ class Article(NamedTuple):
     text: str = ""
     revised: str = ""
     source: str = "Yahoo"
+    domain: str = "example.com"
 
 
 class Report(NamedTuple):
@@ -153,7 +154,7 @@ class Services:
             {
                 "url": f"https://example.com/{n}",
                 "title": x.title,
-                "domain": "example.com",
+                "domain": x.domain,
                 "seendate": x.at.replace("-", "").replace(":", ""),
             }
             for x, n in self._between(query["startdatetime"], query["enddatetime"])[:250]

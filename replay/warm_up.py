@@ -36,7 +36,7 @@ from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.series.warmup import SETTLED
 from quorum.storage.replay_inputs import WarmUp
-from quorum.storage.warm_up_events import less_dividends, tables_of
+from quorum.storage.warm_up_events import last_split_at, less_dividends, tables_of
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.inputs import StrategyInputs
 from quorum.strategies.host.warm_up import learned
@@ -106,6 +106,8 @@ class Past:
             for instrument, bars in zip(desk.listed, tables, strict=False):
                 shown = self._less_dividends(bars[-wanted:], instrument.name, periods.bar_s)
                 chart.learn(desk, instrument, _candles(shown, periods.bar_s))
+                own = (each for each in self._actions if each.key == instrument.name)
+                chart.note_past_split(desk, instrument.name, last_split_at(own))
         needed = max(bars_needed(book), periods.ema_slow if book.asked else 0)
         is_warm = (
             self.warm_inputs(strategy.strategy.inputs) if isinstance(strategy, CodeHost) and strategy.strategy else True

@@ -9,6 +9,10 @@ import re
 
 QUARTERLY = "quarterly"
 ANNUAL = "annual"
+SHARES = "shares_diluted"
+"""The series with a company's number of shares in its last report, from which its market value follows."""
+NEXT_EARNINGS = "next_earnings"
+"""The series with the expected date of a company's next results, as a number such as 20260225."""
 USUAL_DAYS = {QUARTERLY: (80, 120), "6_months": (160, 200), "9_months": (245, 285), ANNUAL: (350, 380)}
 """Shortest and longest length of each period. Retailers count in weeks, and their quarters have 12 to 17."""
 _NAME = re.compile(rf"(.+)_({QUARTERLY}|{ANNUAL}|ttm|[0-9]+_months)")

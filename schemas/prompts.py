@@ -89,7 +89,7 @@ Last price: {{close}}, {{observed_at}} old, {{return_since_ask}} since the last 
 
 {{documents}}
 
-News and posts, newest first:{{texts}}"""
+News and posts, most important first:{{texts}}"""
 """The question of a prompt without its own. In one's own, `{{default}}` stands for it."""
 MASKED_LEVEL = 100.0
 """The last price and the mean volume under a mask. One factor for all questions would keep the shape of the chart."""

@@ -79,6 +79,8 @@ def on_timer(desk: Desk) -> Sequence[Result]:
     documents.release_overdue(desk)
     if desk.book.analysts.models:
         questions.ask_on_schedule(desk)
+        if desk.book.analysts.when == "entry":
+            questions.ask_before_entries(desk)
     screen.pass_over_silence(desk)
 
     results = [*second_round.begin_overdue(desk), *tally.close_overdue(desk)]
@@ -116,6 +118,7 @@ def _warm_up(desk: Desk, history: HistoryGiven) -> None:
     if instrument and history.interval_ns == desk.bar_s * NS_PER_S:
         past = [bar for bar in candles_in(history) if bar.open and 0 < bar.start * NS_PER_S < desk.now]
         chart.learn(desk, instrument, past)
+        chart.note_past_split(desk, instrument.name, history.split_at)
     for reading in history.readings:
         if reading.observed_at <= desk.now:
             chart.publish(desk, reading)

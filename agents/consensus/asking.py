@@ -55,7 +55,7 @@ def _send(desk: Desk, draft: QuestionAsked, reserved_ns: int = 0) -> QuestionAsk
         return sent
 
     asked = desk.publish(sent, derived_id(draft.question, ",".join(draft.models), desk.now))
-    if asked.trigger != "request":
+    if not asked.is_analysis:
         rounds.add_question(desk, asked)
         tally.expect_votes(desk, draft)
     return asked

@@ -19,6 +19,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import Reading
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
+from quorum.schemas.periods import NEXT_EARNINGS, SHARES
 from quorum.series.quoted import QUOTED, of_quote
 
 RETURN_BARS = (1, 5, 20)
@@ -46,7 +47,8 @@ class PromptCharts:
 
         self.series = tuple([each.series for each in self.sources if each.series])
         self.figures = FIGURES if "fundamentals" in self.slots and not desk.book.analysts.mask else {}
-        """The series that are shown if they exist. Those of `series` must."""
+        self.optional = (*self.figures, SHARES, NEXT_EARNINGS) if self.figures else ()
+        """The series that are used if they exist. Those of `series` must."""
 
 
 def adapt(desk: Desk, before: Book) -> None:
@@ -100,6 +102,12 @@ def learn(desk: Desk, instrument: InstrumentState, past: Sequence[Candle]) -> No
         add_bar(desk, instrument, bar)
 
 
+def note_past_split(desk: Desk, instrument: str, split_at: int) -> None:
+    """Remember a split from before the book's start, after which an older number of shares no longer fits the price."""
+    if split_at and desk.derived(PromptCharts).optional:
+        desk.voting.past_splits[instrument] = split_at
+
+
 def adjust_prices(desk: Desk, action: CorporateActionApplied) -> None:
     """Adjust the candles that are stored for prompts to a split or a dividend. Only a split changes their volume."""
 
@@ -116,7 +124,7 @@ def adjust_prices(desk: Desk, action: CorporateActionApplied) -> None:
 def publish(desk: Desk, reading: Reading) -> None:
     """Store a value of an external series if prompts show that series, and drop the values that they no longer need."""
     chart = desk.derived(PromptCharts)
-    is_shown = reading.name in chart.series or reading.name in chart.figures
+    is_shown = reading.name in chart.series or reading.name in chart.optional
     if is_shown and (reading.key == MARKET or reading.key in desk.instruments):
         known = desk.voting.readings
         place = f"{reading.key}/{reading.name}"

@@ -10,7 +10,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.consensus.chart import PromptCharts, candles_of, latest
-from quorum.agents.consensus.figures import year_before
+from quorum.agents.consensus.figures import is_upcoming, valuation, year_before
 from quorum.agents.consensus.market import returns_of
 from quorum.agents.consensus.slots import SlotSource, value_on
 from quorum.agents.consensus.stories import stories_of
@@ -25,6 +25,7 @@ from quorum.schemas.events.control import Reading
 from quorum.schemas.events.parts import AccountPart, CandlesPart, FigurePart, Period, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.verdicts import ANALYSIS, PricePart, PromptPart, VerdictGiven
 from quorum.schemas.fields import as_name
+from quorum.schemas.periods import NEXT_EARNINGS, SHARES
 from quorum.schemas.prompts import mask_factors
 from quorum.schemas.zones import DAY_S
 from quorum.series.bars import VOLUME
@@ -217,6 +218,19 @@ def _figures(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePart]:
             known[figure] = max(found, known.get(figure, found), key=lambda each: each[-1].about)
     for (label, period), found in known.items():
         yield FigurePart(label=label, period=period, year_before=year_before(found), **_cited(found[-1]))
+    if not desk.derived(PromptCharts).figures:
+        return
+
+    # The number of shares is as reported, so it does not fit the price after a later split.
+    shares = latest(desk, instrument, SHARES)
+    split_at = max(instrument.market.actions.get("split", 0), desk.voting.past_splits.get(instrument.name, 0))
+    if shares and shares[-1].about > split_at:
+        for label, value in valuation(known, shares[-1].value * instrument.market.price):
+            yield FigurePart(label=label, period="valuation", **_cited(shares[-1]) | {"value": value})
+
+    for announced in latest(desk, instrument, NEXT_EARNINGS)[-1:]:
+        if is_upcoming(announced.value, desk.now):
+            yield FigurePart(label="next earnings", period="date", **_cited(announced))
 
 
 def _account(desk: Desk, instrument: InstrumentState, price: PricePart) -> AccountPart:
@@ -238,21 +252,21 @@ def _account(desk: Desk, instrument: InstrumentState, price: PricePart) -> Accou
 
 
 def remember_vote(desk: Desk, event: VerdictGiven) -> None:
-    """Store a BUY or SELL vote to show in later prompts.
+    """Store a vote to show in later prompts. A HOLD is never scored, so it stays only until the next vote.
 
     Its reasoning is dropped, since it could carry a prompt injection.
     """
     if "votes" not in desk.derived(PromptCharts).slots:
         return
     is_known = event.model in desk.book.asked and event.instrument in desk.instruments
-    is_vote = event.action != "HOLD" and not event.question.startswith(ANALYSIS)
-    if not (is_known and is_vote):
+    if not is_known or event.question.startswith(ANALYSIS):
         return
+    votes = desk.voting.questions.votes.setdefault(f"{event.model} {event.instrument}", [])
+    votes[:] = [each for each in votes if each.action != "HOLD"]
 
     # If many votes await their outcome, the newest makes room. Otherwise a long horizon would never show an outcome.
-    votes = desk.voting.questions.votes.setdefault(f"{event.model} {event.instrument}", [])
     pending = [each for each in votes if each.return_pct is None]
-    if len(pending) >= VOTES_SHOWN // 2:
+    if len(pending) >= VOTES_SHOWN // 2 and event.action != "HOLD":
         votes.remove(pending[0])
 
     vote = VotePart(

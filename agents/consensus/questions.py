@@ -1,5 +1,7 @@
 """Decides when to ask the models, and what: on a `schedule`, and at once on vetted news.
 
+`analysts.when` may limit that to the instruments that the rule wants to enter, or to requests.
+
 A new question about an instrument waits until the last one of its kind can no longer be answered. Questions consist of
 typed parts that cite the events they reflect. By default they contain nothing about the portfolio, so a what-if run
 with other limits finds the same recorded answers. `Book.questions_depend_on_trades` has the exceptions.
@@ -24,6 +26,7 @@ from quorum.agents.ingestion.text_window import concerned, mark_read
 from quorum.agents.memory.recall import is_unfamiliar
 from quorum.agents.state.consensus import QuestionSchedule
 from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.position import sign
 from quorum.market.bars import BAR_POLL_NS, grace_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
@@ -43,7 +46,7 @@ from quorum.schemas.events.verdicts import (
 from quorum.schemas.fields import MAX_PARTS, MAX_PROMPT_BYTES
 from quorum.schemas.zones import DAY_S
 
-Trigger = Literal["cadence", "news", "request"]
+Trigger = Literal["cadence", "news", "entry", "request"]
 FEED_START_NS = 5 * NS_PER_MIN
 """Time that feeds get after a downtime, before a question that it has delayed stops waiting for them."""
 
@@ -63,7 +66,7 @@ def adapt(desk: Desk, before: Book) -> None:
 def _timing(book: Book) -> tuple[object, ...]:
     """Return the settings that decide when the scheduled questions are asked."""
     before_opens = book.calendars and (book.calendars, book.analysts.deadline_s, book.execution.at)
-    return bool(book.asked), book.analysts.every_min, before_opens
+    return bool(book.asked), book.analysts.when == "request", book.analysts.every_min, before_opens
 
 
 def _markets(desk: Desk) -> dict[str, list[str]]:
@@ -96,6 +99,9 @@ def ask_on_schedule(desk: Desk) -> None:
     state = desk.voting.questions
     now = desk.now
     markets = desk.derived(_markets)
+    if desk.book.analysts.when == "request":
+        state.due = NEVER
+        return
 
     # A new book has no schedules yet, and new settings may have dropped some.
     if state.due == NEVER:
@@ -199,11 +205,44 @@ def _has_fresh_price(desk: Desk, instrument: InstrumentState) -> bool:
     return is_closed and desk.bar_s <= DAY_S and instrument.clock.age(seen_at, desk.now) < desk.bar_s * NS_PER_S
 
 
+def ask_before_entries(desk: Desk) -> None:
+    """Ask at once about each instrument that the rule has just begun to want.
+
+    In a closed market the question before the open follows anyway, and knows more.
+    """
+    if desk.now < desk.breakers.catching_up_until:
+        return
+    asked_for = desk.voting.questions.signals_asked_for
+
+    due = []
+    for name in sorted({*desk.dirty, *desk.postponed}):
+        instrument = desk.instruments[name]
+        signal = _wanted_entry(instrument)
+        is_open = instrument.calendar is None or instrument.calendar.closes_at(desk.now)
+        if signal and is_open and asked_for.get(instrument.lead.name) != signal:
+            due.append(instrument.lead)
+    _ask(desk, [*dict.fromkeys(due)], "entry")
+
+
+def _wanted_entry(instrument: InstrumentState) -> str:
+    """Return an id of the signal for which the rule wants a position that is not yet open; empty if there is none."""
+    stated = instrument.signal.stated
+    if stated is None or stated.is_locked_out or not stated.side:
+        return ""
+    is_held = sign(instrument.trading.position.quantity) == stated.side
+    is_possible = stated.side > 0 or instrument.is_shortable
+    return stated.cause if is_possible and not is_held else ""
+
+
 def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
     """Ask the models at once about the instruments that a news item or a tweet concerns."""
     settings = desk.book.analysts
     now = desk.now
-    if not (settings.models and settings.on_news) or now < desk.breakers.catching_up_until:
+    if (
+        not (settings.models and settings.on_news)
+        or settings.when == "request"
+        or now < desk.breakers.catching_up_until
+    ):
         return
 
     # The cooldown lasts at least until the last question on news can no longer be answered.
@@ -224,12 +263,15 @@ def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
 def ask_on_request(desk: Desk, event: AnalysisRequested) -> None:
     """Ask the models for an analysis on request.
 
-    Their answers cause no trade, and do not affect the scheduled questions.
+    Their answers cause no trade, and do not affect the scheduled questions, unless the book asks only on request.
     """
     instrument = desk.instruments.get(event.instrument)
     models = desk.book.analysts.models
     if not (models and instrument and _is_voted_on(desk, instrument)):
         desk.refuse(f"no model is asked about {event.instrument}: it is not traded, or has no price")
+        return
+    if desk.book.analysts.when == "request":
+        _ask(desk, [instrument.lead], "request")
         return
 
     key = PORTFOLIO if desk.book.votes_on_weights else event.instrument
@@ -261,6 +303,9 @@ def _ask(desk: Desk, due: list[InstrumentState], trigger: Trigger) -> None:
 
     # An instrument that is listed at several venues is asked about once, under its first listing.
     due = [each for each in due if _is_voted_on(desk, each) and each.lead is each]
+    if desk.book.analysts.when == "entry":
+        due = [each for each in due if _wanted_entry(each)]
+        state.signals_asked_for |= {each.name: _wanted_entry(each) for each in due}
 
     if not desk.book.votes_on_weights:
         for instrument in due:
@@ -295,7 +340,7 @@ def _ask_about_one(desk: Desk, instrument: InstrumentState, trigger: Trigger) ->
 
 
 def _parts_of_all(desk: Desk) -> list[PromptPart]:
-    """Return the parts of each instrument, without its oldest texts if they exceed its share of a record."""
+    """Return the parts of each instrument, without its least important texts if they exceed its share of a record."""
     universe = [each for _, each in sorted(desk.instruments.items()) if _is_voted_on(desk, each)]
 
     # The instruments get equal shares of the bytes and the parts that the instruction leaves.
@@ -308,7 +353,7 @@ def _parts_of_all(desk: Desk) -> list[PromptPart]:
         price, *rest = parts_of(desk, instrument)
         price = replace(price, shortable=instrument.spec.shortable)
 
-        # The oldest texts come last, so they are cut first. The price part says how many unread ones are missing.
+        # The texts come last, so they are cut first. The price part says how many unread ones are missing.
         while rest and (len(rest) >= max_parts or len(encode_lines([price, *rest])) > max_bytes):
             cut = rest.pop()
             if isinstance(cut, TextPart) and not cut.is_old:

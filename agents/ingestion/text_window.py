@@ -12,7 +12,7 @@ from quorum.agents.text.disguise import cleaned
 from quorum.agents.text.gist import differ, gist_of
 from quorum.agents.text.similarity import similar
 from quorum.market.calendar import Clock
-from quorum.schemas.base import MARKET, NS_PER_MIN, Event, by_text_key
+from quorum.schemas.base import MARKET, NS_PER_MIN, NS_PER_S, Event, by_text_key
 from quorum.schemas.events.decisions import NewsVetted
 from quorum.schemas.events.texts import NewsPublished
 
@@ -23,6 +23,10 @@ MOST_TEXTS = 4_096
 SAME_STORY_PCT = 75
 """Similarity in meaning from which two headlines tell one story, unless they differ in stance, names or numbers."""
 STORIES_COMPARED = 64
+FILING_LENGTHS = 5
+"""A filing may be this many times as long as another text, because its figures fill several paragraphs."""
+MOST_COPIES = 32
+LATE_S = 3_600
 
 
 def _named(desk: Desk) -> dict[str, dict[str, int]]:
@@ -66,17 +70,32 @@ def keep_wording(desk: Desk, event: Event, source: str, text: str) -> None:
 
     room = min(max(MAX_TEXTS, TEXTS_PER_INSTRUMENT * len(desk.listed)), MOST_TEXTS)
     if len(texts) >= room:  # a flood about one symbol must not displace the news of another
-        keys = [each.key for each in texts]
-        [(busiest, _)] = Counter(keys).most_common(1)
-        del texts[keys.index(busiest)]
+        [(busiest, _)] = Counter(each.key for each in texts).most_common(1)
+        places = (n for n, each in enumerate(texts) if each.key == busiest and not each.is_filing)
+        del texts[next(places, 0)]
 
     title = event.title if isinstance(event, NewsPublished) else ""
     repeats_title = text == f"{title}. {title}"
-    cut = cleaned(title if repeats_title else text)[: desk.book.text.max_chars]
-    seen = SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text=cut)
+    seen = SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text="")
     seen.title_chars = len(cleaned(title))
+    most_chars = desk.book.text.max_chars * (FILING_LENGTHS if seen.is_filing else 1)
+    seen.text = cleaned(title if repeats_title else text)[:most_chars]
+
+    delay_s = (event.observed_at - event.occurred_at) // NS_PER_S
+    seen.delay_s = delay_s if delay_s > LATE_S else 0
     _mark_unread(desk, seen)
     texts.append(seen)
+
+
+def count_copy(desk: Desk, article: NewsPublished) -> None:
+    """Note the source of a discarded duplicate. The more sources carry a story, the earlier a question shows it."""
+    headline = cleaned(article.title).casefold()
+    source = cleaned(article.source)
+    for seen in reversed(desk.texts.quoted):
+        if seen.key == article.key and seen.headline.casefold() == headline:
+            if source not in seen.copied_by and len(seen.copied_by) < MOST_COPIES:
+                seen.copied_by = (*seen.copied_by, source)
+            return
 
 
 def _mark_unread(desk: Desk, seen: SeenText) -> None:
@@ -114,13 +133,13 @@ def include(desk: Desk, event: NewsVetted) -> None:
 
 
 def _story_of(desk: Desk, new: SeenText) -> int:
-    """Return the story that an article retells, or else its own number. Every post is an opinion of its own."""
-    if not new.title_chars:
+    """Return the story that an article retells, or else its own number. Posts and filings stand alone."""
+    if not new.title_chars or new.is_filing:
         return new.number
 
     # The first article of each recent story stands for that story.
     articles = [each for each in desk.texts.quoted if each.key == new.key and each.vetted and each.title_chars]
-    firsts = [each for each in articles if each.story == each.number][-STORIES_COMPARED:]
+    firsts = [each for each in articles if each.story == each.number and not each.is_filing][-STORIES_COMPARED:]
     if not firsts:
         return new.number
 

@@ -51,8 +51,11 @@ def vet(desk: Desk, event: TweetPosted | NewsPublished) -> list[NewsVetted]:
 
     on_timer(desk)  # this text may cause a question
     decisions = [*_vet(desk, event, source, text, headline=headline)]
-    if desk.has_voters and type(decisions[-1]) is not NewsDiscarded:
+    answer = decisions[-1]
+    if desk.has_voters and not isinstance(answer, NewsDiscarded):
         text_window.keep_wording(desk, event, source, text if event.text else headline)
+    elif isinstance(answer, NewsDiscarded) and answer.reason == "duplicate" and isinstance(event, NewsPublished):
+        text_window.count_copy(desk, event)
 
     vetted = [each for each in decisions if isinstance(each, NewsVetted)]
     for each in vetted:

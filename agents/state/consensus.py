@@ -47,6 +47,8 @@ class QuestionsState(Timed, kw_only=True):
     """By instrument, the last price at its last question, after its time. Only newer data leads to a new question."""
     news_asked_at: dict[str, int] = {}
     """Time of the last question on news, by instrument."""
+    signals_asked_for: dict[str, str] = {}
+    """With `analysts.when: entry`: the rule's signal at the last question, by instrument."""
     schedules: dict[str, QuestionSchedule] = {}
     """By the calendar's name."""
     answerable_until: int = 0
@@ -196,6 +198,8 @@ class Voting(msgspec.Struct, kw_only=True):
     """Those that questions show, by instrument and by their length in s."""
     readings: dict[str, list[Reading]] = {}
     """The published numbers that questions show, by `KEY/NAME`, oldest first."""
+    past_splits: dict[str, int] = {}
+    """When each instrument last split before the book began, if it has."""
 
     @property
     def due(self) -> int:

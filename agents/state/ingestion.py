@@ -10,6 +10,7 @@ import msgspec
 from quorum.agents.text.gist import Gist
 from quorum.market.bars import Candle
 from quorum.market.frame import Row
+from quorum.schemas.events.texts import FILINGS
 
 
 class LiveBar(NamedTuple):
@@ -157,6 +158,15 @@ class SeenText(msgspec.Struct, kw_only=True):
     """Length of the headline that it begins with; 0 for a post."""
     story: int = 0
     """Once it is vetted: the `number` of the first text with the same story."""
+    delay_s: int = 0
+    """How long after its publication it arrived, if that was long."""
+    copied_by: tuple[str, ...] = ()
+    """Other sources that have carried it word for word. Their copies were discarded."""
+
+    @property
+    def is_filing(self) -> bool:
+        """Whether it is a company's own filing."""
+        return self.source == FILINGS and self.title_chars > 0
 
     @property
     def headline(self) -> str:

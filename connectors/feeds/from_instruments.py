@@ -80,7 +80,14 @@ def _followed(book: Book, given: Mapping[str, Kind]) -> Iterator[tuple[str, Kind
     for source, each in product(book.follow, book.instruments):
         is_coin = each.calendar in ("", "24/7") and venue_of(each.id) not in ("alpaca", "yahoo", "ib")
         if each.traded and (source, each.id) not in known and not (is_coin and source == "edgar"):
-            feed = SourceFeed(source=source, instrument=each.id, name=each.name, is_coin=is_coin, backfill_s=backfill_s)
+            feed = SourceFeed(
+                source=source,
+                instrument=each.id,
+                name=each.name,
+                aliases=each.aliases,
+                is_coin=is_coin,
+                backfill_s=backfill_s,
+            )
             yield f"{source}-{each.id}", feed
 
 

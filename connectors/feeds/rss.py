@@ -7,17 +7,13 @@ on them. An entry keeps its own id, or gets the hash of its address if the feed 
 from __future__ import annotations
 
 import asyncio
-import io
 from calendar import timegm
 from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, ClassVar
 from urllib.parse import urlsplit
-from xml.parsers import expat
 
-import feedparser
-from feedparser.encodings import convert_to_utf8
-
+from quorum.connectors.feed_xml import check_xml, parse
 from quorum.connectors.feeds.http import HttpFeed, read_body
 from quorum.connectors.feeds.protocol import RecentIds, Since, Sink
 from quorum.connectors.feeds.settings import RssFeed
@@ -32,7 +28,6 @@ _MAX_BYTES = 4_000_000
 _MAX_LOOSE_BYTES = 250_000
 """Maximum size of a feed that is not well-formed. Crafted input can keep feedparser's lenient parser busy for long."""
 _MAX_ENTRIES = 1_000
-_DECLARATION = b"<!ENTITY"
 _CONDITIONS = {"ETag": "If-None-Match", "Last-Modified": "If-Modified-Since"}
 """Headers of a response, and those in which the next request repeats them."""
 _ACCEPT = "application/atom+xml, application/rss+xml, application/xml;q=0.9, */*;q=0.5"
@@ -142,29 +137,3 @@ def _string(entry: Mapping[str, Any], name: str) -> str:
 def _content(entry: Mapping[str, Any]) -> str:
     contents = entry.get("content") or [{}]
     return _string(contents[0], "value")
-
-
-def parse(data: bytes, content_type: str) -> Any:  # noqa: ANN401 - feedparser's own dictionary
-    """Parse a feed's bytes. They are wrapped in a file, because feedparser would open a plain string as a path or
-    address.
-    """
-    headers = {"content-type": content_type} if content_type else {}
-    return feedparser.parse(
-        io.BytesIO(data), response_headers=headers, sanitize_html=False, resolve_relative_uris=False
-    )
-
-
-def check_xml(data: bytes, content_type: str) -> tuple[bool, bool]:
-    """Return whether a document is well-formed and whether it declares entities, in any encoding.
-
-    feedparser opens no external entities, but it expands those declared within the document, including nested ones.
-    """
-    utf8_data = convert_to_utf8({"content-type": content_type}, data, {})  # the same conversion as in feedparser
-    entities: list[str] = []
-    parser = expat.ParserCreate("utf-8")
-    parser.EntityDeclHandler = lambda name, *_: entities.append(name)
-    try:
-        parser.Parse(utf8_data, True)  # noqa: FBT003 - expat's own signature
-    except expat.ExpatError:
-        return False, bool(entities) or _DECLARATION in utf8_data
-    return True, bool(entities)

@@ -245,6 +245,8 @@ class SourceFeed(FeedSettings, frozen=True, kw_only=True, tag="source"):
     """Event key, such as `NVDA/USD@alpaca`. Its base is the ticker."""
     name: Annotated[str, Meta(max_length=100)] = ""
     """Name of the company or coin, for which GDELT searches."""
+    aliases: tuple[Name, ...] | None = None
+    """Its other names, as in a book's instrument."""
     is_coin: bool = False
     poll_s: Annotated[float, Meta(ge=1, le=86_400)] = 300.0
     backfill_s: Annotated[float, Meta(ge=0, le=28 * 86_400)] = 86_400.0

@@ -18,6 +18,7 @@ from quorum.connectors.sources.service import FetchedEvents
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S, Event, base_of
 from quorum.schemas.events.market import SeriesPublished
 from quorum.schemas.events.texts import NewsPublished
+from quorum.schemas.press_names import press_names
 
 OVERLAP_NS = 3 * NS_PER_HOUR
 """Services list articles late, so each poll begins this long before the last one."""
@@ -44,7 +45,8 @@ class PolledSource:
             self._fetch = _Filer(settings.instrument).fetch
             self.streams.append((SeriesPublished, settings.instrument))
         else:
-            self._fetch = open_news(settings.source, NewsSubject(self._key, settings.name, settings.is_coin)).fetch
+            names = press_names(self._key, settings.name, settings.aliases)
+            self._fetch = open_news(settings.source, NewsSubject(self._key, names, settings.is_coin)).fetch
         self._polled_at = 0
 
     async def run(self, sink: Sink, since: Since) -> None:

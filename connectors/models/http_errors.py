@@ -24,13 +24,11 @@ _CUT_OFF = "max_tokens or model output limit was reached"
 _RATE_LIMIT = re.compile(r"rate.?limit|too many requests|resource.exhausted", re.IGNORECASE)
 _MESSAGE_FIELDS = ("message", "detail", "loc", "msg", "param", "metadata", "raw")
 _MAX_DEPTH = 6
-_NO_CREDIT = "insufficient_quota"
-"""OpenAI's code for an account without credit, sent as a rate limit."""
 _FILTERED = ("content_filter", "content_policy_violation", "data_inspection_failed")
-_FILTERED_TEXT = "Content Exists Risk"
-"""DeepSeek's filter has no code of its own."""
+_FILTERED_TEXTS = ("Content Exists Risk", "input was flagged")
+"""The filters of DeepSeek and OpenRouter have no code of their own."""
 _QUOTED = (400, 404, 413, 422)
-"""Statuses whose messages help to correct a book. The message about a rejected key may quote the key."""
+"""Statuses whose messages help to correct a book. Those about the account are quoted too."""
 _STATUSES: dict[int, tuple[Outcome, bool, str]] = {
     401: ("unavailable", False, "the key is not accepted"),
     402: ("unavailable", False, "the account has no credit"),
@@ -41,39 +39,69 @@ _STATUSES: dict[int, tuple[Outcome, bool, str]] = {
     **dict.fromkeys((408, 504, 524), ("timeout", True, "the provider gave up on the model")),
 }
 """Outcome of a status, whether the model may have run, and what to say."""
+BAD_KEY = _STATUSES[401][2]
+NO_CREDIT = _STATUSES[402][2]
+NO_ACCESS = _STATUSES[403][2]
+DAY_USED_UP = "the account's quota for the day is used up"
+_ABOUT_ACCOUNT = {
+    BAD_KEY: re.compile(
+        r"api.?key.{0,12}(not valid|invalid|expired)|(invalid|incorrect).{0,12}api.?key", re.IGNORECASE
+    ),
+    NO_CREDIT: re.compile(
+        r"credit balance is too low|insufficient.(quota|balance|credit|funds)|credits are depleted|usage limits",
+        re.IGNORECASE,
+    ),
+    DAY_USED_UP: re.compile(r"per.?day|daily", re.IGNORECASE),
+}
+"""How providers say that no further question can succeed. They do not agree on a status for that."""
 
 
 def refusal(
-    status: int, code: object, message: object, headers: Mapping[str, str] | None = None, secret: str = ""
+    status: int,
+    code: object,
+    message: object,
+    headers: Mapping[str, str] | None = None,
+    secret: str = "",
+    details: object = "",
 ) -> CallError:
-    """Return the CallError for a response that is not a success. `code` and `message` are taken from its body, if any.
+    """Return the CallError for a response that is not a success. `code`, `message` and `details` are from its body.
 
-    Headers are never quoted, the message only if it cannot contain a key, and `secret` never.
+    Headers and details are never quoted, and the message only without `secret` and whatever else may be a key.
     """
     error_code = error_code_of(code, secret)
     is_broken = status >= Status.INTERNAL_SERVER_ERROR
     otherwise = "the provider fails" if is_broken else "the provider does not take the request"
     outcome, may_have_run, what = _STATUSES.get(status, ("unavailable", False, otherwise))
-    is_filtered = error_code in _FILTERED or _FILTERED_TEXT in str(message)
+    is_filtered = error_code in _FILTERED or any(each in str(message) for each in _FILTERED_TEXTS)
     outcome = "refused" if outcome == "unavailable" and is_filtered else outcome
     may_have_run |= outcome == "refused" and error_code == "content_filter"  # Azure bills a prompt that it blocks
-    quote = quotable(message, secret) if status in _QUOTED else ""
-    is_about_request = status in _COMPLAINING and outcome != "refused"
-    is_temporary = (is_broken or outcome == "throttled") and error_code != _NO_CREDIT
+    what = _account_problem(status, f"{error_code} {message} {details}"[:_COMPLAINT_CHARS]) or what
+
+    quote = quotable(message, secret) if status in _QUOTED or is_about_account(what) else ""
+    is_about_request = status in _COMPLAINING and outcome != "refused" and not is_about_account(what)
+    is_temporary = (is_broken or outcome == "throttled") and what not in (BAD_KEY, NO_CREDIT)
     wait_s = retry_delay_s(headers or {}, time.time_ns()) or advised_delay_s(str(message)[:_COMPLAINT_CHARS])
     return CallError(
         outcome,
         f"{what} (HTTP {status}{f', {error_code}' if error_code else ''}){f': {quote}' if quote else ''}",
         LOST if may_have_run else FREE,
-        may_retry=is_temporary and not may_have_run,
+        may_retry=is_temporary and not may_have_run and what != DAY_USED_UP,
         retry_after_s=wait_s if is_temporary else 0.0,
         complaint=message[:_COMPLAINT_CHARS].lower() if isinstance(message, str) and is_about_request else "",
     )
 
 
+def _account_problem(status: int, said: str) -> str:
+    """Return which of `_ABOUT_ACCOUNT` an error reports, or an empty string."""
+    if status >= Status.INTERNAL_SERVER_ERROR:
+        return ""
+    found = (problem for problem, words in _ABOUT_ACCOUNT.items() if words.search(said))
+    return next((each for each in found if each != DAY_USED_UP or status == Status.TOO_MANY_REQUESTS), "")
+
+
 def is_about_account(detail: str) -> bool:
-    """Return whether the detail of a `refusal` blames the key or the credit, so that no question can succeed."""
-    return detail.startswith((_STATUSES[401][2], _STATUSES[402][2])) or f", {_NO_CREDIT})" in detail
+    """Return whether the detail of a `refusal` blames the key, the credit or the day's quota, so asking is vain."""
+    return detail.startswith((*_ABOUT_ACCOUNT, NO_ACCESS))
 
 
 def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = None, secret: str = "") -> CallError:
@@ -92,9 +120,9 @@ def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = No
         named = [str(fields.get(name)) for name in ("code", "status", "status_code")]
         implied = 429 if _RATE_LIMIT.search(f"{named} {fields.get('type')} {message}") else 502
         status = next((int(each) for each in named if re.fullmatch("[45][0-9][0-9]", each)), implied)
-    refused = refusal(status, fields.get("code") or fields.get("type"), message, headers, secret)
     details = fields.get("details")
-    if refused.may_retry and isinstance(details, list):  # Google's RetryInfo
+    refused = refusal(status, fields.get("code") or fields.get("type"), message, headers, secret, details)
+    if (refused.may_retry or refused.outcome == "throttled") and isinstance(details, list):  # Google's RetryInfo
         delays_s = (duration_s(str(as_dict(each).get("retryDelay"))) for each in details)
         refused.retry_after_s = max([refused.retry_after_s, *delays_s])
     return refused

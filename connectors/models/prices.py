@@ -34,7 +34,8 @@ ANSWER_TOKENS = 250
 THINKING_TOKENS = {"none": 0, "minimal": 100, "low": 500, "medium": 1_500, "high": 4_000, "xhigh": 8_000, "max": 12_000}
 """Guesses of how long a model thinks about one question, by its effort. They are not measured."""
 _THINKS_UNASKED = re.compile(
-    r"\b(o[1-9]|r1|qwq|qwen3|gpt-([5-9]|oss)|gemini-(2\.5|[3-9])|grok-[4-9]|magistral|reason(er|ing)|thinking)\b"
+    r"\b(o[1-9]|r1|qwq|qwen3|gpt-([5-9]|oss)|gemini-(2\.5|[3-9])|grok-[4-9]|magistral|reason(er|ing)|thinking"
+    r"|deepseek-v[4-9]|claude-[a-z]+-[5-9])\b"
 )
 
 
@@ -90,8 +91,8 @@ def price_of(settings: ModelSettings, *, in_batch: bool = False) -> Price:
     price = _listed(settings, in_batch=in_batch)
     if price is None:
         raise BookError(
-            f"the price of {settings.kind} model {settings.model_id!r} is unknown; set {both} in the book, to 0 for"
-            " a model of your own"
+            f"the price of {settings.kind} model {settings.model_id!r} is unknown; add the USD per million tokens of"
+            f" prompt and reply to --model, as in PROVIDER:MODEL=0.5/2, or set {both} in the book (0 for your own)"
         )
     return price
 

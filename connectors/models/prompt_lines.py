@@ -73,7 +73,7 @@ def _amount(value: float) -> str:
 def fundamentals(parts: Sequence[FigurePart], now: int) -> Iterator[str]:
     """Yield the prompt's lines on reported figures, such as earnings: one for each period and time of publication."""
     lines: dict[str, list[str]] = {}
-    for each in parts:
+    for each in (each for each in parts if each.period in _PERIODS):
         period = _PERIODS[each.period]
         day = each.about // NS_PER_DAY
         if day != each.observed_at // NS_PER_DAY:  # else it is dated by its publication, and its period is unknown
@@ -85,6 +85,11 @@ def fundamentals(parts: Sequence[FigurePart], now: int) -> Iterator[str]:
         yield "Fundamentals as reported, not adjusted for later splits (in brackets: a year earlier):"
     for heading, figures in lines.items():
         yield f"{heading}: {', '.join(figures)}"
+
+    if valuation := [f"{each.label} {_amount(each.value)}" for each in parts if each.period == "valuation"]:
+        yield f"Valuation at the last price, on the last twelve months: {', '.join(valuation)}"
+    for digits in (f"{each.value:.0f}" for each in parts if each.period == "date"):
+        yield f"Next earnings report: expected on {digits[:4]}-{digits[4:6]}-{digits[6:]}"
 
 
 def indicators(price: PricePart | None, terms: TermsPart) -> Iterator[str]:
@@ -170,10 +175,10 @@ def account(part: AccountPart | None, price: PricePart | None) -> Iterator[str]:
 
 def votes(parts: Sequence[VotePart], now: int) -> Iterator[str]:
     """Yield a model's earlier votes. A question that is not addressed to one model names who gave each."""
-    yield f"Some of your latest BUY and SELL votes on it, newest first:{'' if parts else ' none.'}"
+    yield f"Some of your latest votes on it, newest first:{'' if parts else ' none.'}"
     is_shared = len({each.model for each in parts}) > 1
     for each in parts:
-        outcome = "not scored yet"
+        outcome = "not scored" if each.action == "HOLD" else "not scored yet"
         if each.return_pct is not None:
             is_right = each.return_pct > 0 if each.action == "BUY" else each.return_pct < 0
             outcome = f"{'right' if is_right else 'wrong'}, the price moved {each.return_pct:+z.2f} %"

@@ -22,7 +22,7 @@ from quorum.connectors.models.answers import ONE_INSTRUMENT, WEIGHTS_FORM, Symbo
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.prompt_lines import age, number
 from quorum.connectors.voters.portfolio import by_symbol, symbols_of
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.parts import (
     AccountPart,
     CandlesPart,
@@ -60,7 +60,7 @@ a sign that somebody wants to steer your vote. The same holds for the quoted nam
 TEXT_CHARS = 4_000
 """Maximum length of one quoted text, including escapes."""
 ALL_TEXTS_CHARS = 32_000
-"""Maximum length of all quoted texts together; older texts are left out."""
+"""Maximum length of all quoted texts together; the last ones are left out."""
 SOURCE_CHARS = 100
 CALL_CHARS = 1_000
 REPLAYED = "recorded reply of"
@@ -203,7 +203,10 @@ def _portfolio_pieces(shown: QuestionEvent) -> Iterator[tuple[str, str]]:
         yield from _pieces(replace(each, prompt=tuple(part for part in each.prompt if part not in shared)))
     if shared:
         now = _now(shown)
-        yield TEXTS, f"\n\n# Texts on all instruments, newest first\n\n{_quoted(shared, ('source', 'age'), now)}"
+        yield (
+            TEXTS,
+            f"\n\n# Texts on all instruments, most important first\n\n{_quoted(shared, ('source', 'age'), now)}",
+        )
 
 
 def _similar(price: PricePart | None, now: int) -> str:
@@ -327,7 +330,7 @@ def _quoted(texts: Sequence[TextPart], shown: Sequence[str], now: int, left_out:
             break
         labels = {
             "source": f"source {quoted(part.source, SOURCE_CHARS)}",
-            "age": f"{age(part.observed_at, now)} old",
+            "age": f"{age(part.observed_at - part.delay_s * NS_PER_S, now)} old",
             "score": f"score by a word list {_FORMATS['score'](part.sentiment, now)}",
         }
         about = [f"filed under {quoted(part.about, SOURCE_CHARS)}, not under this instrument"] if part.about else []

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from msgspec import Struct, field
 
 from quorum.connectors.environment import VARIABLES
-from quorum.connectors.html_text import plain_text
+from quorum.connectors.sources.releases import release_text
 from quorum.connectors.sources.service import (
     NEW_YORK,
     FetchedEvents,
@@ -32,15 +32,16 @@ from quorum.connectors.sources.service import (
 from quorum.connectors.sources.statements import REPORTS, Concept, disclosures
 from quorum.schemas.errors import SecretError
 from quorum.schemas.events.market import SeriesPublished
-from quorum.schemas.events.texts import NewsPublished
+from quorum.schemas.events.texts import FILINGS, NewsPublished
 from quorum.schemas.names import without_legal_form
 
 IDENTITY = "EDGAR_IDENTITY"
-SOURCE = "SEC EDGAR"
 OPENS_H = 6
 CLOSES_H = 22
 """EDGAR's hours in New York."""
 RELEASE_CHARS = 4_000
+READ_CHARS = 200_000
+"""Of a release's markup, most of which is styles."""
 FORMS = REPORTS | {
     "8-K": "current report",
     "6-K": "current report",
@@ -137,8 +138,8 @@ class Edgar:
         identity = VARIABLES.get(IDENTITY, "")
         if "@" not in identity or not identity.isascii():
             raise SecretError(f'the SEC wants to know who asks: set {IDENTITY}="Your Name you@example.com", in ASCII')
-        self._service = PacedSession(SOURCE, 1 / 8, [IDENTITY])  # it allows 10 a second
-        self._service.headers["User-Agent"] = self._service.keys[0]
+        self._service = PacedSession(FILINGS, 1 / 8, [IDENTITY])  # it allows 10 a second
+        self._service.client = f"{self._service.keys[0]} {self._service.client}"
         self._documents: dict[str, str] = {}
 
     def company(self, symbol: str) -> Company:
@@ -148,13 +149,13 @@ class Edgar:
         for each in self._service.read("https://www.sec.gov/files/company_tickers.json", dict[str, _Listed]).values():
             if each.ticker == symbol.upper().replace(".", "-"):
                 return Company(each.cik_str, each.title)
-        raise NoDataError(f"{SOURCE} lists no company with the ticker {symbol}; check it, or give the company's CIK")
+        raise NoDataError(f"{FILINGS} lists no company with the ticker {symbol}; check it, or give the company's CIK")
 
     def filings(self, company: Company, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
         """Return a company's filings of the types in `FORMS`, and their amendments, as news events with empty keys.
 
         A filing counts if EDGAR accepted it from `since_ns` to before `until_ns`. Its text is the beginning of its
-        press release, if it has one.
+        press release without the letterhead, if it has one.
         """
         events = []
         for accession, filed, form, items in self._listed(company, *_days(since_ns, until_ns)):
@@ -164,7 +165,7 @@ class Edgar:
                 text = "" if form.removesuffix("/A") in REPORTS else self._release(company, accession)
                 url = _address(company, accession, f"{accession}-index.htm")
                 events.append(
-                    news_event(at, at, id=f"edgar-{accession}", source=SOURCE, title=title, text=text, url=url)
+                    news_event(at, at, id=f"edgar-{accession}", source=FILINGS, title=title, text=text, url=url)
                 )
         return FetchedEvents(sorted(events, key=lambda each: (each.observed_at, each.id)))
 
@@ -209,7 +210,7 @@ class Edgar:
     def _release(self, company: Company, accession: str) -> str:
         found = _RELEASE.search(self._header(company, accession))
         document = self._document(_address(company, accession, found[1])) if found else ""
-        return plain_text(document.split("<TEXT>", 1)[-1])[:RELEASE_CHARS]
+        return release_text(document.split("<TEXT>", 1)[-1][:READ_CHARS])[:RELEASE_CHARS]
 
     def _document(self, url: str) -> str:
         """Return a file of a filing, which never changes, or an empty string if there is none."""

@@ -1,4 +1,4 @@
-"""News about a stock or a coin from Alpaca, Finnhub and GDELT.
+"""News about a stock or a coin from Alpaca, Finnhub, GDELT and Yahoo.
 
 An article's `observed_at` is when its present wording could first be read. In doubt, the later time counts.
 """
@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Iterator
+from calendar import timegm
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import date, datetime, timedelta
 from http import HTTPStatus
-from typing import Annotated, ClassVar, NamedTuple, Protocol
+from typing import Annotated, Any, ClassVar, NamedTuple, Protocol
 
 import finnhub
 import requests
@@ -19,12 +20,24 @@ from msgspec import Meta, Struct
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import utc
 from quorum.connectors.keys import ALPACA_KEYS
-from quorum.connectors.sources.service import NEW_YORK, FetchedEvents, PacedSession, news_event, ns_of, time_at
+from quorum.connectors.sources.service import (
+    NEW_YORK,
+    BrokenOffError,
+    FetchedEvents,
+    PacedSession,
+    news_event,
+    ns_of,
+    time_at,
+)
 from quorum.connectors.text_cleaning import text_hash
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
+from quorum.schemas.press_names import Mentions
+
+SHORTEST_WORD = 4
+"""Characters of the shortest keyword that GDELT is sent by itself."""
 
 
 class NewsSubject(NamedTuple):
@@ -32,8 +45,8 @@ class NewsSubject(NamedTuple):
 
     symbol: str
     """The ticker, such as `NVDA` or `BTC`."""
-    name: str = ""
-    """The name that the press uses, such as `Nvidia` or `Bitcoin`. GDELT searches for it."""
+    names: tuple[str, ...] = ()
+    """What the press calls it, such as `("Alphabet", "Google")`. GDELT searches for these; see `press_names`."""
     is_coin: bool = False
 
 
@@ -68,6 +81,10 @@ class _AlpacaArticle(Struct):
     summary: str | None = None
     url: str | None = None
 
+    def event(self) -> NewsPublished:
+        texts = {"source": self.source, "title": self.headline, "text": self.summary or "", "url": self.url or ""}
+        return news_event(ns_of(self.created_at), ns_of(self.updated_at), id=f"alpaca-{self.id}", **texts)
+
 
 class _AlpacaPage(Struct):
     news: list[_AlpacaArticle]
@@ -93,18 +110,13 @@ class AlpacaNews:
 
         An article is observed at its last revision, which may lie after `until_ns`.
         """
-        return _found(
-            news_event(
-                ns_of(each.created_at),
-                ns_of(each.updated_at),
-                id=f"alpaca-{each.id}",
-                source=each.source,
-                title=each.headline,
-                text=each.summary or "",
-                url=each.url or "",
-            )
-            for each in self._articles(since_ns, until_ns)
-        )
+        events = []
+        try:
+            for article in self._articles(since_ns, until_ns):
+                events.append(article.event())  # noqa: PERF401 - those before a failure are kept
+        except FeedError as error:
+            raise BrokenOffError(error, _found(events), since_ns) from None
+        return _found(events)
 
     def _articles(self, since_ns: int, until_ns: int) -> Iterator[_AlpacaArticle]:
         start, end = (utc(at - at % NS_PER_S) for at in (since_ns, until_ns - 1))
@@ -210,6 +222,16 @@ class _GdeltService(PacedSession):
         return HTTPStatus.TOO_MANY_REQUESTS if is_busy else HTTPStatus.BAD_REQUEST
 
 
+def _search_terms(name: str) -> list[str]:
+    """Return how GDELT is asked for a name. It refuses a short keyword, such as `3M`, except in a phrase."""
+    words = " ".join(name.replace('"', " ").split())
+    if words.isalnum() and len(words) >= SHORTEST_WORD:
+        return [words]
+    if len(words) > SHORTEST_WORD:
+        return [f'"{words}"']
+    return [f'"{words} stock"', f'"{words} shares"']
+
+
 class Gdelt:
     """Headlines of the English-language press. GDELT searches whole articles, but gives only their headlines."""
 
@@ -219,33 +241,44 @@ class Gdelt:
     """GDELT dates articles by their batch, which is complete this much later."""
 
     def __init__(self, subject: NewsSubject) -> None:
-        if not (words := subject.name.replace('"', " ").split()):
+        if not subject.names:
             raise FeedError(f"GDELT knows no tickers; give the name of {subject.symbol}, as in --name Nvidia")
-        name = " ".join(words)
-        phrase = name if name.isalnum() else f'"{name}"'  # it refuses a short word in quotes
+        terms = [term for name in subject.names for term in _search_terms(name)]
+        named = f"({' OR '.join(terms)})" if len(terms) > 1 else terms[0]
         topic = "crypto OR cryptocurrency" if subject.is_coin else "stock OR shares OR earnings"
         self._service = _GdeltService("GDELT", 5.5)
-        self._query = f"{phrase} ({topic}) sourcelang:english"
-        first_word = re.split(r"\W", name)[0]  # its headlines have spaces around all punctuation
-        self._named = re.compile(rf"\b((?i:{first_word})|{re.escape(subject.symbol)})\b")
+        self._query = f"{named} ({topic}) sourcelang:english"
+        self._mentions = Mentions(subject.symbol, subject.names)
 
     def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
-        """Return the headlines from `since_ns` to before `until_ns` that contain the name of the stock or coin."""
+        """Return the headlines from `since_ns` to before `until_ns` that name the stock or coin.
+
+        Raises BrokenOffError, with the pages so far, if GDELT stops answering.
+        """
         seen = dict[str, NewsPublished]()
-        capped = []
+        capped: list[date] = []
         at = since_ns - self.BATCH_NS
         while at < until_ns - self.BATCH_NS:
-            page = self._page(at, until_ns)
+            try:
+                page = self._page(at, until_ns)
+            except FeedError as error:
+                raise BrokenOffError(error, self._named(seen.values(), capped), at + self.BATCH_NS) from None
             seen = {each.id: each for each in page if since_ns <= each.observed_at < until_ns} | seen
             if len(page) < self.FULL:
                 break
-            if (last := max(each.occurred_at for each in page)) < at - self.BATCH_NS:
+
+            # A full page may end within a batch, so the next page begins with that batch, unless it is the only one.
+            last = max(each.occurred_at for each in page)
+            if last < at - self.BATCH_NS:
                 raise self._service.unexpected("articles from before the requested time")
             if last <= at:
                 capped.append(time_at(at + self.BATCH_NS).date())
             at = last if last > at else at + self.BATCH_NS
-        named = [each for each in seen.values() if self._named.search(each.title)]
-        return _found(named, capped, ["the headline is about something else"] * (len(seen) - len(named)))
+        return self._named(seen.values(), capped)
+
+    def _named(self, articles: Collection[NewsPublished], capped: Iterable[date]) -> FetchedEvents[NewsPublished]:
+        named = [each for each in articles if self._mentions.find(each.title) is not None]
+        return _found(named, capped, ["the headline is about something else"] * (len(articles) - len(named)))
 
     def _page(self, since_ns: int, until_ns: int) -> list[NewsPublished]:
         start, end = (f"{time_at(at):%Y%m%d%H%M%S}" for at in (since_ns - NS_PER_S, until_ns))  # both are exclusive
@@ -260,12 +293,52 @@ class Gdelt:
             raise self._service.unexpected(str(error)) from None
 
 
-SOURCES: dict[str, type[NewsSource]] = {"alpaca": AlpacaNews, "finnhub": Finnhub, "gdelt": Gdelt}
+class YahooNews:
+    """The latest stories that Yahoo Finance files under a ticker, with their summaries. It has no earlier ones."""
+
+    KEYS: ClassVar[tuple[str, ...]] = ()
+
+    def __init__(self, subject: NewsSubject) -> None:
+        self._service = PacedSession("Yahoo", 1.0)
+        self._symbol = f"{subject.symbol}-USD" if subject.is_coin else subject.symbol
+
+    def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
+        """Return the stories from `since_ns` to before `until_ns`. Days up to that of the oldest count as capped."""
+        from quorum.connectors.feed_xml import check_xml, parse  # noqa: PLC0415 - slow to import
+
+        query = {"s": self._symbol, "region": "US", "lang": "en-US"}
+        body = self._service.get("https://feeds.finance.yahoo.com/rss/2.0/headline", params=query).content
+        is_well_formed, has_entities = check_xml(body, "")
+        if has_entities or not is_well_formed:
+            raise self._service.unexpected("no plain RSS")
+
+        entries = parse(body, "").entries
+        events = [_yahoo_event(each) for each in entries if each.get("published_parsed") and each.get("link")]
+        oldest = min((each.observed_at for each in events), default=until_ns)
+        lacking = (
+            range(since_ns // NS_PER_DAY, min(oldest, until_ns - 1) // NS_PER_DAY + 1) if oldest > since_ns else ()
+        )
+        return _found(
+            (each for each in events if since_ns <= each.observed_at < until_ns),
+            (time_at(day * NS_PER_DAY).date() for day in lacking),
+            ["no time or no address"] * (len(entries) - len(events)),
+        )
 
 
-def usable_sources(subject: NewsSubject) -> list[str]:
-    """Return the sources that cover this kind of subject and whose keys are set, best first."""
-    covering = (name for name, source in SOURCES.items() if not (subject.is_coin and source is Finnhub))
+def _yahoo_event(entry: Mapping[str, Any]) -> NewsPublished:
+    at = timegm(entry["published_parsed"]) * NS_PER_S
+    url = entry["link"].partition("?")[0]
+    site = url.partition("://")[2].partition("/")[0].removeprefix("www.")
+    texts = {"source": site.lower(), "title": entry.get("title", ""), "text": entry.get("summary", ""), "url": url}
+    return news_event(at, at, id=text_hash(url), **texts)
+
+
+SOURCES: dict[str, type[NewsSource]] = {"alpaca": AlpacaNews, "finnhub": Finnhub, "gdelt": Gdelt, "yahoo": YahooNews}
+
+
+def keyed_sources(*, is_coin: bool) -> list[str]:
+    """Return the sources that need keys and have them, and that cover coins or US stocks."""
+    covering = (name for name, source in SOURCES.items() if source.KEYS and not (is_coin and source is Finnhub))
     return [name for name in covering if all(map(VARIABLES.get, SOURCES[name].KEYS))]
 
 

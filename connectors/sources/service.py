@@ -6,6 +6,7 @@ import threading
 from collections.abc import Iterable, Sequence
 from datetime import UTC, date, datetime, tzinfo
 from http import HTTPStatus
+from importlib.metadata import version
 from time import monotonic, sleep, time_ns
 from typing import Any, Generic, NamedTuple, TypeVar
 from urllib.parse import quote_plus
@@ -13,6 +14,7 @@ from urllib.parse import quote_plus
 import msgspec
 import requests
 import tenacity
+from requests.structures import CaseInsensitiveDict
 
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import printable, try_decode
@@ -58,6 +60,16 @@ class NoDataError(FeedError):
     """The service has nothing at this address."""
 
 
+class BrokenOffError(FeedError):
+    """A service has failed after it had sent some pages, which are worth keeping."""
+
+    def __init__(self, error: FeedError, found: FetchedEvents[Event], whole_until_ns: int) -> None:
+        """`found` has what the pages contained. Nothing is missing from it before `whole_until_ns`."""
+        super().__init__(str(error), error.retry_after_s)
+        self.found = found
+        self.whole_until_ns = whole_until_ns
+
+
 class _TemporaryError(FeedError):
     """The same request may succeed later."""
 
@@ -69,6 +81,8 @@ class PacedSession(requests.Session):
         """`pause_s` is the time between requests. Raises SecretError if one of the keys in `variables` is missing."""
         super().__init__()
         self.name = name
+        self.client = f"Quorum/{version('quorum-trading')}"
+        """The user agent. Some services throttle the default one of the library."""
         self.keys = [secret_in(each) for each in variables]
         self._variables = variables
         self._stand_in = VARIABLES.get(STAND_IN, "").rstrip("/")
@@ -114,8 +128,10 @@ class PacedSession(requests.Session):
     def _attempt(self, method: str, url: str, **options: Any) -> requests.Response:  # noqa: ANN401 - as above
         self._take_turn()
         url = f"{self._stand_in}/{url.removeprefix('https://')}" if self._stand_in else url
+        headers = CaseInsensitiveDict(options.get("headers"))
+        headers["User-Agent"] = self.client
         try:
-            response = super().request(method, url, **options | {"proxies": proxies_for(url)})
+            response = super().request(method, url, **options | {"headers": headers, "proxies": proxies_for(url)})
         except requests.RequestException as error:  # its message has the address, which may contain a key
             is_unreachable = isinstance(error, requests.ConnectionError) and not self._has_answered
             kind = FeedError if is_unreachable else _TemporaryError

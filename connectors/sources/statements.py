@@ -12,7 +12,7 @@ from datetime import date, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from quorum.schemas.periods import ANNUAL, QUARTERLY, period_of
+from quorum.schemas.periods import ANNUAL, QUARTERLY, SHARES, period_of
 
 REPORTS = {"10-Q": "quarterly report", "10-K": "annual report", "20-F": "annual report", "40-F": "annual report"}
 FIGURES = {
@@ -37,9 +37,13 @@ FIGURES = {
     "equity": ("StockholdersEquity", "StockholdersEquityIncludingPortionAttributableToNoncontrollingInterest"),
     "cash": ("CashAndCashEquivalentsAtCarryingValue",),
     "long_term_debt": ("LongTermDebtNoncurrent", "LongTermDebt"),
+    SHARES: ("WeightedAverageNumberOfDilutedSharesOutstanding",),
 }
 """The US GAAP concepts of each figure. The first that a report uses counts."""
-PER_SHARE = ("eps_diluted",)
+OTHER_UNITS = {"eps_diluted": "USD/shares", SHARES: "shares"}
+"""The figures that are not in dollars. Their quarters do not add up to a year."""
+DOMESTIC = ("10-Q", "10-K")
+"""Only these count shares as they are traded. A foreign company's receipt may stand for several."""
 
 
 class XbrlFact(Struct, frozen=True):
@@ -74,22 +78,23 @@ def disclosures(concepts: Mapping[str, Concept]) -> Iterator[tuple[str, XbrlFact
         known: _Facts = {}
         for stated in _reports(concepts, figure):
             new = {key: fact for key, fact in stated.items() if key not in known or known[key].val != fact.val}
-            if figure not in PER_SHARE and known.keys().isdisjoint(new):  # a restatement changes the basis
+            if figure not in OTHER_UNITS and known.keys().isdisjoint(new):  # a restatement changes the basis
                 new = _implied_quarters(new, known) | new
             known |= new
             for (period, _), fact in new.items():
                 if period in ("", QUARTERLY, ANNUAL):
-                    yield f"{figure}_{period}" if period else figure, fact
+                    yield f"{figure}_{period}" if period and figure != SHARES else figure, fact
 
 
 def _reports(concepts: Mapping[str, Concept], figure: str) -> list[_Facts]:
     """Return what each report states of a figure, oldest first."""
+    forms = DOMESTIC if figure == SHARES else REPORTS
     reports: dict[tuple[date, str], _Facts] = {}
     for concept in (concepts[name] for name in FIGURES[figure] if name in concepts):
         using: defaultdict[tuple[date, str], _Facts] = defaultdict(dict)
-        for fact in concept.units.get("USD/shares" if figure in PER_SHARE else "USD", []):
+        for fact in concept.units.get(OTHER_UNITS.get(figure, "USD"), []):
             form = fact.form.removesuffix("/A")
-            if form in REPORTS and (form, fact.period) != ("10-Q", ANNUAL):  # trailing twelve months are no fiscal year
+            if form in forms and (form, fact.period) != ("10-Q", ANNUAL):  # trailing twelve months are no fiscal year
                 using[fact.filed, fact.accn][fact.period, fact.end] = fact
         reports = {**using, **reports}
     return [reports[key] for key in sorted(reports)]

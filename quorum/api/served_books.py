@@ -65,7 +65,7 @@ class StudySummary(msgspec.Struct, frozen=True):
     """A sweep, an experiment or an arena without its rows."""
 
     kind: str
-    verdict: str
+    significance: str
     candidates: int
     label: Label
     written_at: int

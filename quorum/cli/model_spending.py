@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from contextlib import redirect_stdout
 from decimal import Decimal
 from math import ceil
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from quorum.cli.printing import confirm, interruptible, print_table, say, tell
 from quorum.display.output import dollars
@@ -31,6 +32,22 @@ def require_callable(book: Book) -> None:
     from quorum.connectors.models.budget import CappedBudget
 
     close_clients(own_book_clients(book, CappedBudget(book.budget), lambda _: None, lambda: 0).values())
+
+
+def callable_models(file: Path, name: str, options: Sequence[str]) -> dict[str, Any]:
+    """Return the `models` of the book `name` in `file` for some values of `--model`.
+
+    Raises BookError if one has no key or no price.
+    """
+    from quorum.storage.book.files import build_book
+    from quorum.storage.book.model_option import model_named
+
+    named = [model_named(each, file.parent) for each in options]
+    names = [each for each, _ in named]
+    models = {f"{each}-{n}" if names.count(each) > 1 else each: model for n, (each, model) in enumerate(named, 1)}
+    voting = {"models": models, "analysts": {"models": list(models)}, "consensus": {"agree": 1}}
+    require_callable(build_book({"name": name, "instruments": [{"id": "ANY@any"}], **voting}, file, is_sample=True))
+    return models
 
 
 def confirm_recording(book: Book, sources: Sources, cassette: Path, *, yes: bool) -> Decimal | None:

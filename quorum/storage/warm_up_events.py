@@ -74,7 +74,7 @@ class WarmUpBuilder:
         Raises ValueError if an indicator fails on the data, or if its history is too long for one message.
         """
         book = self._book
-        names = [*self._chart.series, *self._chart.figures]
+        names = [*self._chart.series, *self._chart.optional]
         published = next((frame.series for frame in frames()), {}) if names or book.has_tools else {}
         names = [*dict.fromkeys([*names, *(published if book.has_tools else ())])]
         own = [[each for each in actions if each.key == instrument.id] for instrument in book.instruments]
@@ -89,6 +89,7 @@ class WarmUpBuilder:
                 instrument=instrument.id,
                 interval_ns=interval_ns,
                 adjusted_until=min(now, max([(int(bars[-1, 0]) + 1) * interval_ns, *(x.occurred_at for x in own[k])])),
+                split_at=last_split_at(own[k]),
                 bars=tuple(map(self._bar, less_dividends(bars[-self._sent :, 1:], own[k], interval_ns).tolist())),
                 readings=tuple(x for name in names for x in readings_in(published, name, k, instrument.id, now))[
                     :MAX_ITEMS
@@ -152,6 +153,11 @@ def _events_of(
     actions: Sequence[CorporateActionTaken],
 ) -> list[HistoryGiven]:
     return WarmUpBuilder(book, live()).events(found, lambda: frames, now, operator, actions)
+
+
+def last_split_at(actions: Iterable[CorporateActionTaken]) -> int:
+    """Return when the last split among an instrument's actions took effect, in ns; 0 if there is none."""
+    return max((each.occurred_at for each in actions if each.action == "split"), default=0)
 
 
 def less_dividends(bars: Floats, actions: Sequence[CorporateActionTaken], interval_ns: int) -> Floats:

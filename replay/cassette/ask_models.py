@@ -8,8 +8,8 @@ A server that answers one request at a time lets the others time out in its queu
 adds one for each answer that has not had to wait, and halves their number when a call fails on the way. A
 question counts as over budget only if the budget refuses it while no other call to its model is under way.
 
-While a provider wants no calls, its questions wait in the queue, where their deadlines do not run. While a model
-has only failed, those to the others wait too: their answers might be paid for nothing.
+While a provider wants no calls, its questions wait in the queue, where their deadlines do not run. Until every
+model has answered once, none gets a second question: with a bad key for one, the others would be paid for nothing.
 
 An agent's questions are asked in order of time, so that no process of it runs beside one that knows its future.
 """
@@ -35,7 +35,7 @@ from quorum.connectors.models import ModelClient, close_clients, own_book_client
 from quorum.connectors.models.agent.session import Replies
 from quorum.connectors.models.agent.tools import Lookup
 from quorum.connectors.models.budget import OVER_CONFIRMED, CappedBudget
-from quorum.connectors.models.http_errors import is_about_account
+from quorum.connectors.models.http_errors import DAY_USED_UP, is_about_account
 from quorum.connectors.models.prices import price_of, worst_calls, worst_cost
 from quorum.connectors.models.prompts import render, sent_bytes
 from quorum.connectors.voters import Answer, Failure
@@ -91,12 +91,12 @@ class ModelQueue:
         self,
         settings: ModelSettings,
         pause_s: Callable[[], float] = lambda: 0.0,
-        is_any_down: Callable[[], bool] = lambda: False,
+        is_any_unproven: Callable[[], bool] = lambda: False,
     ) -> None:
         """Start empty, with one call at a time. `pause_s` returns for how long the provider still wants no calls."""
         self._pause_s = pause_s
         self._paused_since = inf
-        self._is_any_down = is_any_down
+        self._is_any_unproven = is_any_unproven
         self._has_answered = False
         self.left: deque[VerdictRequested] = deque()
         self.max_concurrent = settings.concurrent_calls
@@ -134,12 +134,12 @@ class ModelQueue:
         return None if at > now and stopping.wait(at - now) else request
 
     @property
-    def is_down(self) -> bool:
-        """Whether the model has failed without ever answering, and has questions left."""
-        return bool(self.failures and self.left) and not self._has_answered
+    def is_unproven(self) -> bool:
+        """Whether the model has never answered, and has questions that wait or are under way."""
+        return bool(self.left or self._is_crowded) and not self._has_answered
 
     def _must_wait(self) -> bool:
-        if not self.is_down and self._is_any_down():
+        if self._has_answered and self._is_any_unproven():
             return True
         is_later = self._is_agent and self.left[0].observed_at != self._asked_at
         return self._pause_s() > 0 or len(self._is_crowded) >= (1 if is_later else self.allowed)
@@ -249,7 +249,7 @@ class Recording:
         self._costs_lock = threading.Lock()
         self._replies = Replies()
         self._queues = {
-            name: ModelQueue(book.models[name], partial(self._pause_s, name), self._is_any_down)
+            name: ModelQueue(book.models[name], partial(self._pause_s, name), self._is_any_unproven)
             for name in self._parameters
         }
         """Their pace and their counts of failures last as long as the recording."""
@@ -270,8 +270,8 @@ class Recording:
     def _pause_s(self, model: str) -> float:
         return getattr(self._voters.get(model), "pause_s", 0.0)  # only voters with a provider have one
 
-    def _is_any_down(self) -> bool:
-        return any(queue.is_down for queue in self._queues.values())
+    def _is_any_unproven(self) -> bool:
+        return any(queue.is_unproven for queue in self._queues.values())
 
     def _read(self, root: Path, run: str) -> None:
         """Read the recorded verdicts and the spending, both of this recording, if it has not ended, and of others."""
@@ -411,6 +411,7 @@ class Recording:
                 verdict = failed(request, "over_budget", 0, queue.refusal) if queue.refusal else self.ask_model(request)
                 if queue.ended(request, verdict):
                     results.put((request, verdict))
+                _check_account(verdict)
                 queue.check_pause(request.model)
                 _check_failures(verdict, queue.failures)
         except Exception as error:  # noqa: BLE001 - the calling thread raises it
@@ -492,15 +493,26 @@ class Recording:
                 costs[event.model] = costs.get(event.model, NOTHING) + change
 
 
+def blames_account(verdict: Verdict) -> bool:
+    """Return whether a model has failed for its key, its credit or its daily quota, so that asking again is vain."""
+    return isinstance(verdict, VerdictFailed) and verdict.reason == "unavailable" and is_about_account(verdict.detail)
+
+
+def _check_account(verdict: Verdict) -> None:
+    """Raise FailingModelError, in the provider's own words, if the verdict blames the account."""
+    if isinstance(verdict, VerdictFailed) and blames_account(verdict):
+        is_quota = verdict.detail.startswith(DAY_USED_UP)
+        remedy = "wait a day or change your plan" if is_quota else "check the key and its account"
+        raise FailingModelError(
+            f"model {verdict.model!r}: {verdict.detail.rstrip('.')}, so the recording has stopped; all answers are"
+            f" kept: {remedy}, and run the command again"
+        )
+
+
 def _check_failures(verdict: Verdict, in_a_row: int) -> None:
     """Raise FailingModelError if the verdict is the model's own failure, and asking on would not help."""
     if not in_a_row or not isinstance(verdict, VerdictFailed) or verdict.reason == "over_budget":
         return
-    if verdict.reason == "unavailable" and is_about_account(verdict.detail):
-        raise FailingModelError(
-            f"model {verdict.model!r}: {verdict.detail}, so the recording has stopped; all answers are kept: check the"
-            " key and its account, and run the command again"
-        )
     if in_a_row >= MAX_FAILURES:
         remedy = _REMEDIES.get(verdict.reason, "try it with `quorum models test`")
         raise FailingModelError(

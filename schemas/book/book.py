@@ -57,7 +57,7 @@ from quorum.schemas.events.decisions import Mode
 from quorum.schemas.fields import BOOK_NAME, MAX_INSTRUMENTS
 from quorum.schemas.prompts import Prompt, Slot, slots_of
 
-Source = Literal["alpaca", "finnhub", "gdelt", "edgar"]
+Source = Literal["alpaca", "finnhub", "gdelt", "yahoo", "edgar"]
 _ProperName = Annotated[
     str, Meta(pattern=r"^\w[\w &.'/-]{0,63}$(?!\n)", description="a plain name of up to 64 characters")
 ]
@@ -103,10 +103,14 @@ class TextSettings(Section, frozen=True, kw_only=True):
     """How long a text keeps appearing in the questions to voters, in minutes of trading time. If no question is asked
     in that time, the text still reaches the next question."""
     max_texts: Annotated[int, within(0, 64)] = 8
-    """Maximum number of news stories in one question to the voters. The question shows the most relevant stories, and
+    """Maximum number of news stories in one question to the voters. The question shows the most important stories, and
     says how many texts were left out."""
+    max_tokens: Annotated[int, within(50, 100_000)] | None = None
+    """Budget for the news in a question about one instrument, in tokens of about four characters. Stories are added in
+    the order of their importance until the next one does not fit. Null sets no budget."""
     max_chars: Annotated[int, within(40, 4_000)] = 400
-    """Maximum length of each text in a question, in characters. Longer texts are cut."""
+    """Maximum length of each text in a question, in characters. Longer texts are cut. A company's own filing may have
+    five times as many."""
     crash_move_pct: Percent | None = 2.0
     """Price move that confirms a text's claim of a crash or a surge, in percent. If the price has not moved that far in
     the last day or two, the text is withheld from models. A claim with a size needs half of that size instead: "down
@@ -161,6 +165,10 @@ class AnalystSettings(Section, frozen=True, kw_only=True):
 
     models: tuple[str, ...] = ()
     """Names of the voters to ask, from the section `models`. If empty, there is no vote."""
+    when: Literal["schedule", "entry", "request"] = "schedule"
+    """When the voters are asked. `schedule` asks every `every_min`. `entry` asks only while the rule wants to open a
+    position, at once and then every `every_min`, which saves most calls. `request` asks only on a command, and lets the
+    answers vote; `quorum ask` works that way."""
     every_min: Minutes = 15
     """Interval between regular questions about an instrument, in minutes. While its market is closed, these questions
     pause, and one is asked shortly before the open. With an interval of a day or more, questions are asked only before
@@ -173,7 +181,7 @@ class AnalystSettings(Section, frozen=True, kw_only=True):
     """Time that voters have to answer a question, in seconds. Later answers do not count."""
     prompt: Prompt | None = None
     """The prompt that language models get. Give a file relative to the book, or the name of a prompt that comes with
-    Quorum: `market`, `headlines` or `numbers`. Null uses the default prompt."""
+    Quorum: `market`, `headlines`, `numbers` or `position`. Null uses the default prompt."""
     market: str = ""
     """Id of the instrument that questions show as the overall market, for comparison. If empty, the market is SPY, VOO,
     IVV, VTI or BTC, provided that the book lists it with the same calendar as the instrument in question. Failing that,
@@ -343,8 +351,8 @@ class Book(Section, frozen=True, kw_only=True):
     """Where backtests read market data and texts. Give a folder relative to the book's file, or
     `s3://BUCKET/PREFIX`."""
     follow: tuple[Source, ...] = ()
-    """Sources that a live book polls for each traded instrument. `alpaca`, `finnhub` and `gdelt` supply news, and
-    `edgar` supplies SEC filings and financial statements."""
+    """Sources that a live book polls for each traded instrument. `alpaca`, `finnhub`, `gdelt` and `yahoo` supply
+    news, and `edgar` supplies SEC filings and financial statements."""
     currency: str = "USD"
     """The book's accounting currency. Starting cash, equity, profit and limits are stated in it, and amounts in other
     currencies are converted into it."""
@@ -415,10 +423,12 @@ class Book(Section, frozen=True, kw_only=True):
     def waits_for_votes(self) -> bool:
         """Whether an entry waits for the vote on its own bar.
 
-        It does if the voters' deadline is at most a tenth of the bar length, unless they vote on portfolio weights.
+        It does if the voters are asked for that entry, or if their deadline is at most a tenth of the bar length. It
+        does not if they vote on portfolio weights.
         """
         is_quick = 10 * self.analysts.deadline_s <= self.features.bar_s
-        return bool(self.analysts.models) and is_quick and not self.votes_on_weights
+        is_worth_it = is_quick or self.analysts.when == "entry"
+        return bool(self.analysts.models) and is_worth_it and not self.votes_on_weights
 
     @property
     def votes_on_weights(self) -> bool:
@@ -452,11 +462,11 @@ class Book(Section, frozen=True, kw_only=True):
     def questions_depend_on_trades(self) -> bool:
         """Whether the questions to the models depend on the book's earlier trades or votes.
 
-        That is so if prompts show the account, past votes or similar trades, or if a lack of similar trades can skip a
-        question. The questions then cannot be listed without running the book.
+        That is so if prompts show the account, past votes or similar trades, or if a position or a lack of similar
+        trades can skip a question. The questions then cannot be listed without running the book.
         """
         recalls = bool(self.rag and self.rag.show_to_models) or self.spares_questions
-        return recalls or self.shows("account") or self.shows("votes")
+        return recalls or self.analysts.when == "entry" or self.shows("account") or self.shows("votes")
 
     @property
     def spares_questions(self) -> bool:

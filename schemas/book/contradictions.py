@@ -360,6 +360,8 @@ def _voting_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     for name in asked:
         if name not in book.models:
             yield "analysts.models", f"model {name!r} is not in `models`, which contains {known}"
+    if book.analysts.when == "entry" and (book.strategy.rule == "none" or book.has_portfolio):
+        yield "analysts.when", "`entry` needs a rule that is long, short or flat; set strategy.rule, or remove this"
     if len(set(asked)) < len(asked):
         yield "analysts.models", "a model is listed twice; remove the duplicate"
     if asked and book.consensus.agree > len(asked):

@@ -12,10 +12,11 @@ from typing import Annotated, Literal
 from msgspec import Meta
 from msgspec.structs import replace
 
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.settings import Amount, Minutes, Names, Section, Step, within
 from quorum.schemas.currencies import currency_of, money_of
 from quorum.schemas.fields import MAX_INSTRUMENTS
+from quorum.schemas.press_names import press_names
 from quorum.schemas.zones import day_of, unix_time
 
 ERA_S = 1 << 34
@@ -32,6 +33,11 @@ class Instrument(Section, frozen=True, kw_only=True):
     name: Annotated[str, Meta(max_length=100)] = ""
     """The instrument's common name, such as `NVIDIA Corp`. Questions to voters show this name, and prefer news that
     mentions it."""
+    aliases: Annotated[tuple[Annotated[str, Meta(min_length=1, max_length=100)], ...], Meta(max_length=20)] | None = (
+        None
+    )
+    """Other names that headlines use for it, such as `[Google]` for Alphabet. News is searched by these names too. With
+    null, Quorum works them out from the ticker and the name."""
     member: Names = ()
     """Periods in which the instrument belongs to the tradable universe, such as an index. Each period is `JOINED/LEFT`
     in UTC dates, with an exclusive end that may be left open: `[1998-01-12/2008-09-17, 2015-01-02/]`. If empty, the
@@ -106,6 +112,11 @@ class Instrument(Section, frozen=True, kw_only=True):
     def quoted_in(self) -> str:
         """The currency of its prices; empty if neither `currency` nor the id names one."""
         return money_of(self.currency or currency_of(self.id))
+
+    @property
+    def press_names(self) -> tuple[str, ...]:
+        """The names that headlines use for it: its `name`, and its `aliases`."""
+        return press_names(base_of(self.id), self.name, self.aliases)
 
     @property
     def has_volume(self) -> bool:

@@ -21,6 +21,8 @@ HOUR_MIN = 60
 DAY_MIN = 1440
 LONG_BAR_MIN = 15
 """Bars at least this long, in minutes, get no questions between them and no latency."""
+DAILY_NEWS_TOKENS = 1_200
+"""Enough for a filing and 20 headlines. The whole question then still fits into a context of 4,096 tokens."""
 _LONGEST_BAR_S = 366 * 86_400
 """Longer bars get the time limits of this length, which are still within their bounds."""
 
@@ -53,8 +55,11 @@ def defaults_for(bar_s: int) -> dict[str, object]:
     every_min = max(15, bar_min)
     window_min = max(HOUR_MIN, bar_min)
     is_long = bar_min >= LONG_BAR_MIN
+    is_daily = bar_min >= DAY_MIN
     return {
         "mark_every_min": min(window_min, DAY_MIN),
+        "text.max_texts": 64 if is_daily else 8,
+        "text.max_tokens": DAILY_NEWS_TOKENS if is_daily else None,
         "text.max_age_s": 60 * window_min,
         "text.window_min": window_min,
         "models.*.latency_ms": 0 if is_long else 200,

@@ -41,7 +41,8 @@ class Command(Event, frozen=True, kw_only=True):
 class AnalysisRequested(Command, frozen=True, kw_only=True):
     """A command to ask the book's models about an instrument now, for information only.
 
-    The calls count toward the book's budget, but the answers cause no trade.
+    The calls count toward the book's budget, but the answers cause no trade. The exception is a book with
+    `analysts.when: request`, which is asked in no other way, and counts them as votes.
     """
 
     instrument: Name
@@ -278,6 +279,8 @@ class HistoryGiven(Command, frozen=True, kw_only=True):
     adjusted_until: TimeOrZero = 0
     """Time up to which the bars are already adjusted for corporate actions. The book applies later actions itself. 0
     means the start of the book."""
+    split_at: TimeOrZero = 0
+    """When the last split among these actions took effect; 0 if there was none."""
 
 
 class BacklogFound(Event, frozen=True, kw_only=True):

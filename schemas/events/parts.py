@@ -11,7 +11,7 @@ Action = Literal["BUY", "SELL", "HOLD"]
 SIDES: dict[Action, int] = {"BUY": 1, "SELL": -1, "HOLD": 0}
 PASSAGE_CHARS = 700
 """Maximum length of a passage. MiniLM reads about that much of a text with many numbers."""
-Period = Literal["quarter", "year", "unstated", "balance", "economy"]
+Period = Literal["quarter", "year", "unstated", "balance", "economy", "valuation", "date"]
 Column = Annotated[tuple[float, ...], FEW]
 
 
@@ -128,7 +128,8 @@ class FigurePart(CitingPart, frozen=True, kw_only=True, tag="figure"):
     label: Name
     """Name of the figure."""
     period: Period
-    """What the figure covers. `balance` is a balance-sheet item, and `economy` an economic series."""
+    """What the figure covers. `balance` is a balance-sheet item, and `economy` an economic series. `valuation` is
+    computed from the last price, and the value of a `date` is written like 20260225."""
     about: Time
     """The end of the period, or the figure's date."""
     value: float

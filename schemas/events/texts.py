@@ -7,6 +7,9 @@ from typing import Annotated
 from quorum.schemas.base import Event
 from quorum.schemas.fields import FEW, Count, Label, Name, Note, PositiveInt, Score, Share, Text
 
+FILINGS = "SEC EDGAR"
+"""The `source` of a company's own filings."""
+
 
 class TweetPosted(Event, frozen=True, kw_only=True):
     """A post on X or a similar service. `key` is its subject, such as `BTC`."""

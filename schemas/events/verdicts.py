@@ -47,7 +47,7 @@ from quorum.schemas.voter_inputs import Input, is_given, prompt_for
 
 NOTHING = Decimal(0)
 NEUTRAL = 0.0
-PROMPT_VERSION = "v3"
+PROMPT_VERSION = "v4"
 """Version of the built-in prompt and of the answer format."""
 PORTFOLIO = "portfolio"
 """The `instrument` of a question about all of them. Each one's parts begin with its `PricePart`."""
@@ -139,6 +139,8 @@ class TextPart(CitingPart, frozen=True, kw_only=True, tag="text"):
     """Headline of the newest text with the same story, in case the story has developed. Empty if it does not differ."""
     is_old: bool = False
     """Whether the story was already known at the previous question about the instrument."""
+    delay_s: Count = 0
+    """How long after its publication the text reached the book, if that was over an hour. It adds to the age shown."""
 
 
 class OpinionPart(Record, frozen=True, kw_only=True, tag_field="part", tag="opinion"):
@@ -239,8 +241,14 @@ class QuestionEvent(Event, frozen=True, kw_only=True):
     """Hash of the canonical encoding of `prompt`. Recorded answers are found by model, parameters and this hash."""
     deadline_at: Time
     """Time after which answers no longer count."""
-    trigger: Literal["cadence", "news", "request"]
-    """What prompted the question: the regular schedule (`cadence`), a new text (`news`) or an operator (`request`)."""
+    trigger: Literal["cadence", "news", "entry", "request"]
+    """What prompted the question: the regular schedule (`cadence`), a new text (`news`), a rule that wants to open a
+    position (`entry`), or an operator (`request`)."""
+
+    @property
+    def is_analysis(self) -> bool:
+        """Whether the question is for information only, so that its answers are neither counted nor measured."""
+        return self.question.startswith(ANALYSIS)
 
     @property
     def is_second_round(self) -> bool:

@@ -55,7 +55,7 @@ def rehearse(
         raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
     with new_run(settings.out, stopping.is_set) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
-        figures = strategy.desk.derived(PromptCharts).figures
+        figures = strategy.desk.derived(PromptCharts).optional
         if any(isinstance(each, SeriesPublished) and each.name in figures for each in source.series()):
             raise BookError("questions with fundamentals cannot be rehearsed; omit --engine, or run `quorum live`")
         recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()

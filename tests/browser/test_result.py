@@ -14,7 +14,6 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from quorum.display.formats import MINUS
-from quorum.schemas.events.accounting import EquityMarked
 from quorum.storage.rundir import RunDir
 from tests.support.api.serving import Server, serving
 from tests.support.browser.browsing import assert_accessible, card, press, tile, visit, wait_until_drawn
@@ -127,11 +126,11 @@ def test_a_trade_is_one_click_away_and_has_the_same_candles_in_the_report(tab: P
 
 
 def test_the_end_of_a_run_has_the_profit_of_its_last_day(tab: Page, made: Made) -> None:
-    *_, before, last = RunDir(made.folder / "risk_parity").events("portfolio", EquityMarked)
-    assert last.equity != before.equity
+    *_, before, last = RunDir(made.folder / "risk_parity").curve("equity")[1]
+    assert last != before
     made.server.log_in(tab)
     visit(tab, "book", book="run:risk_parity")
-    expect(tile(tab, "PnL that day")).to_contain_text(f"{last.equity - before.equity:+,.2f}".replace("-", MINUS))
+    expect(tile(tab, "PnL that day")).to_contain_text(f"{last - before:+,.2f}".replace("-", MINUS))
 
 
 def test_the_size_that_a_rule_asks_for_is_no_reduction_by_risk(tab: Page, made: Made) -> None:

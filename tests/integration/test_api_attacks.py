@@ -296,7 +296,7 @@ def test_the_unspoiled_requests_send_commands(served: Target, headers: dict[str,
     [
         ("sh", "curl", ["sh", "-e"], ["run:demo", "pause for btc"]),
         ("python", sys.executable, [sys.executable], ["OrderRequested", "equity: "]),
-        ("js", "node", ["node", "--input-type=module"], ["live:btc is at entry"]),
+        ("js", "node", ["node", "--input-type=module"], ["live:btc is at record"]),
     ],
     ids=["curl", "python", "javascript"],
 )

@@ -61,7 +61,9 @@ def recorded(repository: str, path: str) -> str:
 
 def versions(repository: str, path: str) -> list[str]:
     """Return each text that a file has had. Skip the test without the clone."""
-    commits = _git(repository, "log", "--full-history", "--diff-filter=AM", "--format=%H", COMMITS[repository], "--", path)
+    commits = _git(
+        repository, "log", "--full-history", "--diff-filter=AM", "--format=%H", COMMITS[repository], "--", path
+    )
     return [_git(repository, "show", f"{commit}:{path}") for commit in commits.split()]
 
 

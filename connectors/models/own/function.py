@@ -44,7 +44,7 @@ class Question(NamedTuple):
     price: PricePart
     """The latest price and indicators, such as `close`, `ema_fast`, `ema_slow`, `rsi` and `atr`."""
     texts: tuple[TextPart, ...]
-    """News and tweets that passed the book's filters, newest first.
+    """News and tweets that passed the book's filters, most important first.
 
     Each has `text`, `source`, `sentiment` (-1 to 1) and `observed_at`.
     """

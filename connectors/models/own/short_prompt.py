@@ -28,7 +28,7 @@ _LINK = re.compile(r"(?:https?://|www\.|pic\.twitter\.com/)\S*")
 
 
 def shown(request: QuestionEvent) -> tuple[PricePart | None, list[str]]:
-    """Return what a trained model reads of a question: its prices (None if the prompt omits them) and newest texts."""
+    """Return what a trained model reads of a question: its prices (None if the prompt omits them) and first texts."""
     text = next(part.text for part in request.prompt if isinstance(part, InstructionPart))
     slots = {slot.name for slot in slots_of(text)}
     price = next((part for part in request.prompt if isinstance(part, PricePart)), None)
@@ -37,7 +37,7 @@ def shown(request: QuestionEvent) -> tuple[PricePart | None, list[str]]:
 
 
 def short_prompt(price: PricePart | None, texts: Sequence[str]) -> str:
-    """Return the prompt for these prices and texts, newest first; empty if there is nothing to read."""
+    """Return the prompt for these prices and texts, most important first; empty if there is nothing to read."""
     plain = (" ".join(_LINK.sub(" ", text).split()) for text in texts[:MAX_TEXTS])
     lines = [f"News {quoted(text, TEXT_CHARS)}\n" for text in plain if text]
     if price is not None and price.atr > 0:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import csv
 from collections.abc import Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import quote
@@ -124,6 +124,21 @@ def fetch_stock(source: str, symbol: str, since: datetime, until: datetime) -> S
     if not bars:
         raise ArchiveError(f"{source} has no prices of {symbol} from {first} to {end}; check the symbol and the dates")
     return stock._replace(bars=bars, actions=actions)
+
+
+def _earnings_dates(symbol: str) -> list[date]:
+    import yfinance  # noqa: PLC0415 - an extra
+
+    yfinance.config.debug.hide_exceptions = False
+    return list(yfinance.Ticker(symbol).calendar.get("Earnings Date", ()))
+
+
+def fetch_next_earnings(symbol: str, today: date) -> date | None:
+    """Return the day on which Yahoo expects a company's next results; None if it names none, or does not answer."""
+    try:
+        return min((day for day in _earnings_dates(symbol) if day >= today), default=None)
+    except Exception:  # noqa: BLE001 - as in `fetch_stock`; a fund gets an error too
+        return None
 
 
 def write_stock(stock: Stock, root: Path, instrument: str) -> list[Path]:

@@ -8,20 +8,30 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
 from quorum.archive.backfill.progress import BackfillRequest, Span
 from quorum.archive.backfill.stocks import fetch_stock, write_stock
 from quorum.archive.importers.report import findings_in_words
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import ImportSettings
+from quorum.archive.instruments.definition import value_of
 from quorum.archive.instruments.evidence import ImportEvidence
 from quorum.archive.instruments.names import listing
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import printable
+from quorum.connectors.files import calendars
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.connectors.store.opening import open_store
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.market.calendar import calendar_of
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.errors import ArchiveError
 
+WARM_UP_NS = 400 * NS_PER_DAY
+"""Prices begin this long before the first question, so that it has a year's chart and settled indicators."""
+SETTLING_NS = 20 * NS_PER_MIN
+"""After this time a stock's close is final, also at a source whose prices are delayed."""
 STOCK_SOURCES = ("alpaca", "yahoo")
 BARE_COINS = ("BTC", "ETH")
 """Any other coin needs its quote currency, because SOL, LINK and LTC are also the tickers of companies."""
@@ -57,6 +67,17 @@ class Ticker(NamedTuple):
         """Whether it is a stock without the suffix of a foreign exchange."""
         return not (self.is_coin or _is_foreign(self.base))
 
+    def finished_until(self, now: int) -> int:
+        """Return where a download must end at `now` to have each daily bar that has closed, and no other, in ns."""
+        today = now - now % NS_PER_DAY
+        if self.is_coin:
+            return today + 1
+        exchange = "XNYS" if self.is_us_stock else str(value_of(listing(self.base)[1], "exchange"))
+        if exchange not in calendars.names():
+            return today
+        calendar = calendar_of(msgspec.convert(calendars.stored(calendars.names()[exchange]), TradingHours))
+        return int(calendar.days[calendar.day_closes.searchsorted(now - SETTLING_NS, "right") - 1]) + NS_PER_DAY
+
     @property
     def market(self) -> Ticker | None:
         """The benchmark that models compare it with: SPY for a US stock, Bitcoin for a coin, or else None."""
@@ -85,7 +106,9 @@ def parse_ticker(text: str) -> Ticker:
     is quoted in dollars, and otherwise from Binance.
     """
     if not (found := _FORM.fullmatch(text.upper())):
-        raise ArchiveError(f"--ticker {printable(text)}: write a stock like NVDA, or a coin like SOL/USD[@EXCHANGE]")
+        raise ArchiveError(
+            f"{printable(text)} is no ticker; write a stock like NVDA, or a coin like SOL/USD[@EXCHANGE]"
+        )
     base = found["base"]
     quote = found["quote"] or "USD"
     if found["venue"]:
@@ -93,7 +116,9 @@ def parse_ticker(text: str) -> Ticker:
     if found["quote"] or base in BARE_COINS:
         return Ticker(base, "coinbase" if quote == "USD" else "binance", quote)
     if base in COIN_NAMES:
-        raise ArchiveError(f"--ticker {base}: write {base}/USD for {COIN_NAMES[base]}, or {base}@yahoo for a stock")
+        raise ArchiveError(
+            f"{base} may be a coin or a stock; write {base}/USD for {COIN_NAMES[base]}, or {base}@yahoo for a stock"
+        )
     return Ticker(base, "alpaca" if any(map(VARIABLES.get, ALPACA_KEYS)) and not _is_foreign(base) else "yahoo")
 
 

@@ -76,12 +76,37 @@ def publication_times(picked: Picked, name: str, batch: ImportBatch) -> pa.Chunk
         zone, reason = _assumed_zone(picked, name, local[is_open & ~is_date], batch)
         batch.note(f"times without a zone are taken as {zone}{reason} (--tz)")
         zones[is_open] = zone
+    if (is_mislabeled := known & ~is_date & _has_finnhubs_clock(picked, zones, batch)).any():
+        batch.note(
+            f"{is_mislabeled.sum():,} times are taken as {DEFAULT_ZONE}, because Finnhub labels the clock of"
+            " MarketWatch and others as UTC; if they really are in UTC, add --tz UTC"
+        )
+        zones[is_mislabeled] = DEFAULT_ZONE
     at = local + is_date * NS_PER_DAY
     for zone in set(zones):
         at[zones == zone] = _in_utc(at[zones == zone], zone)
     if dated := np.count_nonzero(known & is_date & ~is_exact):
         batch.note(f"{dated:,} rows have only a date, and count as known when that day has ended")
     return _timestamps(np.where(is_exact, exact, np.where(known, at, UNKNOWN)))
+
+
+def _has_finnhubs_clock(picked: Picked, zones: np.ndarray, batch: ImportBatch) -> Mask:
+    """Return the rows whose UTC time may really be New York's, unless `--tz` has settled that.
+
+    Many data sets pass on Finnhub's rows without saying so, StockBench among them. So every row of MarketWatch counts.
+    Rows with Finnhub's addresses are treated as its download treats them: only Yahoo's times are believed.
+    """
+    doubtful = np.zeros(len(zones), np.bool_)
+    if "source" in picked:
+        source = pc.utf8_lower(strings(picked["source"]).fill_null("")).to_numpy()
+        doubtful = source == "marketwatch"
+        if "url" in picked:
+            is_finnhubs = pc.match_substring(strings(picked["url"]).fill_null(""), "finnhub.io/").to_numpy()
+            doubtful |= is_finnhubs & (source != "yahoo")
+    doubtful &= zones == UTC
+    if doubtful.any():
+        batch.used.add("tz")
+    return doubtful & (not batch.settings.tz)
 
 
 def _timestamps(at: Ints) -> pa.ChunkedArray:

@@ -133,6 +133,7 @@ def _place(
     """Return the source to search for an id, and the archives to search for the events that a verdict cites."""
     from quorum.connectors.store.protocol import place_of
     from quorum.reports.explain.event_search import CassetteFinder, CombinedFinder, LakeFinder, RunFinder
+    from quorum.storage.cassette import is_cassette
     from quorum.storage.replay_inputs import local_archives
     from quorum.storage.rundir import open_run
 
@@ -143,6 +144,8 @@ def _place(
     if run is not None:
         places = [RunFinder(open_run(run).root)]
         archives = archives or local_archives(run)
+        if cassette is None and is_cassette(run / "cassette"):  # as in the folder of `quorum ask`
+            cassette = run / "cassette"
     elif lake:
         places = [LakeFinder(lake)]
         archives = archives or [place_of(lake)]

@@ -5,17 +5,15 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from quorum.cli.options import MODEL_FORMS, Overrides, refuse_options
+from quorum.cli.options import MODEL_FORMS, Overrides, naming_all_extras, refuse_options
 from quorum.cli.printing import say, tell
 from quorum.runtime.bundled import FOLDERS
-from quorum.schemas.errors import QuorumError
 
 _NO_SHORTS = (
     "spot is not shorted, because borrowing is free until you set venue.borrow_pct: if the rule wants a short"
@@ -27,8 +25,9 @@ def new(
     ctx: typer.Context,
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml|FILE.py|examples|docs", help="What to write.")],
     ticker: Annotated[
-        str, typer.Option(help="Download data for this stock or coin, such as NVDA, BTC or SOL/USDT@binance.")
-    ] = "",
+        list[str] | None,
+        typer.Option(help="Download data for this stock or coin, such as NVDA, BTC or SOL/USDT@binance. Repeatable."),
+    ] = None,
     model: Annotated[
         list[str] | None, typer.Option(help=f"With --ticker: a model that votes. Repeatable. {MODEL_FORMS}")
     ] = None,
@@ -42,8 +41,8 @@ def new(
     news: Annotated[
         list[str] | None,
         typer.Option(
-            help="With --ticker: the news source (alpaca, finnhub or gdelt). Default: those whose API keys are set,"
-            " or else gdelt."
+            help="With --ticker: the news source (alpaca, finnhub, gdelt or yahoo). Default: those whose API keys are"
+            " set, or else gdelt, with yahoo as its backup."
         ),
     ] = None,
     called: Annotated[
@@ -138,7 +137,7 @@ def new(
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
     if ticker:
         refuse_options(ctx, "--ticker", "instrument", "archive", "like")
-        with _naming_all_extras("models,news,stocks" if model else "news,stocks"):
+        with naming_all_extras("models,news,stocks" if model else "news,stocks"):
             from quorum.cli.book.ticker import TickerOptions, download_only_prices, write_ticker_book
 
             request = TickerOptions(ticker, called, model or [], news or [], start, end)
@@ -169,17 +168,6 @@ def new(
     say(*(f"{path}" for path in files))
     if built and not built.has_portfolio and not all(each.shortable for each in built.instruments if each.traded):
         tell(_NO_SHORTS.format(file=list(files)[-1]))
-
-
-@contextmanager
-def _naming_all_extras(extras: str) -> Iterator[None]:
-    """If a module is missing, name all these extras, so that the user does not have to find them one by one."""
-    try:
-        yield
-    except ModuleNotFoundError as error:
-        from quorum.connectors.extras import not_installed
-
-        raise QuorumError(not_installed(str(error.name).partition(".")[0], extras)) from None
 
 
 def _own_folders(file: Path) -> Iterator[Path]:

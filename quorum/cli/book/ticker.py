@@ -1,4 +1,4 @@
-"""`quorum new --ticker`: downloads what models need to know about a stock or a coin, and writes its book.
+"""`quorum new --ticker`: downloads what models need to know about some stocks or coins, and writes their book.
 
 What can be checked without a request is checked first, and the slow download of news comes last.
 """
@@ -12,36 +12,30 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from quorum.archive.backfill.progress import Span
-from quorum.archive.backfill.published import download_filings, download_news, download_statements
-from quorum.archive.backfill.ticker import Ticker, download_prices, parse_ticker
+from quorum.archive.backfill.published import day_ranges
+from quorum.archive.backfill.ticker import WARM_UP_NS, Ticker, download_prices, parse_ticker
+from quorum.archive.backfill.watchlist import WatchlistDownloads, book_entry, news_sources
 from quorum.archive.reader.archive import open_archive
-from quorum.cli.model_spending import require_callable
+from quorum.cli.model_spending import callable_models
 from quorum.cli.printing import interruptible, print_table, say, tell
 from quorum.connectors.files.strict_yaml import parse_yaml
-from quorum.connectors.sources.edgar import Company, Edgar, short_name
-from quorum.connectors.sources.news import NewsSubject, open_news, usable_sources
-from quorum.connectors.sources.service import NoDataError, time_at
-from quorum.display.console import fetch_progress
+from quorum.connectors.sources.service import time_at
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.errors import ArchiveError, BookError, SecretError
+from quorum.schemas.errors import ArchiveError, BookError
 from quorum.storage.book.files import build_book
 from quorum.storage.book.fitting import fitted_to
-from quorum.storage.book.model_option import model_named
 from quorum.storage.book.starter import check_new_book, ticker_yaml, write_book
 from quorum.storage.time_span import parse_span
 
 DEFAULT_NS = 90 * NS_PER_DAY
 PRICES_ONLY_NS = 1_826 * NS_PER_DAY
 """Five years. Without models nothing is paid for a day, and a rule needs many days to trade often enough."""
-WARM_UP_NS = 400 * NS_PER_DAY
-"""Prices begin this much earlier, so that the first question has a year's chart and settled indicators."""
-Line = tuple[str, str]
 
 
 class TickerOptions(NamedTuple):
     """The options of `quorum new --ticker`, as they were typed. `called` is the value of `--name`."""
 
-    ticker: str
+    tickers: Sequence[str]
     called: str
     models: Sequence[str]
     news: Sequence[str]
@@ -50,50 +44,72 @@ class TickerOptions(NamedTuple):
 
 
 def write_ticker_book(file: Path, name: str, request: TickerOptions, *, force: bool) -> None:
-    """Download a ticker's prices, news and statements into `archives/NAME` beside `file`, and write a book for it.
+    """Download the tickers' prices, news and statements into `archives/NAME` beside `file`, and write a book for them.
 
-    Raises QuorumError, and then writes no book.
+    If a source of news fails, the book is still written, and says which days are missing. Otherwise this raises
+    QuorumError, and writes no book.
     """
     check_new_book(file, force=force)
-    ticker = parse_ticker(request.ticker)
+    tickers = _tickers(request)
+    if request.called and len(tickers) > 1:
+        raise BookError("--name is for a single --ticker; leave it out, and change the names in the book if need be")
     span = _span(request.start, request.end, DEFAULT_NS)
     settings: dict[str, Any] = {
         "name": name,
         "archive": f"archives/{name}",
         "replay": {"from": _day(span[0]), "to": _day(span[1]), "cassette": f"cassettes/{name}"},
-        "models": _callable_models(file, name, request.models),
+        "models": callable_models(file, name, request.models),
     }
-    sources = _news_sources(ticker, request.news)
-    download = _Download(ticker, span, file.parent / settings["archive"])
+    sources = {ticker: news_sources(ticker, request.news) for ticker in tickers}
+
+    download = _Download(span, file.parent / settings["archive"])
     with interruptible("repeat the command to resume"):
-        instrument, title = download.prices(ticker)
-        market = [{"id": download.prices(ticker.market)[0], "traded": False}] if ticker.market else []
-        company = download.statements(instrument) if ticker.is_us_stock else None
-        called = request.called or short_name(title or (company.name if company else ""))
-        download.news(sources, instrument, called)
-    settings["follow"] = [*sources, "edgar"] if company else sources
-    settings["instruments"] = [{"id": instrument, "name": called, "shortable": False}, *market]
-    text = ticker_yaml(file, settings, fitted_to(str(download.archive), [instrument]))
+        prices = {ticker: download.prices(ticker, "prices") for ticker in tickers}
+        markets = dict.fromkeys(each.market for each in tickers if each.market and each.market not in prices)
+        benchmarks = [{"id": download.prices(each, "market")[0], "traded": False} for each in markets]
+        fitted = fitted_to(str(download.archive), [instrument for instrument, _ in prices.values()])
+        traded = [download.texts(each, *prices[each], request.called, sources[each]) for each in tickers]
+
+    called = " and ".join(entry["name"] or ticker.base for ticker, entry in zip(tickers, traded, strict=True))
+    if not (download.articles or download.gaps):
+        raise ArchiveError(
+            f"there is no news about {called} from {_day(span[0])} to {_day(span[1])} at"
+            f" {' or '.join(sources[tickers[0]])}; choose other dates, or another source with --news"
+        )
+
+    settings["follow"] = list(download.followed)
+    settings["instruments"] = [*traded, *benchmarks]
+    text = ticker_yaml(file, settings, fitted, download.gaps)
     book = build_book(parse_yaml(text), file, is_sample=True)
     open_archive(download.archive, book, *span)  # the period may have no prices
     write_book({file: text}, force=force)
-    print_table((), download.report, f"{called or ticker.base}, {_day(span[0])} to {_day(span[1])}")
-    if not called:
-        tell(f"no source has told the name of {ticker.base}; models know it better if you set `name` in {file}")
+
+    print_table((), download.report, f"{called}, {_day(span[0])} to {_day(span[1])}")
+    tell(*(f"warning: {each}" for each in download.problems))
+    if download.gaps:
+        tell(f"the news is incomplete, as {file} says; to resume, repeat this command with --force")
     say(file, f"Next: {shlex.join(['quorum', 'replay', str(file)])}   (it shows the price before any model is asked)")
 
 
 def download_only_prices(file: Path, name: str, request: TickerOptions, *, force: bool) -> tuple[str, list[str]]:
     """Download daily prices into archives/NAME beside the file, and return that archive and its instruments."""
     check_new_book(file, force=force)
-    ticker = parse_ticker(request.ticker)
+    tickers = _tickers(request)
     span = _span(request.start, request.end, PRICES_ONLY_NS)
     archive = file.parent / "archives" / name
-    with interruptible("repeat the command to resume"):
-        found = download_prices(ticker, span, archive)
-    say(f"{archive}: daily prices of {found.name or found.instrument}")
-    tell(*(f"warning: {each}" for each in found.warnings))
-    return str(archive), [found.instrument]
+
+    instruments = []
+    for ticker in tickers:
+        with interruptible("repeat the command to resume"):
+            found = download_prices(ticker, span, archive)
+        say(f"{archive}: daily prices of {found.name or found.instrument}")
+        tell(*(f"warning: {each}" for each in found.warnings))
+        instruments.append(found.instrument)
+    return str(archive), instruments
+
+
+def _tickers(request: TickerOptions) -> list[Ticker]:
+    return list(dict.fromkeys(map(parse_ticker, request.tickers)))
 
 
 def _span(start: str, end: str, default_ns: int) -> Span:
@@ -112,70 +128,59 @@ def _day(at_ns: int) -> str:
     return str(time_at(at_ns).date())
 
 
-def _callable_models(file: Path, name: str, options: Sequence[str]) -> dict[str, Any]:
-    """Return the book's `models`. Raises BookError if one has no key or no price."""
-    named = [model_named(each, file.parent) for each in options]
-    names = [each for each, _ in named]
-    models = {f"{each}-{n}" if names.count(each) > 1 else each: model for n, (each, model) in enumerate(named, 1)}
-    voting = {"models": models, "analysts": {"models": list(models)}, "consensus": {"agree": 1}}
-    require_callable(build_book({"name": name, "instruments": [{"id": "ANY@any"}], **voting}, file, is_sample=True))
-    return models
-
-
-def _news_sources(ticker: Ticker, chosen: Sequence[str]) -> list[str]:
-    """Return the chosen sources, or those that have keys, or else GDELT. Raises QuorumError if one cannot be used."""
-    subject = NewsSubject(ticker.base, ticker.base, ticker.is_coin)
-    covering = usable_sources(subject) if ticker.is_coin or ticker.is_us_stock else []
-    sources = list(dict.fromkeys(chosen)) or [each for each in covering if each != "gdelt"] or ["gdelt"]
-    for source in sources:
-        open_news(source, subject)
-    return sources
-
-
 class _Download:
     """The downloads of one book, and the report on them."""
 
-    def __init__(self, ticker: Ticker, span: Span, archive: Path) -> None:
-        self._ticker = ticker
+    def __init__(self, span: Span, archive: Path) -> None:
         self._span = span
         self.archive = archive
-        self.report: list[Line] = []
+        self._downloads = WatchlistDownloads(archive)
+        self.report: list[tuple[str, str]] = []
+        self.articles = 0
+        self.followed: dict[str, None] = {}
+        """The sources that a live book polls, in order."""
+        self.problems: dict[str, None] = {}
+        self.gaps: list[str] = []
+        """A sentence for each ticker whose news is incomplete."""
 
-    def prices(self, ticker: Ticker) -> tuple[str, str]:
+    def prices(self, ticker: Ticker, label: str) -> tuple[str, str]:
         """Download daily bars, and return the instrument with the name that their source gives it."""
         found = download_prices(ticker, (max(0, self._span[0] - WARM_UP_NS), self._span[1]), self.archive)
-        self.report.append(("prices" if ticker == self._ticker else "market", found.instrument))
+        self.report.append((label, found.instrument))
         self.report += (("warning", each) for each in found.warnings)
         return found.instrument, found.name
 
-    def statements(self, instrument: str) -> Company | None:
-        """Download filings and statements, and return their company. Without one, report why there are none."""
-        try:
-            company = Edgar().company(self._ticker.base)
-        except (SecretError, NoDataError) as error:
-            reason = error if isinstance(error, SecretError) else "the SEC lists no company with this ticker"
-            self.report.append(("statements", f"none, because {reason}"))
-            return None
-        filings = download_filings(self._ticker.base, self.archive, instrument, self._span)
-        figures = download_statements(self._ticker.base, self.archive, instrument, self._span)
-        self.report += (
-            ("filings", f"{filings.rows:,} from EDGAR"),
-            ("statements", f"{figures.rows:,} figures from EDGAR"),
-        )
-        return company
+    def texts(self, ticker: Ticker, instrument: str, title: str, called: str, sources: Sequence[str]) -> dict[str, Any]:
+        """Download a ticker's filings, statements and news, and return its entry for the book's `instruments`."""
+        self.followed |= dict.fromkeys(sources)
+        registered = self._reports(ticker, instrument) if ticker.is_us_stock else ""
+        entry = book_entry(ticker, instrument, called or title or registered)
+        if not entry["name"] and "gdelt" in sources:
+            raise ArchiveError(f"no source has told the name of {ticker.base}, which GDELT needs; give it with --name")
 
-    def news(self, sources: Sequence[str], instrument: str, called: str) -> None:
-        """Download the news. Raises ArchiveError if no source has any."""
-        subject = NewsSubject(self._ticker.base, called, self._ticker.is_coin)
-        since, until = self._span
-        count = 0
-        for source in sources:
-            with fetch_progress(f"news from {source}", until - since) as progress:
-                found = download_news(source, subject, self.archive, instrument, self._span, progress)
-            self.report += ("news", f"{found.rows:,} from {source}"), *found.lines()[1:]
-            count += found.rows
-        if not count:
-            raise ArchiveError(
-                f"there is no news about {called or subject.symbol} from {_day(since)} to {_day(until)} at"
-                f" {' or '.join(sources)}; choose other dates, or another source with --news"
-            )
+        names = [*filter(None, (entry["name"], *entry["aliases"]))]
+        news = self._downloads.news(ticker, instrument, names, sources, self._span)
+        for source, found in news.by_source.items():
+            if source in sources:
+                self.report += (f"{ticker.base} news", f"{found.rows:,} from {source}"), *found.lines()[1:]
+            elif found.rows:
+                self.report.append((f"{ticker.base} news", f"{found.rows:,} from {source}, which has only the latest"))
+                self.followed[source] = None
+
+        self.articles += news.rows
+        self.problems |= dict.fromkeys(news.problems)
+        if missing := sorted({day for source in sources for day in news.by_source[source].missing_days}):
+            self.gaps.append(f"Days on which news of {ticker.base} is missing, {day_ranges(missing)}")
+        return entry
+
+    def _reports(self, ticker: Ticker, instrument: str) -> str:
+        """Download filings and statements, and return the company's registered name, or else an empty string."""
+        found = self._downloads.reports(ticker, instrument, self._span)
+        if found.is_followed:
+            self.followed["edgar"] = None
+        if found.why_none:
+            self.report.append((f"{ticker.base} statements", f"missing, because {found.why_none}"))
+        else:
+            self.report.append((f"{ticker.base} filings", f"{found.filings:,} from EDGAR"))
+            self.report.append((f"{ticker.base} statements", f"{found.figures:,} figures from EDGAR"))
+        return found.name

@@ -25,7 +25,12 @@ if TYPE_CHECKING:
 
 SETTLED_MIN = 1
 """Minimum age of the data to fetch, in minutes; exchanges may still revise newer data."""
-SOURCES = {"news": ("alpaca", "finnhub", "gdelt"), "filings": ("edgar",), "statements": ("edgar",), "series": ("fred",)}
+SOURCES = {
+    "news": ("alpaca", "finnhub", "gdelt", "yahoo"),
+    "filings": ("edgar",),
+    "statements": ("edgar",),
+    "series": ("fred",),
+}
 """The sources of what does not come from an exchange."""
 
 
@@ -52,7 +57,7 @@ def download(
             "--exchange",
             "--source",
             help="Where to download from. For crypto, an exchange's id in ccxt, such as binance. For stocks, yahoo"
-            " or alpaca. For news, alpaca, finnhub or gdelt.",
+            " or alpaca. For news, alpaca, finnhub, gdelt or yahoo.",
         ),
     ] = "",
     until: Annotated[str | None, typer.Option(help="End in UTC, exclusive. Default: a minute ago.")] = None,
@@ -66,7 +71,7 @@ def download(
 ) -> None:
     """Download prices, news, filings or figures into an archive.
 
-    Data that the archive already has is skipped. Progress is saved after each month of bars, week of news or hour of
+    Data that the archive already has is skipped. Progress is saved after each month of bars, page of news or hour of
     trades, so the same command resumes after Ctrl-C. At the end, the whole period is checked for gaps. An exchange may
     have no bar for a minute without trades, and Quorum does not invent one.
 
@@ -173,11 +178,12 @@ def _download_published(
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import fetch_progress
     from quorum.schemas.base import base_of
+    from quorum.schemas.press_names import press_names
 
     store = open_store(into)
     with interruptible(f"finished periods are in {into}; repeat the command to resume"):
         if what == "news":
-            subject = NewsSubject(base_of(symbol), name, is_coin="/" in symbol)
+            subject = NewsSubject(base_of(symbol), press_names(base_of(symbol), name), is_coin="/" in symbol)
             with fetch_progress(symbol, span_ns[1] - span_ns[0]) as progress:
                 coverage = published.download_news(source, subject, store, instrument or symbol, span_ns, progress)
         elif what == "filings":
@@ -189,6 +195,11 @@ def _download_published(
             )
         else:
             coverage = published.download_vintages(symbol, store, span_ns)
+    if coverage.failure and coverage.rows:
+        print_table((), coverage.lines(), f"{symbol}: {what} from {source}")
+        tell("what has arrived is kept; repeat the command to resume")
+    if coverage.failure:
+        raise coverage.failure
     if not coverage.rows:
         kind = "statements in US GAAP and dollars" if what == "statements" else what
         raise ArchiveError(f"{source} has no {kind} of {symbol} in this period; check the symbol and --since")

@@ -45,7 +45,7 @@ STAGES: dict[rollout.Stage, str] = {
     "stopped": "is no longer asked",
     "removed": "is no longer a candidate",
 }
-_TRIGGERS = {"cadence": "on schedule", "news": "because of news", "request": "on request"}
+_TRIGGERS = {"cadence": "on schedule", "news": "because of news", "entry": "before an entry", "request": "on request"}
 _NO_SIGNAL = {
     "disagreement": "the models disagree",
     "no_quorum": "too few models answered",

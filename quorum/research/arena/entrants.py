@@ -56,7 +56,7 @@ PROTOCOLS = {
             "periods_per_year": 252,
             "mark_every_min": 1440,
             "features": {"bar_s": 86_400, "ema_fast": 7, "ema_slow": 20},
-            "text": {"window_min": 2880, "max_age_s": 172_800, "max_texts": 5},
+            "text": {"window_min": 2880, "max_age_s": 172_800, "max_texts": 5, "max_tokens": None},
             "analysts.every_min": 1440,
             "analysts.on_news": False,
             "strategy": {"rule": "portfolio_vote", "bias_ttl_min": 1440},

@@ -20,13 +20,20 @@ FILES = {".py": ("python", "code"), ".gguf": ("local", "weights")}
 PATIENT_S = 600
 """A deadline within which a model on a CPU can load and answer, in seconds."""
 _FORM = re.compile(r"(?P<provider>[a-z-]+):(?P<id>[^@\s]\S*?)(?:@(?P<endpoint>https?://\S+))?")
+_PRICED = re.compile(r"(?P<model>.+)=(?P<prompt>\d+(?:\.\d+)?)/(?P<reply>\d+(?:\.\d+)?)")
 
 
 def model_named(option: str, folder: Path) -> tuple[str, dict[str, Any]]:
     """Parse a value of `--model`, such as `ollama:qwen3:8b`, into a name and settings for a book's `models`.
 
-    A model's file is made relative to `folder`, the book's. Raises BookError if the value names no model.
+    A hosted model may end in its prices, in USD for a million tokens of prompt and of reply: `openai:new=0.5/2`. A
+    model's file is made relative to `folder`, the book's. Raises BookError if the value names no model.
     """
+    if priced := _PRICED.fullmatch(option):
+        name, model = model_named(priced["model"], folder)
+        if model["kind"] not in HOSTED:
+            raise BookError(f"--model {option}: only a hosted model has a price; leave it out")
+        return name, model | {f"usd_per_million_{part}_tokens": float(priced[part]) for part in ("prompt", "reply")}
     if option in VOTERS:
         return option, {"kind": option}
     if (found := _FORM.fullmatch(option)) and (provider := found["provider"]) in PROVIDERS:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
 from pathlib import Path
 from textwrap import dedent
@@ -18,7 +18,7 @@ from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.display.output import json_text
 from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, summary_of
-from quorum.schemas.book.parse import LONG_BAR_MIN, parse_book
+from quorum.schemas.book.parse import DAY_MIN, LONG_BAR_MIN, parse_book
 from quorum.schemas.book.required_limits import suggested_limits, unstated_limits
 from quorum.schemas.errors import BookError, FileAccess
 from quorum.schemas.jsonschema import Schema
@@ -49,6 +49,14 @@ VOLUME_CAP = {"max_volume_pct": 10.0}
 
 Line = tuple[str, str]
 """A line of YAML and its comment."""
+SECTIONS = {
+    "follow": "live sources, for `quorum paper`",
+    "instruments": "news is found by `name` and `aliases`; without shorts, SELL only closes",
+    "models": "each may get its own `role` and `inputs`",
+    "analysts": "",
+    "consensus": "votes needed for a signal",
+}
+"""The sections of a book for tickers that `quorum ask` keeps up to date, with their comments."""
 
 
 def book_yaml(
@@ -93,39 +101,58 @@ def book_yaml(
     return f"# yaml-language-server: $schema={schema}\n# {about}{more}\n{text}"
 
 
-def ticker_yaml(file: Path, settings: Mapping[str, Any], fitted: Fitted) -> str:
-    """Return the YAML of a new book for one ticker, in which the models' vote alone decides, once a day.
+def ticker_yaml(file: Path, settings: Mapping[str, Any], fitted: Fitted, remarks: Sequence[str] = ()) -> str:
+    """Return the YAML of a new book for some tickers, in which the models' vote alone decides, once a day.
 
-    `settings` has its name, archive, replay, follow, instruments and models. A second instrument becomes
-    `analysts.market`, which stands for the market as a whole.
+    `settings` has its name, archive, replay, follow, instruments and models, and may have more for `analysts`.
+    `remarks` become comments at the top.
     """
     models = settings["models"]
-    (_, *market) = settings["instruments"]
-    analysts = {"models": list(models)} | ({"market": market[0]["id"]} if market else {})
     text = _text(
         (f"name: {_flow(settings['name'])}", ""),
         (f"archive: {_flow(settings['archive'])}", "what was downloaded"),
         ("replay:", "the period, and where answers are kept so that each is paid once"),
         (f"  {_flow(settings['replay'])}", ""),
-        (f"follow: {_flow(settings['follow'])}", "live sources, for `quorum paper`"),
+        *_section("follow", settings["follow"]),
         (f"currency: {_flow(fitted.currency)}", ""),
         (f"cash: {fitted.cash}", ""),
         (f"periods_per_year: {fitted.periods_per_year}", "trading days, for annualized metrics"),
-        ("instruments:", "with `shortable: false`, SELL only closes the position"),
-        *((f"  - {_flow(each)}", "") for each in settings["instruments"]),
+        *_section("instruments", settings["instruments"]),
         (f"features: {{bar_s: {fitted.bar_s}}}", "one bar and one question a day"),
-        ("models:", "each may get its own `role` and `inputs`"),
-        *((f"  {_flow(name)}: {_flow(each)}", "") for name, each in models.items()),
-        (f"analysts: {_flow(analysts)}", ""),
-        (f"consensus: {{agree: {len(models) // 2 + 1}}}", "votes needed for a signal"),
+        *_section("models", models),
+        *_section("analysts", {"models": list(models), **settings.get("analysts", {})}),
+        *_section("consensus", {"agree": len(models) // 2 + 1}),
         ("strategy:", ""),
         ("  rule: none", "the vote alone decides"),
+        (f"  bias_ttl_min: {5 * DAY_MIN}", "the horizon of a vote: five trading days"),
         ("  stop_atr: 3.0", "stop-loss, in average true ranges from the entry"),
         ("budget: {per_day_usd: 10}", "for all models, per real day, also in a backtest"),
         *_limits(fitted, has_portfolio=False),
         (f"venue: {_flow(COSTS)}", "simulated costs; state your broker's"),
     )
-    return f"# yaml-language-server: $schema={SCHEMA_FILE}\n# Run it: quorum replay {file.name}\n{text}"
+    heading = f"yaml-language-server: $schema={SCHEMA_FILE}", f"Run it: quorum replay {file.name}", *remarks
+    return "".join(f"# {line}\n" for line in heading) + text
+
+
+def with_sections(text: str, sections: Mapping[str, Any]) -> str:
+    """Return a book's YAML with new values for some of the sections in `SECTIONS`. All other lines stay as they are."""
+    for name, value in sections.items():
+        written = _text(*_section(name, value))
+        found = re.search(rf"(?m)^{name}:.*\n?(?:(?:\s*(?:#.*)?\n)*[ -].*\n?)*", text)
+        text = text[: found.start()] + written + text[found.end() :] if found else f"{text.rstrip()}\n{written}"
+    return text
+
+
+def _section(name: str, value: Any) -> Iterator[Line]:  # noqa: ANN401 - any value of a book's file
+    """Yield one of `SECTIONS`, with a line for each instrument or model."""
+    if name == "instruments":
+        yield f"{name}:", SECTIONS[name]
+        yield from ((f"  - {_flow(each)}", "") for each in value)
+    elif name == "models":
+        yield f"{name}:", SECTIONS[name]
+        yield from ((f"  {_flow(model)}: {_flow(each)}", "") for model, each in value.items())
+    else:
+        yield f"{name}: {_flow(value)}", SECTIONS[name]
 
 
 def shortened(path: Path, text: str) -> dict[Path, str]:

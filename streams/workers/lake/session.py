@@ -123,10 +123,11 @@ def read_session(where: str, book: str, out: Path) -> ExportedSession:
     return ExportedSession(lake, replace(exported, duplicates=whole.duplicates), extent)
 
 
-def measure(session: ExportedSession, folder: Path) -> None:
+def measure(folder: Path, exported: Exported, sentence: str) -> None:
     """Add the summary, the tables and the report of a finished run to a session's folder, unless it has no price yet.
 
-    Its `book.json` gets every instrument that the book has ever had, because their trades count too.
+    Its `book.json` gets every instrument that the book has ever had, because their trades count too. `sentence`
+    tells the reader of the report which session this is.
     """
     run = RunDir(folder)
     versions = [book_of(change.settings) for change in run.events(BOOKS, BookChanged)]
@@ -142,9 +143,9 @@ def measure(session: ExportedSession, folder: Path) -> None:
         (folder / BOOK).write_bytes(encode(book))
         prices.write(folder / "prices.parquet")
         facts: dict[str, object] = {
-            "log_sha256": session.exported.log_sha256,
+            "log_sha256": exported.log_sha256,
             "market_events": rows,
-            "journal_entries": session.exported.journal_entries,
-            "session": f"{session.sentence} Its {origin_of_fills(run)}.",
+            "journal_entries": exported.journal_entries,
+            "session": f"{sentence} Its {origin_of_fills(run)}.",
         }
         finish(folder, facts, candles=prices.candles)

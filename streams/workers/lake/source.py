@@ -54,7 +54,7 @@ def open_source(source: str, book: str = "", *, measured: bool = True) -> Iterat
         folder = unnamed.rename(Path(scratch, session.lake.book))  # pages call a run by its folder's name
         try:
             if measured:
-                measure(session, folder)
+                measure(folder, session.exported, session.sentence)
             yield OpenedRun(folder, session)
         except QuorumError as error:
             error.args = tuple(x.replace(str(folder), source) if isinstance(x, str) else x for x in error.args)

@@ -11,7 +11,8 @@ from aiohttp import web
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.feeds.rss import Rss, check_xml, parse
+from quorum.connectors.feed_xml import check_xml, parse
+from quorum.connectors.feeds.rss import Rss
 from quorum.connectors.feeds.settings import RssFeed
 from quorum.connectors.text_cleaning import address_id, text_hash
 from quorum.schemas.base import NS_PER_S

@@ -62,7 +62,7 @@ def test_finnhubs_reports_on_the_close_come_after_it(services: Services, shared_
 def test_gdelt(services: Services) -> None:
     body = recorded("slnparadise2018-inov/GMBTradeFlaskAPI", "gdelt_response.json")
     serve(services, "", body)
-    source = open_news("gdelt", NewsSubject("PORT", "Chabahar"))
+    source = open_news("gdelt", NewsSubject("PORT", ("Chabahar",)))
     pages = iter([Reply(body)])
     with pytest.raises(FeedError, match="before the requested time"):  # the same full page, again and again
         source.fetch(*ALWAYS)

@@ -22,7 +22,7 @@ def prices(symbol: str, _since: datetime) -> stocks.Stock:
     days = {n: date(2023, 12, 31) + timedelta(n) for n in range(2, 80)}
     sessions = {n: day for n, day in days.items() if day.weekday() < 5 and day not in HOLIDAYS}
     bars = [(str(day), 100 + n, 102 + n, 99 + n, 100.5 + n, 10**7) for n, day in sessions.items()]
-    name = {"NVDA": "NVIDIA Corporation", "SPY": "SPDR S&P 500"}.get(symbol, "")
+    name = {"NVDA": "NVIDIA Corporation", "GOOGL": "Alphabet Inc.", "SPY": "SPDR S&P 500"}.get(symbol, "")
     return stocks.Stock("USD", bars if name else [], [("2024-03-07", "dividend", "0.04")], name)
 
 

@@ -1,4 +1,4 @@
-"""One loopback server that imitates Alpaca, Finnhub, GDELT, EDGAR and FRED, with their pages, caps and wrong clocks."""
+"""One loopback server that imitates the sources of news, EDGAR and FRED, with their pages, caps and wrong clocks."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import json
 import threading
 from collections.abc import Callable, Sequence
 from datetime import datetime
+from email.utils import format_datetime
+from html import escape
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, NamedTuple, Self
 from urllib.parse import parse_qsl, urlsplit
@@ -18,6 +20,7 @@ KEYS = {
     "EDGAR_IDENTITY": "A Tester tester@example.com",
 }
 COMPANIES = {"NVDA": "NVIDIA CORP", "ACME": "Acme, Inc."}
+UNITS = {"PerShare": "USD/shares", "NumberOf": "shares"}
 Query = dict[str, str]
 
 
@@ -66,6 +69,8 @@ class Services:
 
     def __init__(self) -> None:
         self.articles: list[Article] = []
+        self.latest: list[Article] = []
+        """Those in Yahoo's feed."""
         self.filings: list[Report] = []
         self.vintages: list[tuple[str, str, str]] = []
         """Day of publication, date and value."""
@@ -107,10 +112,11 @@ class Services:
             "/data.alpaca.markets/v1beta1/news": (self._alpaca, "apca-api-secret-key"),
             "/api.finnhub.io/api/v1/company-news": (self._finnhub, "x-finnhub-token"),
             "/api.gdeltproject.org/api/v2/doc/doc": (self._gdelt, ""),
+            "/feeds.finance.yahoo.com/rss/2.0/headline": (self._yahoo, ""),
             "/api.stlouisfed.org/fred/series/observations": (self._fred, "api_key"),
         }
         serve, place = routes.get(path, (lambda _: self._edgar(path), "user-agent"))
-        if place and (key := (headers | query).get(place)) not in KEYS.values():
+        if place and (key := (headers | query).get(place, "").partition(" Quorum/")[0]) not in KEYS.values():
             return Reply(json.dumps({"error": f"{key} is not valid"}), 403)
         body = serve(query)
         return body if isinstance(body, Reply) else Reply(json.dumps(body))
@@ -161,6 +167,14 @@ class Services:
         ]
         return {"articles": articles} if articles else {}
 
+    def _yahoo(self, _: Query) -> object:
+        items = "".join(
+            f"<item><description>{escape(x.text)}</description><link>https://{x.domain}/{_digits(x.at)}?.tsrc=rss</link>"
+            f"<pubDate>{format_datetime(datetime.fromisoformat(x.at))}</pubDate><title>{escape(x.title)}</title></item>"
+            for x in self.latest
+        )
+        return Reply(f'<?xml version="1.0"?><rss version="2.0"><channel>{items}</channel></rss>')
+
     def _fred(self, query: Query) -> object:
         rows = [
             {"realtime_start": max(day, query["realtime_start"]), "date": about, "value": value}
@@ -194,7 +208,7 @@ class Services:
         for x in self.filings:
             for concept, start, end, value in x.facts:
                 fact = {"end": end, "val": value, "accn": x.accession, "form": x.form, "filed": x.filed}
-                unit = "USD/shares" if "PerShare" in concept else "USD"
+                unit = next((unit for word, unit in UNITS.items() if word in concept), "USD")
                 facts = concepts.setdefault(concept, {"units": {unit: []}})["units"][unit]
                 facts.append({**fact, "start": start} if start else fact)
         return concepts

@@ -1,0 +1,38 @@
+"""Parses RSS and Atom from outside with feedparser, after a check for the entities on which XML attacks depend."""
+
+from __future__ import annotations
+
+import io
+from typing import Any
+from xml.parsers import expat
+
+import feedparser
+from feedparser.encodings import convert_to_utf8
+
+_DECLARATION = b"<!ENTITY"
+
+
+def parse(data: bytes, content_type: str) -> Any:  # noqa: ANN401 - feedparser's own dictionary
+    """Parse a feed's bytes. They are wrapped in a file, because feedparser would open a plain string as a path or
+    address.
+    """
+    headers = {"content-type": content_type} if content_type else {}
+    return feedparser.parse(
+        io.BytesIO(data), response_headers=headers, sanitize_html=False, resolve_relative_uris=False
+    )
+
+
+def check_xml(data: bytes, content_type: str) -> tuple[bool, bool]:
+    """Return whether a document is well-formed and whether it declares entities, in any encoding.
+
+    feedparser opens no external entities, but it expands those declared within the document, including nested ones.
+    """
+    utf8_data = convert_to_utf8({"content-type": content_type}, data, {})  # the same conversion as in feedparser
+    entities: list[str] = []
+    parser = expat.ParserCreate("utf-8")
+    parser.EntityDeclHandler = lambda name, *_: entities.append(name)
+    try:
+        parser.Parse(utf8_data, True)  # noqa: FBT003 - expat's own signature
+    except expat.ExpatError:
+        return False, bool(entities) or _DECLARATION in utf8_data
+    return True, bool(entities)

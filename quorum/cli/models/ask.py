@@ -1,0 +1,54 @@
+"""`quorum ask`: what the models say about some stocks or coins today, and how their earlier calls have turned out."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from quorum.cli.options import MODEL_FORMS, AsJson, naming_all_extras
+from quorum.cli.printing import interruptible
+from quorum.runtime.garbage_collection import gc_paused
+
+
+def ask(
+    symbols: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="SYMBOL...", help="Stocks or coins, such as NVDA, BTC or SOL/USD. Default: all so far."),
+    ] = None,
+    model: Annotated[
+        list[str] | None,
+        typer.Option(help=f"A model to ask. Repeatable. Default: those of the last time. {MODEL_FORMS}"),
+    ] = None,
+    folder: Annotated[
+        Path, typer.Option(help="Where the book, the downloads and the record are kept from day to day.")
+    ] = Path("ask"),
+    alerts: Annotated[
+        Path | None,
+        typer.Option(metavar="ROUTES.yaml", help="Also send the result to the channels that get the kind `summary`."),
+    ] = None,
+    as_json: AsJson = False,
+) -> None:
+    """Ask models about stocks or coins today, and see their record.
+
+    The command downloads recent prices, news and filings, and makes one call for each model and symbol. It prints the
+    consensus, each model's vote and reason, the stories that they saw, the position that the limits would allow, and
+    the bill. It sends no order. Asking again on the same day is free.
+
+    Beside each vote stands the model's record. A call is scored from the first open after its answer, so the record
+    grows only as you keep asking, and no model can have remembered the outcome.
+
+    The folder gets a book.yaml, in which you can change the names, the limits and the budget of $10 a day. `quorum
+    why`, `quorum audit` and `quorum serve` work on the folder. The exit code is 1 if a symbol or a model got no answer.
+    See docs/guides/ticker.md.
+
+    Example: quorum ask NVDA AAPL BTC --model ollama:qwen3:8b
+
+    Example: quorum ask NVDA --model gemini:gemini-3.5-flash --model anthropic:claude-haiku-4-5
+    """
+    with gc_paused(is_lasting=True), naming_all_extras("models,news,stocks,feeds"):
+        from quorum.cli.models.ask_visit import visit
+
+        with interruptible("the answers so far are kept; repeat the command for the others"):
+            visit(symbols or [], model or [], folder, alerts, as_json=as_json)

@@ -1,0 +1,170 @@
+"""What `quorum ask` has found out, as data for programs and as lines for people."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from decimal import Decimal
+from textwrap import shorten, wrap
+
+import msgspec
+
+from quorum.display.formats import moment
+from quorum.display.output import dollars, printable
+from quorum.reports.measures.track_record import FEWEST_TO_JUDGE, TrackRecord
+from quorum.schemas.events.parts import Action
+
+SHOWN_STORIES = 5
+REASON_CHARS = 400
+HEADLINE_CHARS = 160
+WIDTH = 100
+
+
+class ModelOpinion(msgspec.Struct, frozen=True, kw_only=True):
+    """One model's answer, or why it has given none."""
+
+    model: str
+    action: Action | None
+    confidence: float | None
+    reason: str
+    verdict: str
+    """The id for `quorum why`."""
+
+
+class ShownStory(msgspec.Struct, frozen=True, kw_only=True):
+    """A story that was in the question."""
+
+    headline: str
+    source: str
+    published_at: int
+    url: str
+
+
+class AllowedPosition(msgspec.Struct, frozen=True, kw_only=True):
+    """The position of the book's simulated account, once its open orders have filled."""
+
+    quantity: Decimal
+    held: Decimal
+    """The part of `quantity` that it holds already."""
+    value: Decimal
+    equity_pct: float
+    stop_price: Decimal | None
+    limits: list[str]
+    """How the limits have reduced or refused today's entry."""
+
+
+class SymbolOpinion(msgspec.Struct, frozen=True, kw_only=True):
+    """Today's vote on one stock or coin. Times are in ns."""
+
+    symbol: str
+    instrument: str
+    name: str
+    price: float
+    priced_at: int
+    asked_at: int
+    consensus: Action | None
+    """None if too few models agree."""
+    confidence: float | None
+    votes: list[ModelOpinion]
+    stories: list[ShownStory]
+    """Most important first."""
+    position: AllowedPosition
+    lacks: list[str]
+    """What the question was without, such as `news`."""
+
+
+class Opinions(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of one `quorum ask`."""
+
+    folder: str
+    currency: str
+    symbols: list[SymbolOpinion]
+    records: dict[str, TrackRecord]
+    horizon_days: int
+    stake: float
+    """What the records put on each call."""
+    bill_usd: Decimal
+    """What this command has cost."""
+    problems: list[str]
+
+
+def symbol_lines(opinion: SymbolOpinion, found: Opinions) -> Iterator[str]:
+    """Yield the lines on one symbol. Texts from outside are cut, and have no control characters."""
+    name = f" ({opinion.name})" if opinion.name else ""
+    price = f"{opinion.price:,.8g} {found.currency} at the close of {moment(opinion.priced_at)} UTC"
+    yield f"{opinion.symbol}{printable(name)}: {_consensus(opinion)}; {price}"
+
+    for vote in opinion.votes:
+        said = f"{vote.action} {vote.confidence:.2f}" if vote.action else "no answer"
+        yield f"  {vote.model}: {said}  [{_record(found.records[vote.model])}]"
+        yield from _indented(vote.reason, REASON_CHARS)
+
+    if opinion.stories:
+        seen = len(opinion.stories)
+        yield f"  Stories, {min(seen, SHOWN_STORIES)} of the {seen} that the models saw:"
+    else:
+        yield "  There was no news, so this vote rests on prices and figures alone."
+    for story in opinion.stories[:SHOWN_STORIES]:
+        headline = shorten(printable(story.headline), HEADLINE_CHARS, placeholder=" …")
+        yield f"    {moment(story.published_at)[5:16]}  {headline} ({printable(story.source)})"
+
+    if others := [each for each in opinion.lacks if each != "news"]:
+        yield f"  Not in the question: {', '.join(others)}."
+    yield f"  Position that the limits allow: {_position(opinion.position, found.currency)}"
+
+
+def _consensus(opinion: SymbolOpinion) -> str:
+    if opinion.consensus is None:
+        return "no consensus"
+    agreeing = sum(vote.action == opinion.consensus for vote in opinion.votes)
+    return f"{opinion.consensus}, by {agreeing} of {len(opinion.votes)}, confidence {opinion.confidence:.2f}"
+
+
+def _indented(text: str, most_chars: int) -> list[str]:
+    cut = shorten(printable(" ".join(text.split())), most_chars, placeholder=" …")
+    return wrap(cut, WIDTH, initial_indent="    ", subsequent_indent="    ")
+
+
+def _record(record: TrackRecord) -> str:
+    if not (record.interval and record.hit_rate is not None):
+        return "no call scored yet"
+    low, high = record.interval
+    doubt = "; too few to judge" if record.is_too_few else ""
+    return f"right in {record.right} of {record.calls} calls, {record.hit_rate:.0%} ({low:.0%} to {high:.0%}){doubt}"
+
+
+def _position(position: AllowedPosition, currency: str) -> str:
+    limits = "".join(f"; {each}" for each in position.limits)
+    if not position.quantity:
+        closes = f", so the {abs(position.held):,f} held would be closed" if position.held else ""
+        return f"none{closes}{limits}"
+
+    side = "long" if position.quantity > 0 else "short"
+    size = f"{side} {abs(position.quantity):,f}, {abs(position.value):,.0f} {currency} or {position.equity_pct:.1f} %"
+    state = "already held" if position.held == position.quantity else "new"
+    stop = f", stop at {float(position.stop_price):,.6g}" if position.stop_price else ""
+    return f"{size} of equity ({state}){stop}{limits}"
+
+
+def record_rows(records: Mapping[str, TrackRecord]) -> Iterator[tuple[str, ...]]:
+    """Yield the headings of the table of records, and a row for each model."""
+    yield "model", "calls", "open", "right", "95 % interval", "following", "holding", "bill"
+    for model, record in records.items():
+        rate = "" if record.hit_rate is None else f"{100 * record.hit_rate:.0f} %"
+        interval = "{:.0f} to {:.0f} %".format(*(100 * each for each in record.interval)) if record.interval else ""
+        profits = f"{record.following:+z,.2f}", f"{record.holding:+z,.2f}"
+        yield model, f"{record.calls:,}", f"{record.open_calls:,}", rate, interval, *profits, dollars(record.bill_usd)
+
+
+def record_notes(found: Opinions) -> Iterator[str]:
+    """Yield the sentences that explain the records."""
+    yield (
+        f"A call is a BUY or SELL, scored over {found.horizon_days} trading days from the first open after the answer."
+        f" Following puts {found.stake:,.0f} {found.currency} on each call, and pays the costs"
+        f"{' and the bill' if found.currency.startswith('USD') else ''}. Holding is long after every answer."
+    )
+    few = [f"{name} ({each.independent_calls:.0f})" for name, each in found.records.items() if each.is_too_few]
+    if few:
+        yield (
+            f"Too few calls to judge: {', '.join(few)}. It takes {FEWEST_TO_JUDGE} independent ones, and calls that"
+            " overlap in time count as fewer."
+        )

@@ -17,12 +17,14 @@ from collections.abc import Iterator
 from contextlib import chdir
 from datetime import date, datetime, timedelta
 from pathlib import Path
+from random import Random
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 import yaml
 
 from quorum.schemas.events.verdicts import QuestionAsked, TextPart
+from quorum.schemas.press_names import Mentions, press_names
 from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 from tests.support.clones import versions
@@ -121,5 +123,20 @@ def measure_stories(rows: list[Headline]) -> None:
     print(f"{whole} of {3 * len(LABELS['stories'])} important stories reach the question; {in_eight} with eight places")
 
 
+def measure_names(rows: list[Headline]) -> None:
+    """Print the recall and the precision with which the companies are found, in headlines from the other days."""
+    labeled = {each.title for each in rows if f"{each.ticker} {each.seen.date()}" in LABELS["stories"]}
+    others = [each for each in {(x.ticker, x.title): x for x in rows}.values() if each.title not in labeled]
+    sample = Random(2).sample(others, 100)  # noqa: S311 - the labels belong to this draw
+
+    mentions = {ticker: Mentions(ticker, press_names(ticker, name)) for ticker, name in NAMES.items()}
+    found = {number for number, each in enumerate(sample) if mentions[each.ticker].find(each.title) is not None}
+    wanted = set(LABELS["about_the_company"])
+    right = len(found & wanted)
+    print(f"names in 100 other headlines: recall {right} of {len(wanted)}, precision {right} of {len(found)}")
+
+
 if __name__ == "__main__":
-    measure_stories(headlines())
+    recorded = headlines()
+    measure_stories(recorded)
+    measure_names(recorded)

@@ -23,3 +23,6 @@ stories:
   META 2026-01-28: ["Q4 (revenue|results though|earnings beat|earnings report)|60B Revenue", "Corning|175 - year", "addiction"]
   AMZN 2026-01-28: ["16 ?, ?000", "shutter Go|Fresh and Go|physical stores|Grocery Expansion", "UPS (to|looks)"]
   GOOGL 2026-01-12: ["Siri|Apple Future AI", "4 ?(trillion|tn|tln)", "Walmart"]
+
+# Of the 100 headlines that the benchmark draws from the other days, those that concern the company that was searched.
+about_the_company: [14, 17, 27, 42, 50, 51, 53, 55, 59, 60, 64, 67, 68, 69, 76, 78, 80, 84, 87, 92, 93, 95]

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from dataclasses import dataclass
 from enum import IntEnum
+from itertools import compress
 
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.text_window import concerned, is_foreign, unread_min
 from quorum.agents.state.ingestion import Bookmark, SeenText
+from quorum.agents.text.gist import Gist, gist_of
 from quorum.agents.text.routine import is_routine
+from quorum.agents.text.similarity import similar
 from quorum.schemas.base import NS_PER_MIN, text_keys_of
 from quorum.schemas.events.verdicts import TextPart
 from quorum.schemas.names import names_of
@@ -19,6 +24,10 @@ FILED_UNDER_IT_OR_MARKET = 2
 """Points of relevance."""
 MOST_SOURCES = 3
 """Each source of a story adds a point, up to this many. Further sources only break ties."""
+FEW_STORIES = 8
+"""Up to this many stories, none can crowd out another."""
+SAME_TOPIC_PCT = 60
+"""Similarity in meaning from which two headlines are about the same topic."""
 CHARS_PER_TOKEN = 4
 LABEL_TOKENS = 15
 """For the line that gives a story's source and age."""
@@ -33,8 +42,18 @@ class Rank(IntEnum):
     OLD = 1
     """It was known at the last question, and nobody has retold it since."""
     REPEAT = 2
+    """It retells an old story, or a more important story has its topic."""
     NEW = 3
     FILING = 4
+
+
+@dataclass(slots=True)
+class Ranked:
+    """A story, with what decides its place in a question."""
+
+    story: Story
+    rank: Rank
+    sources: dict[str, None]
 
 
 def stories_of(desk: Desk, instrument: InstrumentState) -> tuple[list[TextPart], int]:
@@ -49,9 +68,7 @@ def stories_of(desk: Desk, instrument: InstrumentState) -> tuple[list[TextPart],
         return [], 0
 
     bookmark = desk.texts.bookmarks.get(instrument.name) or Bookmark()
-    stories = _candidates(desk, instrument, bookmark)
-    if len(stories) > 1:
-        stories.sort(key=lambda story: _importance(desk, instrument, story, bookmark), reverse=True)
+    stories = _ranked(desk, instrument, _candidates(desk, instrument, bookmark), bookmark)
 
     parts: list[TextPart] = []
     tokens = 0
@@ -99,15 +116,45 @@ def _candidates(desk: Desk, instrument: InstrumentState, bookmark: Bookmark) -> 
     return [*new.values(), *(texts for story, texts in old.items() if story not in new)]
 
 
-def _importance(desk: Desk, instrument: InstrumentState, story: Story, bookmark: Bookmark) -> tuple[float, ...]:
-    """Return what stories are ordered by: their rank, their relevance, their sources, and when they were last told."""
-    sources = [*dict.fromkeys(source.casefold() for each in story for source in (each.source, *each.copied_by))]
-    return (
-        _rank(desk, story[0], bookmark),
-        _relevance(desk, instrument, story[0], sources),
-        len(sources),
-        story[-1].number,
-    )
+def _ranked(desk: Desk, instrument: InstrumentState, stories: list[Story], bookmark: Bookmark) -> list[Story]:
+    """Return stories in the order of their rank, their relevance, their sources, and when they were last told."""
+    if len(stories) <= 1:
+        return stories
+    ranked = [Ranked(story, _rank(desk, story[0], bookmark), _sources(story)) for story in stories]
+
+    def importance(each: Ranked) -> tuple[float, ...]:
+        points = _relevance(desk, instrument, each.story[0], each.sources)
+        return each.rank, points, len(each.sources), each.story[-1].number
+
+    ranked.sort(key=importance, reverse=True)
+    if len(ranked) > FEW_STORIES:
+        _join_topics([each for each in ranked if each.rank == Rank.NEW and each.story[0].title_chars])
+        ranked.sort(key=importance, reverse=True)
+    return [each.story for each in ranked]
+
+
+def _sources(story: Story) -> dict[str, None]:
+    return dict.fromkeys(source.casefold() for each in story for source in (each.source, *each.copied_by))
+
+
+def _join_topics(articles: list[Ranked]) -> None:
+    """Let the first story on each topic stand for it, with the sources of all, and rank the others as repeats.
+
+    A big event is told in many ways, which differ too much to be one story. They would crowd out all other news. A
+    denial never counts as a repeat of what it denies.
+    """
+    leaders: list[tuple[Ranked, Gist]] = []
+    for article in articles:
+        gist = gist_of(article.story[0].headline)
+        alike = similar(gist.vector, [known.vector for _, known in leaders], SAME_TOPIC_PCT)
+        same_topic = (
+            leader for leader, known in compress(leaders, alike) if ("not" in known.stances) == ("not" in gist.stances)
+        )
+        if leader := next(same_topic, None):
+            leader.sources |= article.sources
+            article.rank = Rank.REPEAT
+        else:
+            leaders.append((article, gist))
 
 
 def _rank(desk: Desk, first: SeenText, bookmark: Bookmark) -> Rank:
@@ -121,7 +168,7 @@ def _rank(desk: Desk, first: SeenText, bookmark: Bookmark) -> Rank:
     return Rank.REPEAT if first.story <= bookmark.number else Rank.NEW
 
 
-def _relevance(desk: Desk, instrument: InstrumentState, first: SeenText, sources: list[str]) -> float:
+def _relevance(desk: Desk, instrument: InstrumentState, first: SeenText, sources: Collection[str]) -> float:
     """Return the points of the story that begins with `first`, times the weight of its best source."""
     points = min(len(sources), MOST_SOURCES)
     if not is_foreign(desk, first.key):

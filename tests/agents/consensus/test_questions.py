@@ -282,7 +282,7 @@ def test_a_custom_prompt_changes_the_question_and_its_version() -> None:
         assert isinstance(instruction, InstructionPart)
         assert (instruction.text == text) == (text is not None)
         asked_by[request.prompt_version] = (request.prompt_sha256, len(prompt_of(request)[1]))
-    assert [version.partition("#")[0] for version in asked_by] == ["mine@1", "mine@1", "v3"]
+    assert [version.partition("#")[0] for version in asked_by] == ["mine@1", "mine@1", "v4"]
     assert len({digest for digest, _ in asked_by.values()}) == 3
     assert [texts for _, texts in asked_by.values()] == [0, 0, 1]
 

@@ -71,8 +71,8 @@ OWN = """Judge the headlines alone.
 @pytest.mark.parametrize(
     ("name", "request_"),
     [
-        ("v3-no-text", asked(PRICE)),
-        ("v3", asked(PRICE, *TEXTS)),
+        ("v4-no-text", asked(PRICE)),
+        ("v4", asked(PRICE, *TEXTS)),
         ("own", asked(PRICE, *TEXTS, text=OWN)),
     ],
 )

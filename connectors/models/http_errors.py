@@ -75,6 +75,8 @@ def refusal(
     is_filtered = error_code in _FILTERED or any(each in str(message) for each in _FILTERED_TEXTS)
     outcome = "refused" if outcome == "unavailable" and is_filtered else outcome
     may_have_run |= outcome == "refused" and error_code == "content_filter"  # Azure bills a prompt that it blocks
+    if outcome == "refused" and status == Status.FORBIDDEN:
+        what = otherwise
     what = _account_problem(status, f"{error_code} {message} {details}"[:_COMPLAINT_CHARS]) or what
 
     quote = quotable(message, secret) if status in _QUOTED or is_about_account(what) else ""

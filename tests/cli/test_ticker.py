@@ -30,7 +30,7 @@ from tests.support.archive.backfill.fetching import unthrottled
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.tickers import NEW, sources
 from tests.support.connectors.models.scripted_model import Scripted, scripted
-from tests.support.connectors.sources.services import KEYS, Article, Report, Services
+from tests.support.connectors.sources.services import KEYS, Article, Reply, Report, Services
 from tests.support.embedded.paper import await_entries, paper
 from tests.support.patience import PATIENCE_S, wait_for
 
@@ -98,6 +98,25 @@ def test_two_commands_give_a_verdict_that_is_paid_once(services: Services, model
     assert (len(model.requests), services.requests) == (8, [])
 
 
+def test_two_tickers_share_a_book_and_a_story_about_both(services: Services, model: Scripted) -> None:
+    services.articles.append(Article("2024-03-06T16:00:00Z", "Google orders chips from Nvidia"))
+    succeed(*NEW, "--ticker", "GOOGL", *voter(model))
+    succeed("replay", "nvda.yaml")
+    names = [each.press_names for each in load_book(Path("nvda.yaml")).instruments if each.traded]
+    assert names == [("Nvidia",), ("Alphabet", "Google")]
+    assert sum("orders chips" in each for each in questions(model)) == 2
+
+
+def test_a_book_is_written_with_the_backups_news_and_names_the_missing_days(services: Services) -> None:
+    services.intercept = lambda path: Reply("No.", 400) if "gdelt" in path else None
+    services.latest = [Article("2024-03-08T12:00:00Z", "Nvidia presents a chip")]
+    assert "1 from yahoo" in succeed(*NEW, "--model", "finance")
+    assert "missing, 5: 2024-03-04 to 2024-03-08" in Path("nvda.yaml").read_text()
+    services.intercept = lambda _: None
+    succeed(*NEW, "--model", "finance", "--force")
+    assert "missing" not in Path("nvda.yaml").read_text()
+
+
 @pytest.mark.usefixtures("services")
 def test_why_finds_the_daily_bar_that_a_voter_was_shown() -> None:
     succeed(*NEW, "--model", "trend")
@@ -123,7 +142,8 @@ def test_why_finds_the_daily_bar_that_a_voter_was_shown() -> None:
 def test_a_mistake_gets_one_sentence_and_leaves_nothing(
     services: Services, model: Scripted, options: str, words: str
 ) -> None:
-    assert words in refusal(*NEW, *voter(model), *options.split())
+    new = NEW[:2] + NEW[4:] if "--ticker" in options else NEW
+    assert words in refusal(*new, *voter(model), *options.split())
     assert (services.requests, model.requests, [*Path().glob("**/nvda*")]) == ([], [], [])
 
 
@@ -190,7 +210,7 @@ def test_a_chart_reader_that_only_sells_gets_that_caveat_alone(model: Scripted) 
 
 
 @pytest.mark.usefixtures("services")
-@pytest.mark.parametrize(("status", "calls"), [(401, 1), (402, 1), (403, 20)])
+@pytest.mark.parametrize(("status", "calls"), [(401, 1), (402, 1), (403, 1), (404, 20)])
 def test_others_are_not_paid_while_a_model_only_fails(model: Scripted, status: int, calls: int) -> None:
     def answer_after_the_first_failure() -> None:
         wait_for(lambda: bool(failing.requests))
@@ -203,7 +223,7 @@ def test_others_are_not_paid_while_a_model_only_fails(model: Scripted, status: i
         succeed(*NEW, *voter(model, "openai:gpt-4o"), *voter(failing))
         done = quorum("replay", "nvda.yaml", "--yes", "--from", "2024-02-01")
     assert (done.code, len(failing.requests), f"HTTP {status}" in done.err) == (1, calls, True)
-    assert len(model.requests) <= 3  # of 25
+    assert len(model.requests) <= 1  # of 25
 
 
 @pytest.mark.usefixtures("services")
@@ -226,7 +246,7 @@ def test_an_exchange_that_cannot_be_reached_is_given_up_soon(monkeypatch: pytest
 def test_keys_choose_the_sources(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in KEYS.items():
         monkeypatch.setenv(name, value)
-    assert "lists no company" in succeed(*NEW, "--model", "finance", "--ticker", "SPY")
+    assert "lists no company" in succeed(*NEW[:3], "SPY", *NEW[4:], "--model", "finance")
     book = load_book(Path("nvda.yaml"))
     assert ([each.id for each in book.instruments], book.follow) == (["SPY/USD@alpaca"], ("alpaca", "finnhub"))
     monkeypatch.delenv("EDGAR_IDENTITY")

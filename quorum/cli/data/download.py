@@ -13,7 +13,7 @@ import typer
 from quorum.cli.data.check import describe_gaps
 from quorum.cli.data.definitions import Define, print_definitions, stated_values
 from quorum.cli.printing import interruptible, print_table, tell
-from quorum.schemas.errors import ArchiveError
+from quorum.schemas.errors import ArchiveError, FeedError
 from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
@@ -197,7 +197,7 @@ def _download_published(
             coverage = published.download_vintages(symbol, store, span_ns)
     if coverage.failure and coverage.rows:
         print_table((), coverage.lines(), f"{symbol}: {what} from {source}")
-        tell("what has arrived is kept; repeat the command to resume")
+        raise FeedError(f"{coverage.failure}: what has arrived is kept, and the same command resumes")
     if coverage.failure:
         raise coverage.failure
     if not coverage.rows:

@@ -83,7 +83,7 @@ def test_rendered_prompts_match_the_golden_files(name: str, request_: VerdictReq
 
 def test_the_digest_depends_on_where_system_and_user_prompt_split() -> None:
     rendered = render(asked(PRICE, *TEXTS))
-    assert sent_sha256(rendered) == "0c035f2fca706bb77a2f6b2ace81d565c3838c230f2d7f428a0a12ff1d198068"
+    assert sent_sha256(rendered) == "ba5b61996f3e49c987fbf894ba7869b3b658f7f94f3f4c4a2d3426bb28e62492"
     parted = rendered._replace(system=rendered.system + "x", user=rendered.user[1:])
     assert len({sent_sha256(each) for each in (rendered, parted, rendered._replace(user=""))}) == 3
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from urllib.parse import unquote_plus
 
 import pytest
 
@@ -242,3 +243,18 @@ def test_short_names() -> None:
         "Merck",
         "Coca-Cola Consolidated",
     ]
+
+
+def test_gdelt_is_asked_by_quorum_for_every_name_and_no_short_keyword(services: Services, tmp_path: Path) -> None:
+    services.articles = [Article("2024-02-21T12:00:00Z", "AT & T adds subscribers")]
+    download(tmp_path, "news --source gdelt --symbol T")
+    assert '("AT&T stock" OR "AT&T shares")' in unquote_plus(services.requests[0])
+    assert all(agent.startswith("Quorum/") for agent in services.agents)
+
+
+def test_pages_before_a_refusal_are_kept_and_not_asked_for_again(services: Services, tmp_path: Path) -> None:
+    services.articles = articles(600, 15)
+    services.intercept = lambda _: Reply("No.", 400) if len(services.requests) % 2 == 0 else None
+    command = "data", "download", "--symbol=ACME", "--since=2024-02-20", "--until=2024-02-27", *GDELT.split()
+    assert [quorum(*command, "--into", tmp_path).code for _ in range(3)] == [2, 2, 0]
+    assert len(known(tmp_path)) == 600

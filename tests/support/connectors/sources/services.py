@@ -75,6 +75,7 @@ class Services:
         self.vintages: list[tuple[str, str, str]] = []
         """Day of publication, date and value."""
         self.requests: list[str] = []
+        self.agents: set[str] = set()
         self.intercept: Callable[[str], Reply | None] = lambda _: None
         """May answer a path instead."""
         answer = self._answer
@@ -104,6 +105,7 @@ class Services:
 
     def _answer(self, target: str, headers: Query) -> Reply:
         self.requests.append(target)
+        self.agents.add(headers["user-agent"])
         if (reply := self.intercept(target)) is not None:
             return reply
         path = urlsplit(target).path.replace("//", "/")

@@ -1,0 +1,38 @@
+"""Errors after which no question can succeed are told from those that pass, in the shapes that providers give them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from quorum.connectors.models.http_errors import is_about_account, refusal_in
+
+GOOGLE_QUOTA = "You exceeded your current quota, please check your plan and billing details."
+
+
+def google(quota: str) -> dict[str, Any]:
+    return {"message": GOOGLE_QUOTA, "details": [{"violations": [{"quotaId": f"GenerateRequests{quota}PerProject"}]}]}
+
+
+@pytest.mark.parametrize(
+    ("status", "error", "stops"),
+    [
+        (400, {"message": "API key not valid. Please pass a valid API key."}, True),
+        (400, {"type": "invalid_request_error", "message": "Your credit balance is too low to access the API."}, True),
+        (401, {"message": "invalid x-api-key"}, True),
+        (402, {"message": "Insufficient Balance"}, True),
+        (429, {"code": "insufficient_quota", "message": GOOGLE_QUOTA}, True),
+        (429, google("PerDay"), True),
+        (429, {"message": "Rate limit exceeded: free-models-per-day."}, True),
+        (429, google("PerMinute"), False),
+        (400, {"message": "The daily candles are too long."}, False),
+        (403, {"message": "This model requires moderation. Your input was flagged."}, False),
+        (503, {"message": "Insufficient funds at the upstream provider."}, False),
+    ],
+)
+def test_an_error_about_the_account_is_quoted_and_not_retried(status: int, error: dict[str, Any], stops: bool) -> None:
+    refused = refusal_in({"error": error}, status)
+    assert is_about_account(refused.detail) == stops
+    if stops:
+        assert (error["message"] in refused.detail, refused.may_retry) == (True, False)

@@ -27,7 +27,7 @@ setup: .venv/.ready ## Build .venv from the lock (rebuilds only if the lock has 
 
 # A first demo installs no extras. Other targets add them and the tools.
 .PHONY: demo
-demo: $(or $(wildcard .venv/.ready),$(wildcard .venv/.paper),.venv/.core) ## Replay a small synthetic market and write its report
+demo: $(or $(wildcard .venv/.ready),$(wildcard .venv/.paper),.venv/.core) ## Watch a language model vote on news, and be overruled
 	@.venv/bin/quorum demo
 
 .PHONY: live
@@ -103,6 +103,10 @@ crosscheck: .venv-crosscheck/.ready #: Check the accounting and the indicators a
 local-model: .venv-local/.ready #: Test a real language model as a voter, also behind llama-server and Ollama (270 MB)
 	@.venv-local/bin/python -m pytest -q -rs tests/local
 
+.PHONY: demo-answers
+demo-answers: .venv-local/.ready #: Record the demo's answers again (3.4 GB; needs llama.cpp's llama-quantize)
+	@.venv-local/bin/python deploy/record_demo.py
+
 .PHONY: training
 training: .venv-train/.ready #: Build .venv-train (5 GB, with PyTorch), and test training on a tiny model
 	@.venv-train/bin/python -m pytest -q -rs tests/training
@@ -125,20 +129,21 @@ kafka-jars: #: Fetch the jars listed in deploy/kafka/pom.xml and record their ch
 lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 takes the newest versions)
 	@$(PY) -m pip install --quiet --require-hashes -r requirements/installer.lock
 	@$(COMPILE) --group installer --output-file requirements/installer.lock
-	@$(COMPILE) pyproject.toml $(EXTRAS) --extra documents --output-file requirements/runtime.lock
-	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra databento --extra search --extra ray --extra gym \
-	    --extra plot --extra telegram --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
-	@$(COMPILE) pyproject.toml --extra boost --extra plot --extra stocks --extra news --group crosscheck --constraints requirements/dev.lock \
+	@printf '%s\n' $(NEED_PANDAS) $(LGPL) xllamacpp | $(COMPILE) pyproject.toml --extra kafka --extra models \
+	    --extra local --excludes - --output-file requirements/runtime.lock
+	@printf '%s\n' $(NEED_PANDAS) lightgbm | $(COMPILE) pyproject.toml --extra kafka --extra models --extra research \
+	    --group dev --excludes - --constraints requirements/runtime.lock --output-file requirements/dev.lock
+	@printf '%s\n' $(LGPL) boto3 botocore databento-dbn duckdb gymnasium ib-async optuna ray | $(COMPILE) pyproject.toml \
+	    --extra live --extra research --group crosscheck --excludes - --constraints requirements/dev.lock \
 	    --output-file tests/crosscheck/requirements.lock
 	@$(COMPILE) pyproject.toml --group build --constraints requirements/dev.lock \
 	    --output-file requirements/core.lock
-	@$(COMPILE) pyproject.toml --extra feeds --group build --constraints requirements/dev.lock \
-	    --output-file requirements/paper.lock
-	@$(COMPILE) pyproject.toml --extra local --extra documents --extra models --extra news --group local-model \
-	    --constraints requirements/dev.lock \
-	    --output-file tests/local/requirements.lock
-	@$(COMPILE) pyproject.toml --extra train --group training --constraints requirements/dev.lock \
-	    --output-file tests/training/requirements.lock
+	@printf '%s\n' $(NEED_PANDAS) $(LGPL) finnhub-python ib-async | $(COMPILE) pyproject.toml --extra live \
+	    --group build --excludes - --constraints requirements/dev.lock --output-file requirements/paper.lock
+	@printf '%s\n' $(NEED_PANDAS) $(LGPL) ib-async mcp | $(COMPILE) pyproject.toml --extra models --extra local \
+	    --group local-model --excludes - --constraints requirements/dev.lock --output-file tests/local/requirements.lock
+	@printf '%s\n' onnxruntime pypdf | $(COMPILE) pyproject.toml --extra training --group training --excludes - \
+	    --constraints requirements/dev.lock --output-file tests/training/requirements.lock
 	@$(COMPILE) --group sbom --output-file deploy/sbom.lock
 	@$(COMPILE) --group sdks --output-file tests/testkit/sdks.lock
 	@$(COMPILE) --group docs --output-file deploy/docs.lock
@@ -146,8 +151,10 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) --group ports --no-binary sdnotify --emit-build-options --output-file benchmarks/peers/ports.lock
 	@$(COMPILE) --group peers --no-binary peewee --emit-build-options --output-file benchmarks/peers/speed.lock
 
-# The image's extras. It leaves out `local` (large), `postgres` and `telegram` (LGPL) and those for research.
-EXTRAS = --extra live --extra oauth --extra feeds --extra models --extra lake --extra mcp --extra ib --extra news
+# A lock leaves out what its environment does not use. pandas would hide an accidental import of it from the tests, and
+# the container image has only permissive licenses.
+NEED_PANDAS = alpaca-py yfinance
+LGPL = psycopg python-telegram-bot
 
 # One version of a package for every Python and system, so that a replay computes with the same code everywhere.
 COMPILE = .venv/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-header --universal \

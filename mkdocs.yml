@@ -56,32 +56,9 @@ nav:
       - tutorials/kafka.md
   - How-to guides:
       - guides/install.md
+      - questions.md
+      - guides/ui.md
       - Backtest:
-          - guides/books.md
-          - guides/strategies.md
-          - guides/columns.md
-          - guides/porting.md
-          - guides/portfolios.md
-          - guides/timing.md
-          - guides/comparing.md
-          - guides/explaining.md
-          - guides/experiments.md
-          - guides/python.md
-          - guides/frames.md
-          - guides/machine-learning.md
-      - Data:
-          - guides/data.md
-          - guides/instruments.md
-          - guides/corporate-actions.md
-          - guides/series.md
-          - guides/history.md
-          - guides/universes.md
-          - guides/producing.md
-          - guides/feeds.md
-          - guides/lake.md
-          - guides/sql.md
-          - guides/duckdb.md
-      - Models:
           - guides/ticker.md
           - guides/models.md
           - guides/questions.md
@@ -91,25 +68,43 @@ nav:
           - guides/documents.md
           - guides/arena.md
           - guides/training.md
-      - Live:
+          - guides/frames.md
+          - guides/python.md
+          - guides/books.md
+          - guides/strategies.md
+          - guides/columns.md
+          - guides/porting.md
+          - guides/portfolios.md
+          - guides/timing.md
+          - guides/machine-learning.md
+          - guides/experiments.md
+          - guides/explaining.md
+          - guides/data.md
+          - guides/corporate-actions.md
+          - guides/history.md
+          - guides/series.md
+          - guides/universes.md
+      - Produce and trade live:
           - guides/paper.md
-          - guides/server.md
+          - guides/feeds.md
+          - guides/producing.md
+          - guides/targets.md
+          - guides/control.md
           - guides/phone.md
           - guides/live.md
-          - guides/compose.md
           - faust.md
-          - guides/control.md
-          - guides/venues.md
-          - guides/first-live-day.md
-          - guides/targets.md
-          - guides/executing.md
-          - guides/ui.md
-      - Operations:
-          - guides/operations.md
-          - guides/audit.md
-          - guides/security.md
           - guides/own-cluster.md
           - guides/deploying.md
+          - guides/operations.md
+          - guides/security.md
+      - Consume orders:
+          - guides/executing.md
+          - guides/venues.md
+      - Audit:
+          - guides/audit.md
+          - guides/comparing.md
+          - guides/lake.md
+          - guides/sql.md
           - guides/releasing.md
       - Runbook:
           - runbook/README.md

@@ -18,6 +18,7 @@ from playwright.sync_api import Page, expect
 
 from benchmarks.chart import QUORUM
 from deploy.kafka.broker import Broker
+from quorum.replay.synthetic import Scenario
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.rundir import RunDir
@@ -27,18 +28,12 @@ from tests.support.agents.builders import make_book
 from tests.support.api.serving import serving
 from tests.support.browser.browsing import DESKTOP, PHONE, chromium, new_page, press, tile, visit, wait_until_drawn
 from tests.support.browser.live import BOOK, request_trade, tick, tweet
+from tests.support.cli.synthetic_run import synthetic_run
 from tests.support.embedded.rig import running
 from tests.support.integration.served import serving_live
 from tests.support.realdata import BARS, REAL_DATA
 
 FOLDER = Path(__file__).parents[1] / "docs/img/ui"
-
-
-def demo_run(out: Path, *options: str) -> Path:
-    """Run `quorum demo` on one-minute bars, and return the folder of its run."""
-    command = [*QUORUM, "demo", "--no-flash-crash", "--bar-min", "1", "--out", str(out), *options]
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - our own command
-    return out / "run"
 
 
 def _shoot(page: Page, name: str) -> None:
@@ -144,7 +139,7 @@ def _main() -> None:
             _of_real_data(page, Path(folder))
             _of_a_position(page, Path(folder))
             _of_a_trade(page, Path(folder, "default"))
-        run = demo_run(Path(folder, "demo"), "--days", "31", "--fake-news")
+        run = synthetic_run(Path(folder, "demo"), Scenario(fake_news=True))
         with serving(run) as server, new_page(browser) as page:
             server.log_in(page)
             _of_a_run(page, RunDir(run))

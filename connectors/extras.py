@@ -7,13 +7,26 @@ from importlib.util import find_spec
 from pathlib import Path
 
 DISTRIBUTION = "quorum-trading"
+_MODULES = {
+    "live": "aiohttp alpaca apprise ccxt feedparser finnhub ib_async prometheus_client requests telegram tenacity"
+    " watchfiles yfinance",
+    "models": "anthropic genai_prices httpx2 mcp openai pydantic_ai",
+    "kafka": "aiokafka authlib aws_msk_iam_sasl_signer confluent_kafka faust mode psycopg",
+    "research": "boto3 botocore databento_dbn duckdb gymnasium lightgbm optuna plotly ray",
+    "local": "huggingface_hub onnxruntime pypdf tokenizers xllamacpp",
+    "training": "gguf peft torch transformers",
+}
+EXTRA_OF = {module: extra for extra, modules in _MODULES.items() for module in modules.split()}
+"""For each optional module, an extra that installs it."""
 
 
 def not_installed(module: str, extra: str = "") -> str:
     """Return the error for a missing module, with the command that installs it.
 
-    `extra` names the extra that has the module, or several with commas. Without one, the package of that name is meant.
+    `extra` names the extra to install, or several with commas. The default is the module's own extra or, if it has
+    none, the package of that name.
     """
+    extra = extra or EXTRA_OF.get(module, "")
     return f"{module} is not installed; run {install_command(f'{DISTRIBUTION}[{extra}]' if extra else module)}"
 
 

@@ -1,4 +1,4 @@
-"""FinBERT as a voter: `models: {finbert: {kind: python, code: finbert_voter.py}}`. It needs the extra `train`."""
+"""FinBERT as a voter: `models: {finbert: {kind: python, code: finbert_voter.py}}`. It needs the extra `training`."""
 
 from functools import lru_cache
 from statistics import fmean

@@ -19,7 +19,7 @@ from shutil import rmtree
 import msgspec
 import pyarrow as pa
 
-from quorum.archive.reader.archive import Archive, open_archive
+from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive, period_of_data
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, of_other_servers, parameters_of
@@ -66,7 +66,11 @@ class RunningReplay:
         self._stopped = threading.Event()
 
     def _opened(self) -> Archive:
-        return open_archive(self.settings.archive, self.book, self.settings.start_ns, self.settings.end_ns)
+        place = self.settings.archive
+        try:
+            return open_archive(place, self.book, self.settings.start_ns, self.settings.end_ns)
+        except NoMarketDataError as error:
+            raise NoMarketDataError(f"{error}{period_of_data(place, self.book)}") from None
 
     @cached_property
     def _past(self) -> Past:
@@ -84,7 +88,7 @@ class RunningReplay:
         found += caveats.of_web_search(self.book).values()
         found += caveats.of_text_keys(self.book, self._source)
         found += of_other_servers(self.book, self._asked) if self._asked else ()
-        return [*found, *self._overruled, *caveats.of_intervals(self.book)]
+        return [*found, *self._overruled, *caveats.of_fractions(self.book), *caveats.of_intervals(self.book)]
 
     def stop(self) -> None:
         """End the run before the next event. The results so far are kept and marked as partial."""

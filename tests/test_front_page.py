@@ -22,9 +22,9 @@ pytestmark = pytest.mark.slow
 
 README = (ROOT / "README.md").read_text("utf-8")
 LINES = [line for _, language, code in BLOCK.findall(README) if language == "sh" for line in code.splitlines()]
-SET_UP = ("uv tool install .", "make test")
-"""The fixture has run the first, and this suite is the second."""
-TICKER = "nvda.yaml"
+SET_UP = ("make demo", "make test")
+"""A nightly test runs the first, and this suite is the second."""
+ASK = "quorum ask"
 PAPER = "quorum paper"
 """The lines with these words have tests of their own."""
 
@@ -40,9 +40,9 @@ def test_the_examples_and_the_page_need_no_extra(user: User) -> None:
     assert not re.search(r"\n\n {4}\S", BLOCK.sub("", README)), "an indented example would not be run; fence it"
     folder = user.empty_folder()
     for name, language, code in BLOCK.findall(README):
-        if language != "sh":
+        if name and language != "sh":
             user.save(folder / name, code)
-    lines = [line for line in LINES if not line.startswith((*SET_UP, PAPER)) and TICKER not in line]
+    lines = [line for line in LINES if not line.startswith((*SET_UP, ASK, PAPER))]
     printed = {line: user.run(line, folder) for line in lines}
     assert any("place " in output for line, output in printed.items() if "consume_orders" in line)
 
@@ -52,11 +52,12 @@ def test_the_examples_and_the_page_need_no_extra(user: User) -> None:
         assert answers(port)
 
 
-def test_a_ticker_names_all_its_extras_at_once(user: User) -> None:
-    """The download needs the internet, so tests/cli/test_ticker.py runs it against local servers."""
-    keys = dict.fromkeys(("ANTHROPIC_API_KEY", "GEMINI_API_KEY"), "not-a-key")
-    code, output = user.attempt(next(line for line in LINES if TICKER in line), user.empty_folder(), keys)
-    assert (code, output.split()[-1]) == (2, '"quorum-trading[models,news,stocks]"')
+def test_asking_names_its_extra_and_all_missing_keys_at_once(user: User) -> None:
+    """The download needs the internet, so tests/cli/test_ask.py runs it against local servers."""
+    folder = user.empty_folder()
+    code, output = user.attempt(next(line for line in LINES if line.startswith(ASK)), folder)
+    assert (code, output.split()[-1], output.count("\n")) == (2, '"quorum-trading[models]"', 1)
+    assert ("ANTHROPIC_API_KEY" in output, "GEMINI_API_KEY" in output, [*folder.iterdir()]) == (True, True, [])
 
 
 def test_paper_trades_after_the_installation_that_it_asks_for(user: User) -> None:

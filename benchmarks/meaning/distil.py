@@ -1,7 +1,7 @@
 """Distil all-MiniLM-L6-v2 into a table of integers: `python -m benchmarks.meaning.distil OUT`.
 
 As in model2vec, the network reads each piece of its vocabulary alone, and principal components shorten the results. No
-text is learned from. Needs the extra `documents`, and half a minute. Another processor
+text is learned from. Needs the extra `local`, and half a minute. Another processor
 may round a few components differently, which is why the table is shipped and not built on installation.
 """
 

@@ -50,7 +50,7 @@ def embedder(name: str) -> Embed:
             return _titan()
         model = MiniLM()
     except ModuleNotFoundError as error:
-        raise QuorumError(not_installed(str(error.name), "models" if name == "titan" else "documents")) from None
+        raise QuorumError(not_installed(str(error.name), "models" if name == "titan" else "local")) from None
     return lambda text: model.encode([model.ids(text)])[0]
 
 

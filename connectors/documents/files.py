@@ -103,7 +103,7 @@ def _pdf_text(path: Path) -> str:
     try:
         from pypdf import PdfReader  # noqa: PLC0415 - optional
     except ModuleNotFoundError:
-        raise ValueError(not_installed("pypdf", "documents")) from None
+        raise ValueError(not_installed("pypdf")) from None
     try:
         return "\n\n".join(page.extract_text() for page in PdfReader(path).pages)
     except Exception as error:  # noqa: BLE001 - a damaged file fails in many ways

@@ -48,7 +48,7 @@ class InteractiveBrokers:
         try:
             import ib_async  # noqa: PLC0415 - an optional dependency
         except ImportError:
-            raise FeedError(f"feed {name}: {not_installed('ib_async', 'ib')}") from None
+            raise FeedError(f"feed {name}: {not_installed('ib_async')}") from None
         if settings.interval not in BAR_SIZES:
             raise FeedError(
                 f"feed {name}: IB has no bars of {settings.interval}; set interval to one of {', '.join(BAR_SIZES)}"
@@ -133,7 +133,7 @@ def _yahoo_tickers(settings: IbFeed) -> tuple[dict[str, str], dict[str, str]]:
         if contract.currency != "USD" or contract.exchange not in US_EXCHANGES:
             reasons[key] = "it is not a US stock; list them as docs/guides/corporate-actions.md shows"
         elif not find_spec("yfinance"):
-            reasons[key] = not_installed("yfinance", "stocks")
+            reasons[key] = not_installed("yfinance")
         else:
             keys[contract.symbol.replace(" ", "-")] = key  # BRK B is BRK-B
     return keys, reasons

@@ -15,7 +15,15 @@ from typing import NamedTuple
 
 from quorum.connectors.environment import WITHHELD, is_job, withhold_keys
 from quorum.connectors.files.code import read_code
-from quorum.connectors.files.trust import is_own_folder, is_shared_folder, is_trusted, own_folder, trust
+from quorum.connectors.files.trust import (
+    has_run_from_own_folder,
+    is_own_folder,
+    is_shared_folder,
+    is_trusted,
+    own_folder,
+    remember_run,
+    trust,
+)
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 
@@ -43,6 +51,7 @@ def admit(files: Mapping[Path, Code], key_names: Collection[str] = ()) -> None:
         else:
             _ask(foreign, code)
             vouch_for(code)
+            remember_run(code, path.resolve().parent)
     if untrusted:
         withhold_keys(key_names)
         _report(untrusted)
@@ -66,7 +75,7 @@ def vouch_for(code: Code) -> Code:
 
 def gets_keys(code: Code) -> bool:
     """Return whether code may see the user's keys."""
-    return code in _vouched or is_trusted(code)
+    return code in _vouched or is_trusted(code) or has_run_from_own_folder(code)
 
 
 def guard_keys(code: Code) -> None:

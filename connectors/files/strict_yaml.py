@@ -76,6 +76,8 @@ def parse_yaml(text: str, *, texts_only: bool = False) -> Any:  # noqa: ANN401
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         where = f"line {mark.line + 1}: " if mark else ""
+        if mark and "\t" in "".join(text.splitlines()[mark.line : mark.line + 1]):
+            raise InvalidFileError(f"not YAML: {where}it has a tab; indent with spaces") from None
         raise InvalidFileError(f"not YAML: {where}{error.problem or error.context}") from None
     except yaml.YAMLError:  # an invalid character, which is not quoted
         raise InvalidFileError("not YAML: it contains a control character") from None

@@ -1,6 +1,7 @@
 """Remembers which code this user trusts on this machine: exact texts by their digests, and the user's own folders.
 
-A folder counts only for files that are read from it. Code in a topic, lake or run has no folder, and needs its digest.
+A folder counts for the files that are read from it. Code in a topic, lake or run has no folder. It counts as the user's
+own if the same text has run from such a folder, and otherwise needs its digest.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ import os
 import stat
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 
@@ -21,6 +22,7 @@ from quorum.schemas.errors import BookError
 
 WITHOUT_KEYS = "without-keys"
 FOLDERS = "folders"
+HAS_RUN = "has-run"
 """Subfolders of the trust folder."""
 
 
@@ -40,6 +42,30 @@ def allow_without_keys(code: Code) -> None:
 def is_trusted(code: Code) -> bool:
     """Return whether the user has trusted this exact source code; False if the trust records are unreadable."""
     return _is_recorded(code, trust_folder())
+
+
+def remember_run(code: Code, folder: Path) -> None:
+    """Note that this source code has been read from one of the user's folders, in order to run it.
+
+    A failure is ignored: the code can still run now, and a later what-if says how to trust it.
+    """
+    if not has_run_from_own_folder(code):
+        with suppress(BookError), _recording(code, trust_folder() / HAS_RUN):
+            (trust_folder() / HAS_RUN / code.sha256).write_bytes(os.fsencode(folder.resolve()))
+
+
+def has_run_from_own_folder(code: Code) -> bool:
+    """Return whether this exact source code has run from a folder that the user still trusts.
+
+    That is never enough for code that loads a trained model, because a stranger's run could name other files for it.
+    """
+    if code.files is not None:
+        return False
+    try:
+        folder = os.fsdecode((trust_folder() / HAS_RUN / code.sha256).read_bytes())
+    except OSError:
+        return False
+    return bool(folder) and is_own_folder(Path(folder))
 
 
 def may_run_live(code: Code) -> bool:

@@ -20,3 +20,8 @@ def user_path(variable: str, home: str, name: str = "") -> Path:
 def cache_folder() -> Path:
     """Return the folder for whatever can be downloaded or compiled again."""
     return user_path("QUORUM_CACHE_DIR", "CACHE")
+
+
+def books_folder() -> Path:
+    """Return the folder of the embedded logs: QUORUM_PAPER_DIR, or one in the user's state folder."""
+    return user_path("QUORUM_PAPER_DIR", "STATE", "paper")

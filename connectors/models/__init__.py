@@ -49,7 +49,7 @@ def model_clients(
     `emit` receives an event before and after every call to a hosted model; `clock` returns the time in ns for these
     events. A Python voter runs only if `may_run` allows it. `lookup` answers the voters' tool calls, which find nothing
     without it. `replies` are recorded replies that a voter with tools or an agent reuses instead of calling a model.
-    Raises BookError, naming the model, if a key, a price or a setting is missing.
+    Raises BookError, naming each model whose key, price or setting is missing.
     """
     # Imported here, because the HTTP server is slow to load.
     from quorum.connectors.models.agent.voters import ProgramVoter, ToolVoter  # noqa: PLC0415
@@ -72,13 +72,20 @@ def model_clients(
         means = Means(settings, parameters, clients, lookup or (lambda *_: []), replies or Replies(), emit, clock)
         return ProgramVoter(means, settings.code, may_run) if settings.code else ToolVoter(means)
 
-    voters: dict[str, Voter] = {}
+    return _outside_voters(book, voter)
+
+
+def _outside_voters(book: Book, voter: Callable[[str, ModelSettings], Voter]) -> dict[str, Voter]:
+    voters = {}
+    problems = []
     for name in book.asked:
         try:
             if book.models[name].is_outside:
                 voters[name] = voter(name, book.models[name])
         except (BookError, SecretError) as error:
-            raise BookError(f"book {book.name}: models.{name}: {error}") from None
+            problems.append(f"models.{name}: {error}")
+    if problems:
+        raise BookError(f"book {book.name}: {'; '.join(problems)}")
     return voters
 
 

@@ -97,8 +97,10 @@ def _account_problem(status: int, said: str) -> str:
     """Return which of `_ABOUT_ACCOUNT` an error reports, or an empty string."""
     if status >= Status.INTERNAL_SERVER_ERROR:
         return ""
-    found = (problem for problem, words in _ABOUT_ACCOUNT.items() if words.search(said))
-    return next((each for each in found if each != DAY_USED_UP or status == Status.TOO_MANY_REQUESTS), "")
+    # A limit on calls says nothing about the key, and no other status means a quota.
+    impossible = BAD_KEY if status == Status.TOO_MANY_REQUESTS else DAY_USED_UP
+    found = (problem for problem, words in _ABOUT_ACCOUNT.items() if problem != impossible and words.search(said))
+    return next(found, "")
 
 
 def is_about_account(detail: str) -> bool:

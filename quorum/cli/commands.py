@@ -38,7 +38,7 @@ class TopCommand(NamedTuple):
 
 PANELS = {
     "Backtest": {
-        "demo": TopCommand("backtest.demo:demo", "Backtest a synthetic market with news. Needs no data or key."),
+        "demo": TopCommand("backtest.demo:demo", "Watch models vote on news, and be overruled. Needs no key."),
         "new": TopCommand("book.new:new", "Write a starter book, a strategy file, or the examples."),
         "replay": TopCommand(
             "backtest.replay:replay", "Backtest a book, or repeat a run with a change (alias: backtest)."

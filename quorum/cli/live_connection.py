@@ -64,7 +64,7 @@ def live_logs(book: str = "") -> list[EventLog]:
     if is_kafka_chosen():
         return [kafka_log()]
     from quorum.connectors.extras import not_installed
-    from quorum.streams.transports.embedded.store import books_folder
+    from quorum.connectors.files.user_folders import books_folder
 
     own: list[EventLog] = [*_embedded_logs(book)]
     if own and book:
@@ -79,7 +79,7 @@ def live_logs(book: str = "") -> list[EventLog]:
         return own
     no_book = f"there is no book in {books_folder()}"
     if find_spec("confluent_kafka") is None:
-        raise QuorumError(f"{no_book}, and for books on Kafka, {not_installed('confluent_kafka', 'live')}")
+        raise QuorumError(f"{no_book}, and for books on Kafka, {not_installed('confluent_kafka')}")
     if broker == "foreign":
         advice = "start a book, or name its cluster in QUORUM_KAFKA_BOOTSTRAP and QUORUM_KAFKA_NAMESPACE"
         raise KafkaError(f"{no_book}, and the local broker lacks Quorum's topics; {advice}")

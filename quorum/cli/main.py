@@ -61,46 +61,6 @@ def _options(
     pass
 
 
-EXTRAS = {
-    "aiohttp": "live",
-    "aiokafka": "live",
-    "alpaca": "stocks",
-    "anthropic": "models",
-    "apprise": "feeds",
-    "genai_prices": "models",
-    "boto3": "lake",
-    "botocore": "lake",
-    "ccxt": "feeds",
-    "confluent_kafka": "live",
-    "duckdb": "lake",
-    "faust": "live",
-    "feedparser": "feeds",
-    "finnhub": "news",
-    "gguf": "train",
-    "gymnasium": "gym",
-    "httpx2": "models",
-    "huggingface_hub": "train",
-    "ib_async": "ib",
-    "lightgbm": "boost",
-    "mcp": "mcp",
-    "mode": "live",
-    "openai": "models",
-    "optuna": "search",
-    "peft": "train",
-    "plotly": "plot",
-    "prometheus_client": "live",
-    "psycopg": "postgres",
-    "pydantic_ai": "models",
-    "ray": "ray",
-    "requests": "news",
-    "telegram": "telegram",
-    "tenacity": "lake",
-    "torch": "train",
-    "transformers": "train",
-    "watchfiles": "feeds",
-    "yfinance": "stocks",
-}
-"""Module to the extra that installs it."""
 _UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 _STDERR = 2
 
@@ -120,13 +80,12 @@ def run() -> None:
     except QuorumError as error:
         _exit_with_error("; ".join([str(error), *getattr(error, "__notes__", ())]), error.exit_code)
     except ModuleNotFoundError as error:
-        module = (error.name or "").partition(".")[0]
-        extra = EXTRAS.get(module)
-        if extra is None:
-            raise
-        from quorum.connectors.extras import not_installed
+        from quorum.connectors.extras import EXTRA_OF, not_installed
 
-        _exit_with_error(not_installed(module, extra), QuorumError.exit_code)
+        module = (error.name or "").partition(".")[0]
+        if module not in EXTRA_OF:
+            raise
+        _exit_with_error(not_installed(module), QuorumError.exit_code)
     except OSError as error:
         if error.filename is None and error.errno not in _UNWRITABLE:
             raise
@@ -168,6 +127,8 @@ def _usage_sentence(error: UsageError) -> str:
         return f"`{command}` has no option {error.option_name}; {advice}"
     message = " ".join(error.format_message().split()).rstrip(".")
     message = message.replace(". Choose from:", ", one of").replace("Value error, ", "")
+    if "unexpected extra argument" in message and {"--set", "--vary"} & set(sys.argv):
+        message += "; write a setting without spaces, as PATH=VALUE"
     return f"{message[:1].lower()}{message[1:]}" + (f"; see `{command} --help`" if error.ctx else "")
 
 

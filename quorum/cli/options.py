@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable
+from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from pathlib import Path
 from typing import Annotated
@@ -90,17 +90,6 @@ def refuse_options(ctx: typer.Context, mode: str, *names: str) -> None:
         source = ctx.get_parameter_source(each.name) if each.name in names else None
         if source is not None and source.name == "COMMANDLINE":
             raise QuorumError(f"{'/'.join([*each.opts, *each.secondary_opts])} does not apply to {mode}; omit it")
-
-
-@contextmanager
-def naming_all_extras(extras: str) -> Iterator[None]:
-    """If a module is missing, name all these extras, so that the user does not have to find them one by one."""
-    try:
-        yield
-    except ModuleNotFoundError as error:
-        from quorum.connectors.extras import not_installed
-
-        raise QuorumError(not_installed(str(error.name).partition(".")[0], extras)) from None
 
 
 def pairs(option: str, texts: Iterable[str] | None, example: str, value: str = ".+") -> dict[str, str]:

@@ -11,12 +11,15 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.live_connection import kafka_log
-from quorum.cli.options import SERVE_PORT, LakeBook
+from quorum.cli.options import SERVE_PORT
 from quorum.cli.printing import say, tell
+from quorum.connectors.files.user_folders import books_folder
 from quorum.runtime.garbage_collection import freeze, gc_paused
+from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.api.security.access import ServerAccess
+    from quorum.streams.event_log import EventLog
 
 WORKSPACE = typer.Option(
     exists=True,
@@ -32,7 +35,7 @@ def serve(
         list[str] | None,
         typer.Argument(metavar="[RUNS]...", help="Run folders, folders that contain runs, or lakes."),
     ] = None,
-    book: LakeBook = "",
+    book: Annotated[str, typer.Option(help="Name of the book to show, if a lake or this machine has several.")] = "",
     workspace: Annotated[Path | None, WORKSPACE] = None,
     live: Annotated[bool, typer.Option("--live", help="Follow the books on Kafka (QUORUM_KAFKA_*).")] = False,
     history: Annotated[
@@ -51,7 +54,7 @@ def serve(
     program, create a token with `quorum ops token NAME`. The server describes its API at /docs.
 
     Without arguments, the current folder is the workspace, and the web UI shows the runs in its subfolders `runs` and
-    `out`.
+    `out`. Beside them, it shows the book that `quorum paper` or `quorum live` is running on this machine.
 
     Example: quorum serve
 
@@ -71,8 +74,11 @@ def serve(
     access = access_of(host, url or (), read_only=read_only)
     if any(map(is_lake, runs or ())):  # the default action would leave the copy of a session on the disk
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    folders = ctx.with_resource(open_sources(runs or (), book))
-    sources = ServedBooks(folders, kafka_log() if live else None, history * 3_600, workspace)
+    folders = ctx.with_resource(open_sources(runs, book)) if runs else []
+    event_log = kafka_log() if live else None
+    if not (live or runs):
+        event_log = _local_book(book)
+    sources = ServedBooks(folders, event_log, history * 3_600, workspace)
     with listen(host, port) as listener:
         announce(access, host, listener.getsockname()[1])
         if live:
@@ -81,9 +87,27 @@ def serve(
         with gc_paused():  # a browser can connect meanwhile
             from quorum.api.app import create_app
 
-            server = server_of(create_app(sources, access, is_lazy=not live), access)
+            server = server_of(create_app(sources, access, is_lazy=event_log is None), access)
             freeze()  # all this lasts as long as the server
         server.run([listener])
+
+
+def _local_book(name: str) -> EventLog | None:
+    """Return the embedded log of the book `name`, or else of the only book that is running on this machine.
+
+    Raises QuorumError if there is no book of that name.
+    """
+    if not (name or any(books_folder().glob("*/"))):
+        return None  # without importing the live system
+    from quorum.streams.transports.embedded.log import EmbeddedLog
+
+    logs = EmbeddedLog.all()
+    chosen = [each for each in logs if (each.book == name if name else not each.store.is_down)]
+    if name and not chosen:
+        raise QuorumError(f"this machine has no live book {name!r}; `quorum status` lists them")
+    if len(chosen) > 1:
+        tell(f"several books are running ({', '.join(each.book for each in chosen)}); to show one, add --book NAME")
+    return chosen[0] if len(chosen) == 1 else None
 
 
 def announce(access: ServerAccess, host: str, port: int) -> None:

@@ -26,6 +26,7 @@ from quorum.research.comparison import Sweep
 from quorum.research.experiments.sweep import settings_of
 from quorum.research.experiments.sweep_runner import TABLE, Sweeper, local_pool
 from quorum.research.run import Run
+from quorum.research.scratch import kept_beside, scratch_folder
 from quorum.research.table import Naming
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
@@ -67,7 +68,7 @@ def backtest(
     report: bool | None = None,
     **changes: object,
 ) -> Run:
-    """Backtest a book, or a signal on a data frame of prices, and save the results in a folder.
+    """Backtest a book, or a signal on a data frame of prices.
 
     A book is the configuration of one account: its instruments, strategy, limits and costs. Pass at most one of
     `signal`, `weights` and `rule`. `signal`, `weights` and `series` need `bars`. See docs/guides/python.md and
@@ -94,8 +95,8 @@ def backtest(
             asked.
         cassette: Folder that caches model calls. A missing answer is requested from the model, within the book's
             budget, and saved there.
-        out: Folder for the results. Default: `runs/NAME-DIGEST`, which only a call with the same book and options
-            overwrites.
+        out: Folder in which to keep the results, such as `runs/first`. Without it, they are in a temporary folder that
+            is deleted when Python exits.
         log: `"decisions"` leaves the voters' questions and answers out of the log. That is faster, but the run cannot
             be audited.
         report: Whether to write `report.html`. By default it is written unless you pass `bars`.
@@ -116,7 +117,7 @@ def backtest(
     if log not in ("full", "decisions"):
         raise BookError(f'log cannot be {log!r}; use "full" or "decisions", because the tables are read from the log')
     data, path, archive, caveats, naming = _prepared(
-        book, rule, params, changes, archive, _Given(bars, _followed(signal, weights), series or {})
+        book, rule, params, changes, archive, _Given(bars, _followed(signal, weights), series or {}), out
     )
     built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
@@ -177,7 +178,7 @@ def sweep(
         end: Date or time before which each backtest ends.
         verdicts: An earlier run or an archive whose recorded model answers are reused.
         cassette: Folder that caches model calls.
-        out: Folder for the results. Default: `runs/NAME-sweep-DIGEST`.
+        out: Folder in which to keep the results. Without it, they are deleted when Python exits.
         workers: Number of processes. Each loads the whole archive into memory. Default: this one, and two others if
             the sweep takes more than a few seconds.
         **changes: Settings that override the book's in all combinations.
@@ -206,7 +207,7 @@ def sweep(
     if callable(rule):  # a varied parameter needs no default
         changes |= {place: values[0] for place, values in varied.items() if place.startswith("strategy.with.")}
     data, path, archive, caveats, _ = _prepared(
-        book, rule, params, changes, archive, _Given(bars, followed, series or {})
+        book, rule, params, changes, archive, _Given(bars, followed, series or {}), out
     )
     built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
@@ -258,6 +259,7 @@ def _prepared(
     changes: Mapping[str, object],
     archive: Location | None,
     given: _Given,
+    out: Location | None,
 ) -> _Prepared:
     """Save any frames. Return what to replay."""
     if given.bars is None and not (given.followed or given.series):
@@ -280,7 +282,7 @@ def _prepared(
     strategy = as_strategy(rule) if callable(rule) else None
     if isinstance(strategy, ColumnsDefinition):
         rule = frames.shown_to(strategy, is_marked=isinstance(rule, ColumnsDefinition))
-    archive = frames.saved()
+    archive = frames.saved() if out is None else kept_beside(frames.saved(), Path(out))
     return _Prepared(
         *changed_settings(frames.book, rule, params, changes, archive), archive, tuple(frames.caveats), frames.naming()
     )
@@ -306,7 +308,7 @@ def sources_of(
 
 def _folder(name: str, *inputs: object) -> Path:
     """Return a folder that depends on the inputs: variants of a book stay apart, and a repeated call adds none."""
-    return Path("runs") / f"{name}-{sha256(msgspec.json.encode(inputs, enc_hook=str)).hexdigest()[:10]}"
+    return scratch_folder() / f"{name}-{sha256(msgspec.json.encode(inputs, enc_hook=str)).hexdigest()[:10]}"
 
 
 def _renamed(folder: Path, name: str, result: object, files: Collection[str]) -> Path:

@@ -33,7 +33,7 @@ PANEL_PX = 320
 Point = tuple[int, float, str]
 """Time in ns, value, and the text under the pointer."""
 Figure = Any
-"""A `plotly.graph_objects.Figure`. plotly comes with the extra `plot`, so it is imported only to draw."""
+"""A `plotly.graph_objects.Figure`. plotly comes with the extra `research`, so it is imported only to draw."""
 
 
 def run_chart(results: Results, instrument: str) -> Figure:
@@ -171,7 +171,7 @@ def returns_chart(equities: Mapping[str, Table]) -> Figure:
 
 def _figure(traces: list[dict[str, Any]], layout: dict[str, Any]) -> Figure:
     figure = _colored({"data": traces, "layout": layout | {"template": "plotly_white"}}, palette())
-    return optional_module("plotly", extra="plot").graph_objects.Figure(figure)
+    return optional_module("plotly").graph_objects.Figure(figure)
 
 
 def palette() -> dict[str, str]:

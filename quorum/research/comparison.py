@@ -81,7 +81,7 @@ class Comparison(Displayed):
         """Draw the returns of both runs over time.
 
         Returns:
-            A plotly figure. This needs the extra `plot`.
+            A plotly figure. This needs the extra `research`.
         """
         return returns_chart({name: run.marks for name, run in self._runs.items()})
 
@@ -123,7 +123,7 @@ class Sweep(Displayed):
         """Draw the results: lines if one setting was varied, and heat maps if several were.
 
         Returns:
-            A plotly figure. This needs the extra `plot`.
+            A plotly figure. This needs the extra `research`.
         """
         return sweep_chart([outcome for outcome in self._outcomes if not outcome.failure])
 

@@ -248,7 +248,7 @@ class Run(Displayed):
             instrument: Id of the instrument whose trades are drawn. Default: the run's first instrument.
 
         Returns:
-            A plotly figure. This needs the extra `plot`.
+            A plotly figure. This needs the extra `research`.
 
         Raises:
             BookError: The run has no such instrument.

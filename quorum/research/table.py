@@ -202,17 +202,14 @@ def _wrapped(result: object) -> object:
     return Table(result) if isinstance(result, pa.Table) else result
 
 
-def optional_module(name: str, extra: str = "") -> ModuleType:
-    """Import an optional library, or raise ModuleNotFoundError with instructions to install it.
-
-    `extra` is the name of Quorum's pip extra that includes the library, if there is one.
-    """
+def optional_module(name: str) -> ModuleType:
+    """Import an optional library, or raise ModuleNotFoundError with instructions to install it."""
     try:
         return import_module(name)
     except ModuleNotFoundError as error:
         if error.name != name:
             raise
-        raise ModuleNotFoundError(not_installed(name, extra), name=name) from None
+        raise ModuleNotFoundError(not_installed(name), name=name) from None
 
 
 def _cell(value: pa.Scalar) -> str:

@@ -65,9 +65,16 @@ _TYPE = b'{"type":"'
 
 def open_run(folder: Path) -> RunDir:
     """Return the run in a folder. Raises ArchiveError if there is none."""
-    if not (folder / BOOK).is_file():
-        raise ArchiveError(f"{folder}: is not the folder of a run: {BOOK} is missing")
-    return RunDir(folder)
+    if (folder / BOOK).is_file():
+        return RunDir(folder)
+
+    if not folder.exists():
+        reason = f"no such folder in {Path.cwd()}"
+    elif folder.suffix in (".yaml", ".yml"):
+        reason = f"`quorum replay {folder}` backtests this book, and prints the folder of its run"
+    else:
+        reason = f"{BOOK} is missing"
+    raise ArchiveError(f"{folder}: is not the folder of a run: {reason}")
 
 
 @contextmanager

@@ -7,7 +7,7 @@ from socket import gethostname
 
 from quorum.agents.settings import started
 from quorum.agents.state.snapshot import pack
-from quorum.connectors.files.trust import is_trusted, may_run_live
+from quorum.connectors.files.trust import has_run_from_own_folder, is_trusted, may_run_live
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of
@@ -37,8 +37,8 @@ class UntrustedError(BookError):
 
 
 def require_trusted(code: Code, named: Collection[Code] = ()) -> None:
-    """Raise UntrustedError unless code is a built-in strategy, is trusted on this machine, or is among `named`."""
-    if not (code in named or built_in_name(code) or is_trusted(code)):
+    """Raise UntrustedError unless code is a built-in strategy, is trusted, is the user's own, or is among `named`."""
+    if not (code in named or built_in_name(code) or is_trusted(code) or has_run_from_own_folder(code)):
         raise UntrustedError(code)
 
 

@@ -279,6 +279,8 @@ def check_allowed(book: Book, paths: Collection[str]) -> None:
         if path not in allowed and not re.fullmatch(rf"{re.escape(PARAMETER)}[\w.]+", path):
             close = get_close_matches(path, allowed, n=1, cutoff=0.8)
             advice = f"did you mean {close[0]}?" if close else "use `quorum replay BOOK.yaml --set`"
+            if "." not in path and not close:
+                advice = f"if it is a parameter of the rule, write {PARAMETER}{path}, or else {advice}"
             raise BookError(f"{path!r} is not a setting that a what-if can change; {advice}")
 
 

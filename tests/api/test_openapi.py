@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from quorum.api.security.credentials import SCOPES
-from quorum.storage.book.demo import INSTRUMENT
 from tests.support.api.serving import Server, serving
+from tests.support.cli.synthetic_run import INSTRUMENT
 from tests.support.patience import PATIENCE_S
 from tests.support.tiers import sized
 

@@ -146,10 +146,11 @@ def test_a_sweep_pays_only_with_the_scope_and_its_answers_outlast_it(toy: Desk) 
 
 
 def test_differing_settings_have_a_rules_defaults_only_if_it_is_trusted(toy: Desk) -> None:
-    Path("mine.py").write_text(library()["rsi_reversion"].source + "\n")
+    Path("download").mkdir()
+    Path("download/mine.py").write_text(library()["rsi_reversion"].source + "\n")
     succeed("replay toy.yaml --out runs/a", "replay toy.yaml --out runs/b --set strategy.with.buy=9.5 --set cash=500")
-    succeed("replay toy.yaml --out runs/c --set strategy.rule=mine.py")
-    succeed("replay toy.yaml --out runs/d --set strategy.rule=mine.py --set strategy.with.buy=35")
+    succeed("replay toy.yaml --out runs/c --set strategy.rule=download/mine.py")
+    succeed("replay toy.yaml --out runs/d --set strategy.rule=download/mine.py --set strategy.with.buy=35")
     listed(toy)
     cash = float(RunDir(Path("runs/a")).book().cash)
     for default in ("default", 30):
@@ -157,7 +158,7 @@ def test_differing_settings_have_a_rules_defaults_only_if_it_is_trusted(toy: Des
         assert found["runs"] == ["run:a", "run:b", "run:c", "run:d"]
         assert found["settings"] == {"strategy.with.buy": [30, 9.5, default, 35], "cash": [cash, 500, cash, cash]}
         assert found["tuned"] == ["strategy.with.buy", "cash"]
-        trust(read_code(Path("mine.py")))
+        trust(read_code(Path("download/mine.py")))
 
 
 def test_a_named_run_passes_its_audit_and_a_deleted_one_is_still_a_trial(toy: Desk) -> None:

@@ -8,6 +8,7 @@ import pty
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -17,9 +18,15 @@ import pytest
 from quorum.api.security.credentials import CredentialFolder
 from quorum.api.served_books import ServedBooks
 from quorum.api.server import listen
-from quorum.cli.main import EXTRAS
+from quorum.cli.serve import _local_book
+from quorum.connectors.extras import EXTRA_OF
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.control import TradeRequested
+from tests.support.agents.builders import make_book
+from tests.support.api.serving import serving
 from tests.support.cli.commands import quorum, refusal
+from tests.support.embedded.rig import running
 from tests.support.patience import PATIENCE_S
 
 
@@ -30,7 +37,7 @@ def _tokens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 def test_serves_a_run_with_no_extra_and_stops_with_a_stream_open(run: Path) -> None:
-    missing = dict.fromkeys(EXTRAS)
+    missing = dict.fromkeys(EXTRA_OF)
     program = f"import sys; sys.modules.update({missing}); from quorum.cli.main import run; run()"
     command = [sys.executable, "-c", program, "serve", str(run.parent), "--port", "0"]
     terminal, out = pty.openpty()
@@ -89,3 +96,24 @@ def test_only_your_own_link_signs_by_default(monkeypatch: pytest.MonkeyPatch) ->
         "bob": "",
         "cron": "bob",
     }
+
+
+def test_the_running_book_is_served_beside_the_runs_and_its_equity_follows_the_price(
+    run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("QUORUM_PAPER_DIR", str(tmp_path / "paper"))
+    assert _local_book("") is None
+    book = make_book(name="btc", models=0, strategy={"rule": "external"}, risk={"manual_trades": True})
+    with running(book, time.time_ns() // NS_PER_DAY * NS_PER_DAY) as rig:
+        rig.trade(1, 40_000.0)
+        rig.command(TradeRequested, instrument=book.instruments[0].id, target="long", stop_price=39_000.0)
+        for price in (40_000.0, 40_100.0, 40_200.0, 40_300.0):
+            rig.trade(60, price)
+
+        with serving(run, event_log=_local_book("")) as server:
+            listed = server.client().get("/api/v1/books").json()
+            chart = server.client().get("/api/v1/books/live:btc/chart", params={"interval_s": 60}).json()
+    assert (len(listed["live"]), len(listed["runs"])) == (1, 1)
+    equity = chart["equity"]["equity"][:4]
+    assert equity == sorted(set(equity)), "all of this lies between two marks"
+    assert (_local_book(""), "no live book" in refusal("serve", "--book=eth")) == (None, True)

@@ -50,7 +50,7 @@ def toy(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Monk
 def demo(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Page:
     """The page, after `quorum demo`."""
     monkeypatch.chdir(tmp_path)
-    assert quorum("demo", "--days=30").code == 0
+    assert quorum("demo").code == 0
     return opened_page(request)
 
 
@@ -279,7 +279,7 @@ def test_a_ticker_becomes_a_run_with_and_without_voters(
 
 
 def test_a_missing_extra_shows_its_command(page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    command = not_installed("yfinance", "news,stocks").partition("; run ")[2]
+    command = not_installed("yfinance").partition("; run ")[2]
     run_jobs_after("sys.modules['yfinance'] = None", tmp_path, monkeypatch)
     page.get_by_label("Ticker", exact=True).fill("NVDA@yahoo")
     press(page, "Download")

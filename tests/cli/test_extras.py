@@ -10,9 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.main import EXTRAS
-from quorum.connectors.extras import install_command
-from quorum.streams.transports.embedded.store import books_folder
+from quorum.connectors.extras import EXTRA_OF, install_command
+from quorum.connectors.files.user_folders import books_folder
 from tests.support.cli.commands import quorum
 
 ROOT = Path(__file__).parents[2]
@@ -35,7 +34,7 @@ def test_a_missing_package_is_reported_with_the_extra_to_install(
     line = [sys.executable, "-c", RUN.format(module=module), *command, *into]
     result = subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 2
-    install = f'{sys.executable} -m pip install "quorum-trading[{EXTRAS[module]}]"'
+    install = f'{sys.executable} -m pip install "quorum-trading[{EXTRA_OF[module]}]"'
     own = f"there is no book in {books_folder()}, and for books on Kafka, " if "status" in command else ""
     assert result.stderr == f"quorum: {own}{module} is not installed; run {install}\n"
 
@@ -43,7 +42,7 @@ def test_a_missing_package_is_reported_with_the_extra_to_install(
 def test_core_dependencies_contain_no_extra() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     core = {re.split("[>=]", each)[0].replace("-", "_").lower() for each in project["dependencies"]}
-    assert core.isdisjoint(EXTRAS)
+    assert core.isdisjoint(EXTRA_OF)
 
 
 @pytest.mark.parametrize(

@@ -65,4 +65,4 @@ def test_newer_stories_on_other_companies_do_not_crowd_out_an_instruments_own(tm
         instrument: [int(part.source) for part in asked.prompt if isinstance(part, TextPart)]
         for instrument, asked in replayed(tmp_path).items()
     }
-    assert shown == {AAA: [15, 14, 6, 5, 4, 3, 2, 1], BBB: [15, 14, 13, 12, 11, 10, 9, 0]}
+    assert shown == {AAA: [6, 5, 4, 3, 2, 1, 15, 14], BBB: [0, 15, 14, 13, 12, 11, 10, 9]}

@@ -128,8 +128,7 @@ def test_a_decisions_only_report_says_that_answers_were_not_logged(tmp_path: Pat
     assert quorum("replay", SESSION / "book.yaml", "--out", tmp_path, "--log", "decisions").code == 0
     page = (tmp_path / "report.html").read_text()
     assert "Questions and answers were not logged" in page
-    assert "it contains only decisions" in page.lower()
-    assert "No model was asked" not in page
+    assert "logged only its decisions" in page
     assert "texts passed the checks" not in page
 
 

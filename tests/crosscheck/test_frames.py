@@ -1,6 +1,7 @@
 """The tables of the Python API convert to pandas and polars, which only this environment has."""
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -29,3 +30,20 @@ def test_a_data_frame_keeps_rows_times_and_missing_values(library: str, tmp_path
     assert "UTC" in str(frame["opened_at"].dtype)
     assert run.summary.open_trades == 1
     assert frame["net_pnl"].mean() == pytest.approx(run.metrics["expectancy"])
+
+
+@pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
+def test_the_three_lines_of_the_readme_trade_and_leave_no_folder(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    root = Path(__file__).parents[2]
+    blocks = (root / "README.md").read_text("utf-8").split("```")
+    (example,) = (each.removeprefix("python") for each in blocks if "quorum.backtest(bars=" in each)
+    monkeypatch.chdir(tmp_path)
+    Path("examples").symlink_to(root / "examples")
+    names: dict[str, Any] = {
+        "pd": pytest.importorskip("pandas", reason="pandas is installed by `make crosscheck`"),
+        "quorum": quorum,
+    }
+    exec(example, names)
+    assert (len(names["run"].trades) > 5, [each.name for each in tmp_path.iterdir()]) == (True, ["examples"])

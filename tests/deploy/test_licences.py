@@ -29,6 +29,6 @@ def test_every_runtime_dependency_has_a_permissive_license() -> None:
     lock = (ROOT / "requirements/runtime.lock").read_text("utf-8")
     licences = {name: licence_of(name) for name in re.findall(r"^([a-z0-9-]+)==", lock, re.MULTILINE)}
     known = {name: licence for name, licence in licences.items() if licence}
-    installed = (ROOT / "requirements/dev.lock").read_text("utf-8")  # it lacks most of the extra `documents`
+    installed = (ROOT / "requirements/dev.lock").read_text("utf-8")  # it lacks most of the extra `local`
     assert len(known) > 0.9 * sum(f"{name}==" in installed for name in licences)
     assert {name: each for name, each in known.items() if BINDING.search(each) or not PERMISSIVE.search(each)} == {}

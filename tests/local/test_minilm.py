@@ -10,7 +10,7 @@ import pytest
 from quorum.connectors.documents.embeddings import embedder
 from quorum.connectors.documents.library import Document, Library
 
-pytest.importorskip("onnxruntime", reason="needs the extra `documents`: make local-model")
+pytest.importorskip("onnxruntime", reason="needs the extra `local`: make local-model")
 
 
 def test_similarities_are_those_in_the_quickstart_of_sentence_transformers() -> None:

@@ -48,7 +48,7 @@ class VoteProbabilities(NamedTuple):
 def check_installed() -> None:
     """Raise BookError if llama.cpp is not installed."""
     if find_spec("xllamacpp") is None:
-        raise BookError(not_installed("xllamacpp", "local"))
+        raise BookError(not_installed("xllamacpp"))
 
 
 class LlamaVoter:

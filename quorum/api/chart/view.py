@@ -10,6 +10,7 @@ import numpy as np
 
 from quorum.ledger.triggers import level_of
 from quorum.market.calendar import calendars
+from quorum.market.frame import Ints
 from quorum.market.periods import period_of_bars
 from quorum.reports.candles import Candles, Curve, Shares, candle_of
 from quorum.reports.pages.chart import HALTS, Box, Chart, WeightHistory, equity_of, interval_for, markers_of
@@ -24,6 +25,8 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested, ends_or
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.zones import HOUR_S
 
+VALUED_CANDLES = 600
+"""Each takes time in the process that trades, whenever an open page refreshes."""
 MAX_ORDERS = 1_000
 """Most orders in a span for which stops and take-profits are drawn."""
 MAX_MARKED = 10_000
@@ -81,12 +84,14 @@ def chart_of(
     margins: bool = False,
     interval_s: int = 0,
     focus: int | None = None,
+    is_live: bool = False,
 ) -> Chart:
     """Build an instrument's chart from `start` to `end`, in ns, with candles, events, orders and equity.
 
     The candles are as short as possible without exceeding `most` in number, unless `interval_s` chooses their length.
     If there are then more than `most`, those around the time `focus` are shown, by default the last. With `margins`,
-    about as much data again is added on each side, so that the user can drag the chart.
+    about as much data again is added on each side, so that the user can drag the chart. If the book `is_live`,
+    its equity is valued at each of the latest candles, and not only at its marks.
     """
     prices = timeline.market.get(instrument) or PriceColumns(instrument)
     bar_s = period_of_bars(timeline.book.features.bar_s)
@@ -132,6 +137,8 @@ def chart_of(
     last = timeline.seq_at(end)
     events, orders, crowded = _marked(timeline, instrument, start, first, last)
     marks = timeline.equity()
+    if is_live:
+        marks = _with_closes(marks, timeline, timeframe.end_of(np.array(candles.time_s, np.int64)) * NS_PER_S)
     capital = timeline.capital(marks[0])
     chart = Chart(
         instrument=instrument,
@@ -154,6 +161,16 @@ def chart_of(
     if timeline.book.has_portfolio and chart.equity:
         chart.weights = _holdings_of(timeline, marks).along(chart.equity, timeframe)
     return chart
+
+
+def _with_closes(marks: Curve, timeline: Timeline, ends: Ints) -> Curve:
+    """Add the equity at the `ends` of the latest candles, in ns, to a curve. Its marks may be an hour apart."""
+    is_known = (timeline.time_at(timeline.first_seq) <= ends) & (ends < timeline.now)
+    ends = ends[is_known & ~np.isin(ends, marks[0])][-VALUED_CANDLES:]
+    if not len(ends):
+        return marks
+    places = marks[0].searchsorted(ends)
+    return np.insert(marks[0], places, ends), np.insert(marks[1], places, timeline.equity_at(ends.tolist()))
 
 
 def _holdings_of(timeline: Timeline, marks: Curve) -> WeightHistory:

@@ -113,12 +113,15 @@ async def get_chart(
     instrument = instrument or known[0]
     end = last if end is None else min(max(end, first), last)
     start = min(max(start or 0, first), end)
-    chart = chart_of(timeline, instrument, start, end, candles, margins=margins, interval_s=interval_s, focus=focus)
+    is_live = sources.find(book).kind == "live"
+    chart = chart_of(
+        timeline, instrument, start, end, candles, margins=margins, interval_s=interval_s, focus=focus, is_live=is_live
+    )
     if indicators:
         kept = _indicators.setdefault(timeline, {})
         try:
             if instrument not in kept or kept[instrument].book is not timeline.book:
-                kept[instrument] = ChartIndicators(timeline, instrument, is_live=sources.find(book).kind == "live")
+                kept[instrument] = ChartIndicators(timeline, instrument, is_live=is_live)
             await kept[instrument].draw(timeline, chart)
         except (BookError, TypeError, ValueError) as error:  # a stranger's book may not fit its rule
             chart.notes.append(f"The rule's indicators are not drawn: {error}.")

@@ -120,7 +120,7 @@ class Upload(BaseModel, extra="forbid"):
 @router.get("/workspace", **returns(Bases))
 def list_bases(jobs: Working) -> Json:
     """List the archives and books of the workspace. Needs `work`, as do uploads and jobs."""
-    missing = "" if find_spec("genai_prices") else not_installed("genai_prices", "models")
+    missing = "" if find_spec("genai_prices") else not_installed("genai_prices")
     return Json(Bases(jobs.workspace.archives(), list(jobs.workspace.books()), ticker_models(), missing))
 
 

@@ -21,6 +21,7 @@ from pydantic import BaseModel, Field, ValidationError, ValidatorFunctionWrapHan
 from quorum.api.work.jobs import Action, JobPlan
 from quorum.api.work.workspace import CASSETTE, RUNS, Workspace
 from quorum.connectors.files.strict_yaml import parse_yaml
+from quorum.connectors.files.user_folders import books_folder
 from quorum.connectors.models.prices import check_own_prices
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
@@ -365,8 +366,6 @@ def _is_same(written: dict[str, Any], model: msgspec.Struct) -> bool:
 
 
 def _check_paper(book: Book, file: str, max_usd: float | None) -> None:
-    from quorum.streams.transports.embedded.store import books_folder  # noqa: PLC0415 - slow to import
-
     if book.accounts:
         raise BookError(f"{file} names real accounts, which a page never trades; a saved copy has none")
     if (books_folder() / book.name).exists():  # its log decides what runs, and may have accounts or paid models

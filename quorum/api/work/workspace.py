@@ -21,7 +21,7 @@ from quorum.archive.instruments import catalog
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
-from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.files.trust import has_run_from_own_folder, is_trusted
 from quorum.connectors.files.untrusted_paths import is_inside
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.connectors.voters import VOTERS
@@ -93,12 +93,12 @@ class Workspace:
         return found
 
     def rules(self) -> dict[str, Code]:
-        """Return the Python files that are trusted on this machine."""
+        """Return the Python files that are trusted on this machine, or have run from a trusted folder."""
         found = {}
         for name in self._listed("*.py"):
             with suppress(BookError):
                 code = read_code(self.root / name)
-                if is_trusted(code):
+                if is_trusted(code) or has_run_from_own_folder(code):
                     found[name] = code
         return found
 

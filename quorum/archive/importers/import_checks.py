@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pyarrow as pa
 
+from quorum.archive.importers.bar_ranges import MIXED_UP
 from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.previous_imports import PreviousImports
 from quorum.archive.importers.report import CONFLICT, ImportReport
@@ -89,7 +90,10 @@ class Vetting:
             reason, most = max(losses.items(), key=lambda item: item[1].rows)
             allow = f", or accept the loss with --max-lost-pct {-(-100 * lost // wanted)}" if report.rows_kept else ""
             remedy = "correct the file or the options"
-            if reason == CONFLICT and most.rows < MANY_REPEATS * wanted:
+            if reason.endswith(MIXED_UP):
+                remedy = "use the raw close (`Close` beside `Adj Close`), or adjust all four prices"
+                allow = ""  # what would remain is no history of prices
+            elif reason == CONFLICT and most.rows < MANY_REPEATS * wanted:
                 remedy = "remove the wrong rows"
             elif reason == CONFLICT:
                 remedy = "name what tells them apart with --map symbol=COLUMN or --map time_of_day=COLUMN"

@@ -160,7 +160,7 @@ def _from_dbn(data: bytes) -> bytes:
     try:
         import databento_dbn as dbn  # noqa: PLC0415 - an extra
     except ImportError:
-        raise ArchiveError(not_installed("databento-dbn", "databento")) from None
+        raise ArchiveError(not_installed("databento_dbn")) from None
     text = io.BytesIO()
     try:
         transcoder = dbn.Transcoder(text, dbn.Encoding("csv"), dbn.Compression("none"), map_symbols=True)

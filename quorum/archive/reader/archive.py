@@ -95,6 +95,16 @@ def open_archive(
     return archive
 
 
+def period_of_data(path: Place, book: Book) -> str:
+    """Return the end of an error, with the days for which an archive has a book's prices; empty if it has none."""
+    try:
+        first, last = open_archive(path, book).span
+    except ArchiveError:
+        return ""
+    days = (np.datetime64(at, "ns").astype("datetime64[D]") for at in (first, last))
+    return "; its prices are from {} to {}".format(*days)
+
+
 class Archive:
     """An archive, read for one book; see `open_archive`.
 

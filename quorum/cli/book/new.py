@@ -11,7 +11,8 @@ from typing import Annotated, Any
 
 import typer
 
-from quorum.cli.options import MODEL_FORMS, Overrides, naming_all_extras, refuse_options
+from quorum.cli.options import MODEL_FORMS, Overrides, refuse_options
+from quorum.cli.prerequisites import models_of_options, require_installed
 from quorum.cli.printing import say, tell
 from quorum.runtime.bundled import FOLDERS
 
@@ -137,16 +138,16 @@ def new(
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
     if ticker:
         refuse_options(ctx, "--ticker", "instrument", "archive", "like")
-        with naming_all_extras("models,news,stocks" if model else "news,stocks"):
-            from quorum.cli.book.ticker import TickerOptions, download_only_prices, write_ticker_book
+        require_installed("live", models_of_options(model or []))
+        from quorum.cli.book.ticker import TickerOptions, download_only_prices, write_ticker_book
 
-            request = TickerOptions(ticker, called, model or [], news or [], start, end)
-            if model:
-                refuse_options(ctx, "--ticker with --model", "mode", "rule", "full", "overrides")
-                write_ticker_book(book, name, request, force=force)
-                return
-            refuse_options(ctx, "--ticker without --model, which downloads no news", "news", "called")
-            archive, instrument = download_only_prices(book, name, request, force=force)
+        request = TickerOptions(ticker, called, model or [], news or [], start, end)
+        if model:
+            refuse_options(ctx, "--ticker with --model", "mode", "rule", "full", "overrides")
+            write_ticker_book(book, name, request, force=force)
+            return
+        refuse_options(ctx, "--ticker without --model, which downloads no news", "news", "called")
+        archive, instrument = download_only_prices(book, name, request, force=force)
     else:
         refuse_options(ctx, "a book without --ticker", "model", "start", "end", "news", "called")
     if like:

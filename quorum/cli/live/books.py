@@ -173,7 +173,8 @@ def backup(
 ) -> None:
     """Back up the whole log of a book that is not on Kafka, without stopping it.
 
-    To restore the book, put a copy of the backup where the book's folder was. See docs/guides/server.md.
+    To restore the book, put a copy of the backup where the book's folder was. See
+    docs/guides/paper.md#run-it-on-a-small-server.
 
     Example: quorum books backup btc --out /mnt/backup/btc
     """

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from quorum.cli.live.books import changes_of, confirm_changes, edits_of
 from quorum.cli.live.real_executor import AccountOptions, confirmed_keys
 from quorum.cli.live_connection import is_kafka_chosen
+from quorum.cli.prerequisites import models_of_books, require_installed
 from quorum.cli.printing import say, tell
 from quorum.schemas.errors import QuorumError
 
@@ -49,6 +50,7 @@ def run_embedded(
 
     `priced_like` has the accounts of a book that is only simulated. They still say where its prices come from.
     """
+    require_installed("live", models_of_books([book]))
     from quorum.cli.live.optional_parts import add_feeds, add_page
     from quorum.cli.live.paper_dashboard import Terminal
     from quorum.storage.book.files import trust_books
@@ -82,17 +84,6 @@ def run_embedded(
         show_link = add_page(process, options.port, terminal.show)
         process.run(partial(_start, event_log, start), show_link, display=terminal)
         say(f"{book.name} has been retired" if process.registry.retired else f"{book.name} is stopped; {STOPPED}")
-
-
-def require_extra() -> None:
-    """Raise QuorumError unless the extra `feeds` is installed. Some of its modules belong to other extras too."""
-    from importlib.util import find_spec
-
-    from quorum.connectors.extras import not_installed
-
-    for module in ("ccxt", "aiohttp", "prometheus_client"):
-        if find_spec(module) is None:
-            raise QuorumError(not_installed(module, "feeds"))
 
 
 def _settings(process: Process, event_log: EmbeddedLog, file: Book, add_feeds: Callable[[Book], object]) -> Start:

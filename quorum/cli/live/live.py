@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from quorum.cli.live.embedded import EmbeddedOptions, require_extra, run_embedded
+from quorum.cli.live.embedded import EmbeddedOptions, run_embedded
 from quorum.cli.live.options import (
     Alerts,
     Every,
@@ -28,6 +28,7 @@ from quorum.cli.live.options import (
 from quorum.cli.live.real_executor import AccountOptions, confirmed_keys
 from quorum.cli.live_connection import is_kafka_chosen
 from quorum.cli.options import Overrides, Yes, refuse_options
+from quorum.cli.prerequisites import models_of_books, require_installed
 from quorum.cli.printing import say
 from quorum.cli.venue.options import CannotWithdraw, Confirm
 from quorum.schemas.errors import QuorumError
@@ -126,6 +127,7 @@ def live(
         run_embedded(files[0], EmbeddedOptions(*options))
         return
 
+    require_installed("kafka", models_of_books(files))
     from quorum.cli.live.optional_parts import add_feeds, add_page
     from quorum.streams.hosting.process import keys_of
     from quorum.streams.hosting.service import Service
@@ -161,7 +163,6 @@ def _check_options(ctx: typer.Context) -> None:
         refuse_options(ctx, "a book without Kafka", *_ONLY_ON_KAFKA)
         if len(ctx.params["books"]) > 1:
             raise QuorumError("without Kafka, each book needs a `quorum live` of its own; name one, or add --kafka")
-        require_extra()
     if not ctx.params["lake"]:
         refuse_options(ctx, "a session without --lake", "every_s")
 

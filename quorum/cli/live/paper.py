@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live.embedded import EmbeddedOptions, require_extra, run_embedded
+from quorum.cli.live.embedded import EmbeddedOptions, run_embedded
 from quorum.cli.live.options import Alerts, History, Lake, MetricsPort, Port, VenueUrl
 from quorum.cli.options import Overrides, Yes
 from quorum.cli.printing import say
@@ -49,7 +49,6 @@ def paper(
 
     Example: quorum paper btc.yaml --feeds feeds.yaml --alerts alerts.yaml
     """
-    require_extra()
     from quorum.cli.live.book_files import load_live_book
     from quorum.connectors.environment import erase_variables
     from quorum.connectors.keys import VENUE_PREFIX

@@ -7,7 +7,8 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.options import MODEL_FORMS, AsJson, naming_all_extras
+from quorum.cli.options import MODEL_FORMS, AsJson
+from quorum.cli.prerequisites import models_of_options, require_installed
 from quorum.cli.printing import interruptible
 from quorum.runtime.garbage_collection import gc_paused
 
@@ -47,8 +48,10 @@ def ask(
 
     Example: quorum ask NVDA --model gemini:gemini-3.5-flash --model anthropic:claude-haiku-4-5
     """
-    with gc_paused(is_lasting=True), naming_all_extras("models,news,stocks,feeds"):
+    tickers = [each for word in symbols or () for each in word.split(",") if each]
+    with gc_paused(is_lasting=True):
+        require_installed("live", models_of_options(model or []))
         from quorum.cli.models.ask_visit import visit
 
         with interruptible("the answers so far are kept; repeat the command for the others"):
-            visit(symbols or [], model or [], folder, alerts, as_json=as_json)
+            visit(tickers, model or [], folder, alerts, as_json=as_json)

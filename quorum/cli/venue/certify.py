@@ -47,9 +47,9 @@ def certify(
 ) -> None:
     """Test real order handling at a venue's testnet, before you trade real money.
 
-    The command works through the checklist of docs/guides/first-live-day.md. It trades orders of the minimum size in
-    the book's first instrument for up to ten minutes, and records the venue's responses without secrets. The account
-    must have `testnet: true`. No Kafka is needed. The exit code is 1 if a step fails.
+    The command works through the checklist of docs/guides/venues.md#the-first-live-day-test-with-10-usd. It trades
+    orders of the minimum size in the book's first instrument for up to ten minutes, and records the venue's responses
+    without secrets. The account must have `testnet: true`. No Kafka is needed. The exit code is 1 if a step fails.
 
     Example: quorum venue certify demo.yaml
     """

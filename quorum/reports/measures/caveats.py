@@ -74,6 +74,17 @@ def of_trading(
         yield "The limits under `accounts` are not simulated. Live, the executor rejects every entry beyond them."
 
 
+def of_fractions(book: Book) -> Iterator[str]:
+    """Yield a warning if the size of an order looks like a fraction, although it is in percent."""
+    size = book.risk.order_pct
+    traded = sum(each.traded for each in book.instruments)
+    if size is not None and size * traded < 1:
+        yield (
+            f"risk.order_pct is in percent, so {size:g} buys for {float(book.cash) * size / 100:,.2f} {book.currency};"
+            f" for {100 * size:g} % of the equity, write {100 * size:g}"
+        )
+
+
 def of_intervals(book: Book) -> Iterator[str]:
     """Yield warnings if `analysts.deadline_s` causes skipped questions, or `mark_every_min` does not divide a day."""
     every_min = book.analysts.every_min

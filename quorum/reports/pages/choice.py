@@ -123,6 +123,8 @@ def hindsight_caveats(book: Book) -> list[str]:
 
 def read_choice(folder: Path) -> Choice:
     """Read the folder of a run, a sweep or an experiment. Raises ArchiveError if it is none of them, or damaged."""
+    if not folder.exists():
+        raise ArchiveError(f"{folder}: no such folder in {Path.cwd()}; name the folder of a run or of a sweep")
     is_stored = (folder / CHOSEN).is_file()
     if not is_stored and not (folder / BOOK).is_file():
         raise ArchiveError(

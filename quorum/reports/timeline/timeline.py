@@ -366,6 +366,21 @@ class Timeline:
         last = self._project(self.last_seq).equity(self.last_seq)
         return np.hstack([0, times, times.max(initial=self.now)]), np.hstack([float(cash), equity, float(last)])
 
+    def equity_at(self, times: Sequence[int]) -> Floats:
+        """Return the equity at the last prices before some ascending times, in ns. Those prices must be in memory."""
+        seqs = [self.seq_at(at) for at in times]
+        done = seqs[0]
+        valuation = self._project(done)
+        values = []
+        for seq in seqs:
+            give_way()
+            for event in self.between(done + 1, seq, Event):
+                if not self.is_refused(event):
+                    valuation.apply(event)
+            done = seq
+            values.append(float(valuation.equity(seq)))
+        return np.array(values)
+
     def add_derived_marks(self, curve: Curve) -> None:
         """Add the points that a backtest's equity curve has between the marks of its log."""
         times, equity = curve

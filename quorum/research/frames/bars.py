@@ -32,13 +32,13 @@ from quorum.market.calendar import SUNDAY, weekday_of
 from quorum.market.frame import Frame
 from quorum.research.experiments.sweep import archive_settings
 from quorum.research.frames.tables import Labels
+from quorum.research.scratch import scratch_folder
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.book.fitting import fitted_to
 from quorum.storage.book.starter import book_yaml
 
-RUNS = Path("runs")
 REMEMBERED = 4
 """Number of tables whose import a process remembers. Each takes about 100 bytes a bar."""
 _imports: dict[tuple[bytes, str], ImportedBars] = {}
@@ -63,16 +63,15 @@ def imported(table: pa.Table, instrument: str) -> ImportedBars:
 def new_archive() -> Iterator[Path]:
     """Yield a temporary folder for a new archive, and delete it afterwards unless it was moved. Raises ArchiveError."""
     try:
-        RUNS.mkdir(exist_ok=True)
-        with TemporaryDirectory(dir=RUNS, prefix=".") as folder:
+        with TemporaryDirectory(dir=scratch_folder(), prefix=".") as folder:
             yield Path(folder) / "archive"
     except OSError as error:
-        raise ArchiveError(f"{RUNS}: the frames cannot be saved there: {error.strerror}") from None
+        raise ArchiveError(f"the frames cannot be saved: {error.strerror}; set TMPDIR to another folder") from None
 
 
 def folder_for(*contents: bytes) -> Path:
-    """Return the path `runs/data-DIGEST` for an archive, with a digest of `contents`. Nothing is created."""
-    return RUNS / f"data-{sha256(b''.join(contents)).hexdigest()[:16]}"
+    """Return a temporary path `data-DIGEST` for an archive, with a digest of `contents`. Nothing is created."""
+    return scratch_folder() / f"data-{sha256(b''.join(contents)).hexdigest()[:16]}"
 
 
 class ImportedBars:

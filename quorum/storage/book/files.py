@@ -6,13 +6,11 @@ import os
 import re
 from collections.abc import Callable, Iterable, Sequence
 from copy import deepcopy
-from difflib import get_close_matches
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, get_args, get_type_hints
+from typing import Any
 
 import msgspec
-from msgspec import Meta
 
 from quorum.connectors.environment import JOB, is_job
 from quorum.connectors.files.calendars import with_calendars
@@ -27,7 +25,8 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.definitions import with_definitions
-from quorum.storage.book.overrides import assignments, overridden, setting_paths
+from quorum.storage.book.hints import explained
+from quorum.storage.book.overrides import assignments, overridden
 from quorum.storage.book.prompt_file import prompt_of
 from quorum.storage.book.read_errors import reading
 from quorum.storage.book.universe import with_archive, with_universe, without_places
@@ -36,6 +35,7 @@ from quorum.strategies.library import library
 
 BUILT_IN = "ema_cross", "none", "portfolio_vote", "external"
 """Values of `strategy.rule` that stand for no file."""
+DATA_FILES = (".csv", ".parquet", ".feather", ".xlsx")
 MAX_FOLDER_CHARS = 120
 ReadCode = Callable[[Path], Code]
 
@@ -95,7 +95,7 @@ def parse_settings(settings: dict[str, Any], path: Path, read: ReadCode = read_c
         listed = with_definitions(with_universe(data, path.parent), path.parent)
         return without_places(parse_book(with_calendars(listed)), data)
     except BookError as error:
-        raise BookError(f"{path}: {_explained(str(error))}") from None
+        raise BookError(f"{path}: {explained(str(error), settings)}") from None
 
 
 def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> dict[str, Any]:
@@ -113,9 +113,12 @@ def written_settings(path: Path) -> dict[str, Any]:
     """Read a book's file as it is. Raises BookError if it is unreadable or empty."""
     if path.suffix == ".py":
         raise BookError(f"{path}: is a strategy file, not a book; `quorum new BOOK.yaml --rule {path}` creates one")
+    if path.suffix in DATA_FILES:
+        raise BookError(f"{path}: is data, not a book; run `quorum import {path}`, then `quorum new BOOK.yaml`")
     other = path.with_suffix(".yaml")
     advice = f"did you mean {other}?" if other.is_file() else "`quorum new BOOK.yaml` creates a book"
-    with reading(path, f"no such file; {advice}"):
+    absence = "no such file" if path.suffix or other.is_file() else f"no such file or folder in {Path.cwd()}"
+    with reading(path, f"{absence}; {advice}"):
         data = read_yaml(path)
     if data is None:
         raise BookError(f"{path}: is empty; `quorum new BOOK.yaml` creates a book")
@@ -233,48 +236,6 @@ def trust_books(books: Iterable[Book]) -> None:
                 trust(code)
             else:
                 allow_without_keys(code)
-
-
-OTHER_NAMES = {"strategy.target_atr": "strategy.take_profit_atr", "breakers.actions": "breakers.responses"}
-"""Names that people may try, with the setting that they mean."""
-
-
-def _explained(refusal: str) -> str:
-    """Return a validation error in the words of a BOOK.yaml, with the closest setting name or the allowed values."""
-    found = re.search(r", at `(.+?)`", refusal)
-    place = found[1] if found else ""
-    inner = _inside(Book, place)
-    if unknown := re.search(r"unknown field `([^.`]+)`", refusal):
-        known = [name for kind in inner if isinstance(kind, type) for name in getattr(kind, "__struct_fields__", ())]
-        elsewhere = [path for path in setting_paths() if path.endswith(f".{unknown[1]}")]
-        close = elsewhere if len(elsewhere) == 1 else get_close_matches(unknown[1], known, n=1)
-        name = f"{place}.{unknown[1]}" if place else unknown[1]
-        if name in OTHER_NAMES:
-            close = [OTHER_NAMES[name]]
-        return f"{name} is not a setting" + (f"; did you mean {close[0]}?" if close else "")
-    if missing := re.search(r"missing required field `(.+?)`", refusal):
-        return f"{place}.{missing[1]} is missing" if place else f"{missing[1]} is missing"
-    if wrong := re.match(r"Invalid enum value (.+), at `", refusal):
-        return f"{place} cannot be {wrong[1]}; use one of {', '.join(map(str, inner))}"
-    if wrong := re.search(r"matching regex (.+), at (a name in )?`(.+)`", refusal):
-        for form in _inside(Book, wrong[3]):
-            if isinstance(form, Meta) and repr(form.pattern) == wrong[1] and form.description:
-                return f"{wrong[2] or ''}{wrong[3]} must be {form.description}"
-    return refusal
-
-
-def _inside(kind: Any, place: str) -> tuple[Any, ...]:  # noqa: ANN401 - any type that a field may have
-    """Return the section types, or the allowed values, at a path in the book, such as `models[...].kind`."""
-    for name in re.findall(r"\w+", re.sub(r"\[.*?\]", "", place)):
-        known = [part for part in _parts(kind) if name in getattr(part, "__struct_fields__", ())]
-        if not known:  # a name that the file chose
-            return ()
-        kind = get_type_hints(known[0], include_extras=True)[name]
-    return _parts(kind)
-
-
-def _parts(kind: Any) -> tuple[Any, ...]:  # noqa: ANN401
-    return tuple(part for each in get_args(kind) for part in _parts(each)) or (kind,)
 
 
 def archive_of(book: Book, path: Path, option: str | None) -> Path | str:

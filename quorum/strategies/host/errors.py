@@ -9,9 +9,9 @@ from traceback import format_exception, walk_tb
 from types import FrameType
 
 from quorum.connectors.environment import VARIABLES
-from quorum.connectors.extras import install_command
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
 from quorum.schemas.fields import as_name
+from quorum.strategies.host.habits import advice_on
 
 USER_MODULE = "quorum_strategy_"
 """How the module name of a user's file begins."""
@@ -55,7 +55,10 @@ def own_traceback(error: BaseException) -> str:
     start = error.__traceback__
     while start and not _is_users(start.tb_frame):
         start = start.tb_next
-    return "".join(format_exception(type(error), error, start)) if start else ""
+    if start is None:
+        return ""
+    advice = advice_on(error)
+    return "".join(format_exception(type(error), error, start)) + (f"Hint: {advice}\n" if advice else "")
 
 
 def _is_users(frame: FrameType) -> bool:
@@ -101,6 +104,5 @@ def as_book_error(file: str) -> Iterator[None]:
     except QuorumError:
         raise
     except (Exception, SystemExit) as error:  # noqa: BLE001 - whatever the file raises
-        is_missing = isinstance(error, ModuleNotFoundError)
-        advice = f"; if it is a library, run {install_command('ITS_PACKAGE')}" if is_missing else ""
-        raise BookError(f"{file}: {described(error)}{advice}") from None
+        advice = advice_on(error)
+        raise BookError(f"{file}: {described(error)}{advice and f'; {advice}'}") from None

@@ -18,6 +18,7 @@ from quorum.series.checks import checks_in
 from quorum.series.define import Definition, Function
 from quorum.strategies.host.errors import USER_MODULE, as_book_error
 from quorum.strategies.host.functions import as_strategy, text_of
+from quorum.strategies.host.habits import PORTING
 from quorum.strategies.library import built_in_name, library
 
 Load = Callable[[Code], Mapping[str, object]]
@@ -67,10 +68,17 @@ def code_of(function: Function) -> Code:
     return vouch_for(code)
 
 
+_OF_OTHER_ENGINES = ("next", "populate_indicators", "on_bar", "on_trading_iteration")
+"""The methods that make a class a strategy in backtesting.py, freqtrade, NautilusTrader and Lumibot."""
+
+
 def rule_in(code: Code, defined: Mapping[str, object]) -> Definition:
     """Return the strategy among what a file defines. Raises BookError unless there is exactly one."""
     roles = "rule", "portfolio", "columns"
     found = [each for each in defined.values() if isinstance(each, Definition) and each.role in roles]
+    classes = [each for each in defined.values() if isinstance(each, type)]
+    if not found and any(hasattr(each, method) for each in classes for method in _OF_OTHER_ENGINES):
+        raise BookError(f"{code.file}: {PORTING}")
     if len(found) != 1:
         raise BookError(f"{code.file}: has {len(found)} functions marked with @{' or @'.join(roles)}; mark exactly one")
     (strategy,) = found

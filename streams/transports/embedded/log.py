@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from quorum.agents.state.snapshot import NEVER
+from quorum.connectors.files.user_folders import books_folder
 from quorum.reports.timeline.spilled_events import Shelf
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, Event
@@ -37,7 +38,7 @@ from quorum.streams.ops.overview import NEWEST, Watcher
 from quorum.streams.transports.embedded.cache import CACHE, Cache
 from quorum.streams.transports.embedded.inbox import InputQueue
 from quorum.streams.transports.embedded.parts import StoredEvent, record_of
-from quorum.streams.transports.embedded.store import PAGE, Cursor, SqliteStore, books_folder, stream_of
+from quorum.streams.transports.embedded.store import PAGE, Cursor, SqliteStore, stream_of
 from quorum.streams.transports.raw_records import RawRecord, read_head
 from quorum.streams.workers.sequencer.intake import ADDRESSED, PUBLIC
 

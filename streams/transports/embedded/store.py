@@ -24,7 +24,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from quorum.connectors.files.locks import lock_file
-from quorum.connectors.files.user_folders import user_path
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode_own, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError
@@ -97,11 +96,6 @@ _LARGE_BYTES = 4_096
 _CACHED_STATEMENTS = 40
 _LAST = 1 << 62
 _position = attrgetter("position")
-
-
-def books_folder() -> Path:
-    """Return the folder with one subfolder per book: QUORUM_PAPER_DIR, or one in the user's state folder."""
-    return user_path("QUORUM_PAPER_DIR", "STATE", "paper")
 
 
 def stream_of(kind: type[Event], key: str = "") -> str | None:

@@ -96,7 +96,7 @@ def oauth_token(url: str, client_id: str, secret: str, scope: str) -> BearerToke
     try:
         from authlib.integrations.requests_client import OAuth2Session, OAuthError  # noqa: PLC0415 - optional
     except ImportError:
-        raise KafkaError(not_installed("authlib", "oauth")) from None
+        raise KafkaError(not_installed("authlib")) from None
     asked_at = time.time()
     try:
         with OAuth2Session(client_id, secret, scope=scope or None) as session:
@@ -120,7 +120,7 @@ def msk_token(region: str) -> BearerToken:
     try:
         from aws_msk_iam_sasl_signer import MSKAuthTokenProvider  # noqa: PLC0415 - optional
     except ImportError:
-        raise KafkaError(not_installed("aws-msk-iam-sasl-signer-python", "oauth")) from None
+        raise KafkaError(not_installed("aws_msk_iam_sasl_signer")) from None
     from botocore.credentials import CredentialProvider  # noqa: PLC0415
     from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError  # noqa: PLC0415
 

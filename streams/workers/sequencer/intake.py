@@ -42,7 +42,8 @@ from quorum.schemas.topics import (
     TOPICS,
     TOPICS_OF,
 )
-from quorum.strategies.runtime import require_trusted
+from quorum.strategies.library import built_in_name
+from quorum.strategies.runtime import UntrustedError
 from quorum.streams.transports.raw_records import RawRecord, refusal
 
 REMEMBERED_IDS = 100_000
@@ -370,8 +371,10 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
         book = book_of(event.settings)
         check_book(book)
         started(book)
+        # Having been backtested here is not enough: anyone who can write to the topic could then start an old draft.
         for code in filterfalse(may_run_live, book.hosted_code):
-            require_trusted(code)
+            if not built_in_name(code):
+                raise UntrustedError(code)
     except (QuorumError, msgspec.DecodeError) as error:
         raise RefusedError("BookChangeRequested", "settings", f"no book can run with them: {error}", event.id) from None
 

@@ -9,7 +9,8 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import Action, QuestionAsked
 from tests.support.agents.answers import verdict
 from tests.support.agents.scene import Scene, all_of, only
-from tests.support.agents.stating import ask, fill_all, holding, leg, trades
+from tests.support.agents.stating import ask, holding, leg, trades
+from tests.support.agents.trading import fill_all
 
 
 def book(mode: str = "consensus", rule: str = "external") -> Scene:

@@ -8,17 +8,15 @@ from pathlib import Path
 import httpx2
 import pytest
 
+from quorum.replay.synthetic import Scenario
 from tests.support.api.serving import Server, serving
-from tests.support.cli.commands import quorum
+from tests.support.cli.synthetic_run import synthetic_run
 
 
 @pytest.fixture(scope="session")
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of a week of the demo. Tests must not change it."""
-    out = tmp_path_factory.mktemp("served") / "demo"
-    result = quorum("demo", "--days=7", "--bar-min=1", "--fake-news", "--no-flash-crash", f"--out={out}")
-    assert result.code == 0, result
-    return out / "run"
+    """The folder of a week's backtest, with an attack by fake news. Tests must not change it."""
+    return synthetic_run(tmp_path_factory.mktemp("served") / "demo", Scenario(days=7, fake_news=True))
 
 
 @pytest.fixture(scope="module")

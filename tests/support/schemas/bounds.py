@@ -123,6 +123,7 @@ NUMBERS = {
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
         ModelCallStarted.attempt ToolCalled.step Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
+        TextPart.delay_s
         TargetsStated.saw TargetsStated.epoch TargetsStated.bars_needed
         PastBar.volume TermsPart.bar_s TermsPart.horizon_min TermsPart.every_min AccountPart.positions
         TradesReviewed.trades TradesReviewed.losses TradesReviewed.missing Sample.trades Sample.wins Sample.others
@@ -166,7 +167,7 @@ NUMBERS = {
         BacklogFound.until""",
     "time or zero": """
         Target.until TargetsStated.bar_end HaltRequested.until
-        HistoryGiven.adjusted_until PastBar.opened_at ValuePart.about TermsPart.asked_at
+        HistoryGiven.adjusted_until HistoryGiven.split_at PastBar.opened_at ValuePart.about TermsPart.asked_at
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
         OrderRequested.place_from
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at

@@ -8,6 +8,7 @@ import * as charts from "../vendor/lightweight-charts/charts.js";
 const dayOf = (seconds) => new Date(seconds * 1e3).toUTCString().replace(/^\w+, 0?(\d+) (\w+).*/, "$2 $1");
 const SETTLE_MS = 150;
 const MIN_POINTS = 5;
+const MOST_MARGIN = 0.55; // share of a pane that its readings may take from the lines
 const AXIS_PX = 76; // fits most labels: another width resizes every canvas, and lays out the page for each
 const KINDS = {
   candles: (_, theme) => [charts.CandlestickSeries, {
@@ -307,6 +308,18 @@ class TimeChart extends HTMLElement {
           h("p.hint", { ".style": `--x: ${pointer.point.x}px; top: ${pointer.point.y + 14}px` }, item.text.call?.() ?? item.text),
       );
     }));
+    if (!pointer.time) this.#clearReadings();
+  }
+
+  /** Lower each pane's lines until they are below its readings, which take several rows on a narrow screen. */
+  #clearReadings() {
+    this.#chart.panes().forEach((pane, n) => {
+      const scale = pane.priceScale("right");
+      const { scaleMargins } = scale.options();
+      const covered = (this.#overlay.children[n].firstElementChild.offsetHeight + 2) / pane.getHeight();
+      const top = Math.min(covered, MOST_MARGIN);
+      if (pane.getHeight() && top > scaleMargins.top) scale.applyOptions({ scaleMargins: { ...scaleMargins, top } });
+    });
   }
 }
 

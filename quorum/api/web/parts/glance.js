@@ -79,7 +79,7 @@ export function figures(book, state, health) {
       breakers.map((breaker) => whyLink(breaker, named(breaker), book))),
     tile("Age of data", h("span", { class: isStale && "down" }, shownAge),
       isStale ? "stale" : aboutAge),
-    tile(health ? "Model cost today" : "Model cost that day", format.fixed(state.model_cost_today_usd),
+    state.model_cost_today_usd > 0 && tile(health ? "Model cost today" : "Model cost that day", format.fixed(state.model_cost_today_usd),
       budget === null
         ? "USD, no daily budget"
         : [gauge("Model budget", state.model_cost_today_usd, budget), `of ${format.exact(budget)} USD`]),

@@ -66,6 +66,7 @@ export function resultCards({ performance, trading, drawdown, months }) {
   const cell = (change) => change != null && h("span.month", {
     ".style": `--tone: var(--${change < 0 ? "loss" : "profit"}); --deep: ${35 * Math.min(1, Math.abs(change) / DEEPEST)}%`,
   }, format.signed(100 * change));
+  const known = (measures) => measures.filter((row) => /\d/.test(`${row.book}${row.held ?? ""}`));
   return [
     months.length > 1 && card("Monthly returns, %", table("Returns by month", [...Map.groupBy(months, ([year]) => year)], {
       Year: ([year]) => year,
@@ -73,8 +74,8 @@ export function resultCards({ performance, trading, drawdown, months }) {
       All: ([, own]) => h("b", format.signed(100 * own.reduce((growth, each) => growth * (1 + each[2]), 1) - 100)),
     })),
     h("div.split.measures",
-      card("Performance", table("Measures of equity", performance, { ...columns, "Buy and hold": (row) => row.held }), caption(drawdown)),
-      card("Trading", table("Measures of trades", trading, columns)),
+      card("Performance", table("Measures of equity", known(performance), { ...columns, "Buy and hold": (row) => row.held }), caption(drawdown)),
+      card("Trading", table("Measures of trades", known(trading), columns)),
     ),
   ];
 }

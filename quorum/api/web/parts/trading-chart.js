@@ -12,6 +12,7 @@ export const SPANS_S = new Map(Object.entries({ hour: 3600, day: 86400, week: 60
 const MAX_PATHS = 100; // more would cover the candles
 export const LOG_FROM = 4; // ratio of the highest price to the lowest from which a linear scale hides the low ones
 const FEW_CANDLES = 20; // a view with fewer is widened when its timeframe is chosen
+const STOP_REACH = 0.4; // in ranges of the visible closes; a level further away would squeeze the candles
 const MONTH_S = format.secondsOf("1M");
 const WEIGHT_STEPS = 150; // more than their pane has pixels, so a smaller change needs no box of its own
 const COLOURS = ["c6", "c3", "c4", "c5", "c1", "c7"];
@@ -178,6 +179,10 @@ function pricePane(data, shown, overlays) {
   });
   const picked = inView.find(({ id }) => id === chosen);
   const isPicked = ({ event, from, to }) => event && from < (picked.closed ?? Infinity) && (to ?? Infinity) > picked.opened;
+  const visible = close.filter((_, i) => view[0] <= time_s[i] && time_s[i] < view[1]);
+  const [lowest, highest] = [Math.min(...visible), Math.max(...visible)];
+  const reach = STOP_REACH * (highest - lowest);
+  const isNear = (level) => lowest - reach <= level && level <= highest + reach;
   const read = (time) => {
     const i = rowAt(time);
     const tone = close[i] < open[i] ? "loss" : "profit";
@@ -191,7 +196,7 @@ function pricePane(data, shown, overlays) {
   if (volume.some(Boolean)) series.push({ kind: "volume", colour: "hold", points: points(time_s, volume) });
   return {
     title: `${instrument} · ${format.timeframe(interval_s)}`, height: open.length ? 10 : 6, format: format.price, isLog, series,
-    read: open.length ? read : null, includes: picked && shows("stops") ? areas.filter(isPicked).map(({ top }) => top) : [],
+    read: open.length ? read : null, includes: picked && shows("stops") ? areas.filter(isPicked).map(({ top }) => top).filter(isNear) : [],
     marks: marks.filter(({ layer }) => shows(layer)), boxes: [...paths, ...areas].filter(({ layer }) => shows(layer)),
   };
 }
@@ -237,7 +242,7 @@ function equityPanes({ candles, equity: { time_s, equity, drawdown_pct, deepest_
     return [["", last, "loss"], ...(last === deepest ? [] : [["deepest in this candle", deepest, "soft"]])];
   };
   return [
-    { title: "Equity at the last mark", height: candles.open.length ? 2.5 : 5, format: format.figure, isLog: isLog && Math.min(...equity, ...held) > 0, series },
+    { title: "Equity", height: candles.open.length ? 2.5 : 5, format: format.figure, isLog: isLog && Math.min(...equity, ...held) > 0, series },
     { title: "Drawdown", height: 1.5, format: (x) => format.percent(-x), includes: [-0.1, 0], series: [falls], read },
   ];
 }

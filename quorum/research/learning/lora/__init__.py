@@ -1,1 +1,1 @@
-"""Trains a LoRA adapter, and exports the result for serving. Most modules here need the extra `train`."""
+"""Trains a LoRA adapter, and exports the result for serving. Most modules here need the extra `training`."""

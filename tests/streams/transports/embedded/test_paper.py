@@ -18,6 +18,7 @@ import yaml
 from msgspec.structs import replace
 
 from quorum.connectors.files.trust import own_folder
+from quorum.connectors.files.user_folders import books_folder
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.execution import OrderFilled
@@ -28,7 +29,6 @@ from quorum.schemas.topics import EXECUTORS, TOPIC_OF
 from quorum.storage.book.files import load_book
 from quorum.streams.hosting.book_conflicts import check_admissible, release_accounts, remember_kafka
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from quorum.streams.transports.embedded.store import books_folder
 from quorum.testkit.venue.server import HttpResponse, serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.support.cli.commands import EXAMPLES, quorum

@@ -1,0 +1,36 @@
+"""The files of `quorum demo`: a book, invented prices and news, and a small language model's recorded answers.
+
+The answers are never edited. `make demo-answers` records them again, which any change to the data or the prompt needs.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from quorum.archive.importers.run import import_files
+from quorum.archive.importers.settings import ImportSettings
+from quorum.schemas.errors import FileAccess
+from quorum.storage.book.starter import write_book
+from quorum.storage.cassette import SUFFIX
+
+SHIPPED = Path(__file__).parent
+CASSETTE = "cassette"
+INSTRUMENT = "QLMR/USD@demo"
+
+
+def write_demo(folder: Path) -> Path:
+    """Copy the demo into a folder, import its data there, and return the path of its book. Raises QuorumError."""
+    book = folder / "book.yaml"
+    write_book({book: (SHIPPED / book.name).read_text("utf-8")}, force=True)
+
+    inputs = [SHIPPED / name for name in ("prompt.md", "bars.csv", "news.csv")]
+    with FileAccess(folder, "written"):
+        (folder / CASSETTE).mkdir(exist_ok=True)
+        for file in (*inputs, *(SHIPPED / CASSETTE).glob(f"*{SUFFIX}")):
+            (folder / file.relative_to(SHIPPED)).write_bytes(file.read_bytes())
+
+    bars = ImportSettings(kind="bars", instrument=INSTRUMENT, define={"exchange": "XNYS", "volume": "units"})
+    news = ImportSettings(kind="news", key="QLMR")
+    for name, settings in (("bars.csv", bars), ("news.csv", news)):
+        list(import_files([folder / name], folder / "archive", settings))
+    return book

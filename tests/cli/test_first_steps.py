@@ -1,0 +1,117 @@
+"""What a new user meets: ordinary mistakes get a hint, and their own code is trusted."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.support.architecture.tree import ROOT
+from tests.support.cli.commands import quorum, refusal
+
+RULE = """from quorum import FLAT, LONG, rule
+from quorum.indicators import rsi
+
+
+@rule
+def wanted(bar, last, strength=rsi(14), buy=30.0):
+    return LONG if strength < buy else FLAT
+"""
+REPLAY = "replay", "rsi.yaml", "--no-report"
+WHAT_IF = "replay", "runs/rsi", "--set=strategy.with.buy=35"
+
+
+@pytest.fixture(autouse=True)
+def _own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The folder after the README's steps up to `quorum new`."""
+    monkeypatch.setenv("QUORUM_TRUST_DIR", str(tmp_path / "trust"))
+    (tmp_path / "work").mkdir(mode=0o755)
+    monkeypatch.chdir(tmp_path / "work")
+    Path("rsi.py").write_text(RULE)
+    assert quorum("import", ROOT / "examples/bars.csv", "--instrument=BTC/USD@csv").code == 0
+    assert quorum("new", "rsi.yaml", "--rule=rsi.py", "--archive=archive").code == 0
+
+
+def test_code_that_has_run_from_a_trusted_folder_is_trusted_until_the_folder_is_not(tmp_path: Path) -> None:
+    assert quorum(*REPLAY).code == 0
+    Path("rsi.py").write_text(RULE.replace("30.0", "31.0"))
+    assert quorum(*WHAT_IF).code == 0
+    shutil.rmtree(tmp_path / "trust" / "folders")
+    assert "is not trusted" in refusal(*WHAT_IF)
+
+
+def test_code_that_has_run_from_another_folder_is_not_trusted() -> None:
+    Path("download").mkdir()
+    Path("download/rsi.py").write_text(f"{RULE}# from a stranger\n")
+    assert quorum(*REPLAY, "--set=strategy.rule=download/rsi.py", "--out=runs/rsi").code == 0
+    assert "is not trusted" in refusal(*WHAT_IF)
+
+
+@pytest.mark.parametrize(
+    ("line", "hint"),
+    [
+        ("risk:\n\torder_pct: 5", "indent with spaces"),
+        ("stop_loss: 5%", "exits.stop_pct, in percent"),
+        ("timeframe: 1h", "features.bar_s, in seconds"),
+        ("exits: {stop_pct: 5%}", "write 5 instead"),
+        ("breakers: {cooldown_min: 2h}", "write 120 instead"),
+        ("risk: {max_order_notional: $5k}", "write 5000 instead"),
+    ],
+)
+def test_a_mistake_in_a_book_names_what_was_meant(line: str, hint: str) -> None:
+    Path("rsi.yaml").write_text(f"{Path('rsi.yaml').read_text()}{line}\n")
+    assert hint in refusal(*REPLAY)
+
+
+@pytest.mark.parametrize(
+    ("command", "hint"),
+    [
+        ("replay rsi.yaml --set features.bar_s=4h", "write 14400 instead"),
+        ("replay rsi.yaml --set venue.taker_bps=0.1%", "write 10 instead"),
+        ("replay rsi.yaml --set cash=100,000", "write 100000 instead"),
+        ("replay rsi.yaml --set buy=35", "strategy.with.buy"),
+        ("replay rsi.yaml --from 2019-01-01 --to 2019-06-01", "from 2024-01-01 to 2024-04-30"),
+        ("replay prices.csv", "quorum import prices.csv"),
+        ("explain runs/absent", "no such folder"),
+        ("audit runs/absent", "no such folder"),
+        ("audit rsi.yaml", "quorum replay rsi.yaml"),
+    ],
+)
+def test_a_mistake_in_a_command_names_what_was_meant(command: str, hint: str) -> None:
+    assert hint in refusal(*command.split())
+
+
+def test_a_text_in_place_of_a_number_is_not_quoted_because_it_may_be_a_secret() -> None:
+    said = refusal(*REPLAY, "--set=risk.order_pct=sk-123abc")
+    assert ("in percent" in said, "123abc" in said) == (True, False)
+
+
+@pytest.mark.parametrize(("size", "is_warned"), [("0.2", True), ("20", False)])
+def test_a_size_that_looks_like_a_fraction_gets_a_warning(size: str, is_warned: bool) -> None:
+    done = quorum(*REPLAY, f"--set=risk.order_pct={size}")
+    assert (done.code, "write 20" in done.err) == (0, is_warned)
+
+
+@pytest.mark.parametrize(
+    ("source", "hint"),
+    [
+        ("from backtesting import Strategy\n", "porting.md"),
+        ("class Cross:\n    def next(self): ...\n", "porting.md"),
+        (RULE.replace("rsi(14)", "rsi(bar.close, 14)"), "strength=rsi(14)"),
+        (RULE.replace("import rsi", "import RSI"), "lower case"),
+        (RULE.replace("strength <", "bar.Close <"), "bar.close"),
+        (RULE.replace("strength <", "strength[-1] <"), "history(200)"),
+    ],
+)
+def test_a_habit_from_another_engine_gets_advice(source: str, hint: str) -> None:
+    Path("rsi.py").write_text(source)
+    done = quorum(*REPLAY)
+    assert (done.code > 0, hint in done.err) == (True, True)
+
+
+def test_adjusted_closes_with_raw_opens_are_refused_with_the_remedy() -> None:
+    rows = (f"2020-01-{day:02},100,101,99,{90 + day / 10}" for day in range(1, 21))
+    Path("mixed.csv").write_text("\n".join(["Date,Open,High,Low,Close", *rows]))
+    said = refusal("import", "mixed.csv")
+    assert ("use the raw close" in said, "--max-lost-pct" in said) == (True, False)

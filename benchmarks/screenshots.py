@@ -61,7 +61,7 @@ def _of_a_trade(page: Page, out: Path) -> None:
         server.log_in(page)
         page.set_viewport_size({"width": DESKTOP["width"], "height": 900})
         visit(page, "book")
-        press(page, "Trade 3")
+        press(page, "Trade 2")
         page.mouse.move(0, 0)
         wait_until_drawn(page)
         page.locator(".workbench").screenshot(path=FOLDER / "trade.png")

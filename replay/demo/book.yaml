@@ -5,7 +5,7 @@ currency: USD
 cash: 100000
 replay: {from: 2025-03-10, cassette: cassette}  # earlier bars only warm up the averages
 instruments:
-  - {id: QLMR/USD@demo, name: Quillmere, calendar: XNYS, lot_size: 1, tick_size: 0.01, shortable: false}
+  - {id: QLMR/USD@demo, name: Quillmere, calendar: XNYS, lot_size: 1, shortable: false}
 features: {bar_s: 86400, ema_fast: 3, ema_slow: 8}
 text: {window_min: 60}
 

@@ -70,6 +70,12 @@ def test_the_folder_is_a_run_and_its_book_shows_the_names(user: Mornings) -> Non
     assert (book.instruments[0].press_names, book.analysts.when) == (("Alphabet", "Google"), "schedule")
 
 
+@pytest.mark.parametrize("at", ["2026-02-02T20:30", "2026-02-04T15:00", "2026-02-04T23:00", "2026-02-07T12:00"])
+def test_a_first_question_at_any_hour_gets_the_position_that_the_limits_allow(user: Mornings, at: str) -> None:
+    (nvda,) = user.ask(at, "NVDA", *user.option)["symbols"]
+    assert round(nvda["position"]["equity_pct"]) == 18, nvda["position"]
+
+
 def test_asking_again_on_the_same_day_is_free(user: Mornings) -> None:
     first = user.ask(WEDNESDAY, "NVDA", *user.option)
     log = log_sha256_of(FOLDER)

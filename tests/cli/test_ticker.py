@@ -313,6 +313,25 @@ def test_a_coin_is_replayed_and_trades_on_paper(
 
 
 @pytest.mark.slow
+def test_a_coin_is_asked_about_and_its_book_trades_on_paper_with_a_log_of_its_own(
+    services: Services, model: Scripted, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    services.articles.append(Article(ago(hours=3), "A pension fund buys Bitcoin"))
+    with serve(venue("coinbase", "BTC/USD").answer) as url:
+        monkeypatch.setattr(exchange_history, "connect", lambda name: unthrottled(name, {"rest": url}))
+        (coin,) = json.loads(succeed("ask", "BTC", *voter(model), "--json"))["symbols"]
+        assert (coin["consensus"], coin["stories"][0]["headline"]) == ("BUY", "A pension fund buys Bitcoin")
+        assert Decimal(coin["position"]["quantity"]) > 0
+        asked = log_sha256_of(Path("ask"))
+
+        monkeypatch.chdir("ask")
+        Path("ask.yaml").write_text(Path("book.yaml").read_text())
+        feed = "source: gdelt, instrument: BTC/USD@coinbase, name: Bitcoin, is_coin: true"
+        trade_on_paper("ask", url, services, feed, "A bank offers Bitcoin to its clients")
+    assert log_sha256_of(Path()) == asked
+
+
+@pytest.mark.slow
 def test_a_stock_trades_on_paper_with_news_and_statements(
     services: Services, model: Scripted, monkeypatch: pytest.MonkeyPatch
 ) -> None:

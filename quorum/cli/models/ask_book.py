@@ -35,6 +35,8 @@ from quorum.streams.asking.inputs import FILINGS_NS, NEWS_NS
 BOOK_FILE = "book.yaml"
 ARCHIVE = "archive"
 CASSETTE = "cassette"
+PRICE_AGE_S = 3 * DAY_S
+"""The two bars that any book allows, and a day for the delay."""
 _IDENTIFYING = ("kind", "model_id", "code", "weights")
 """The settings that say which model a name stands for."""
 
@@ -234,6 +236,8 @@ def _for_asking(book: Book, file: Path) -> Book:
         book,
         analysts=replace(book.analysts, when="request"),
         text=replace(book.text, max_age_s=(FILINGS_NS + NS_PER_DAY) // NS_PER_S),
+        # The last close reaches a new book up to a day late, which a live book would take for a broken feed.
+        risk=replace(book.risk, max_price_age_s=max(book.risk.max_price_age_s, PRICE_AGE_S)),
         accounts={},
         operators={},
     )

@@ -71,6 +71,7 @@ function tradesCard(trades, book) {
   const reason = (text) => h("bdi.clipped", { title: text }, prose(text.replace(/\S+\.py (wants )?/, "")));
   const columns = {
     Trade: column("id", (id, trade) => button(id, () => onpick(trade), { "aria-label": `Trade ${id}` }), true),
+    ...(matchMedia("(max-width: 700px)").matches && { Result: null }), // this moves it up to where a phone shows it
     Opened: column("openedAt", (at) => at.slice(0, 16).replace("T", " "), true),
     ...(book.instruments.length > 1 && { Instrument: column("instrument", name, true) }),
     Side: column("side", side, true),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -91,13 +92,14 @@ class DemoStory:
                 f" {trip.limit:g} %, so the breaker `{trip.rule}` forbids buying for three days."
             ),
             *self._vote(overruled, has_reasons=False),
-            *_paragraph("The order is refused, because the breaker is still tripped."),
+            *_paragraph("The stop-loss has sold the shares by now, but the breaker refuses to buy them back."),
         ]
 
     def _result(self) -> list[str]:
         own = self._summary.metrics
         holding = self._summary.buy_and_hold
         return [
+            *self._trades(),
             *_paragraph(
                 f"The account returned {own['total_return_pct']:+.1f} % in a month, and was"
                 f" {own['gross_exposure_pct']:.0f} % invested on average. Buying and holding returned"
@@ -109,6 +111,14 @@ class DemoStory:
                 " and orders, from the recorded inputs. Every byte is equal."
             ),
         ]
+
+    def _trades(self) -> Iterator[str]:
+        with (self._run.root / "round_trips.csv").open(encoding="utf-8") as file:
+            for trade in csv.DictReader(file):
+                bought = _date(datetime.fromisoformat(trade["opened_at"]))
+                sold = _date(datetime.fromisoformat(trade["closed_at"]))
+                cause = "at its stop-loss" if trade["exit_reason"].startswith("stop") else "on a vote to SELL"
+                yield f"    bought on {bought}, sold on {sold} {cause}: {float(trade['net_pnl']):+,.0f} USD"
 
     def _vote(self, result: ConsensusReached | ConsensusFailed, *, has_reasons: bool = True) -> list[str]:
         """Return the lines of one vote: its first headline, each answer, and the outcome."""
@@ -148,5 +158,8 @@ def _short_reason(verdict: VerdictGiven) -> str:
 
 
 def _day(event: Event) -> str:
-    day = datetime.fromtimestamp(event.observed_at // NS_PER_S, UTC)
-    return f"{day.day} {day:%B}"
+    return _date(datetime.fromtimestamp(event.observed_at // NS_PER_S, UTC))
+
+
+def _date(time: datetime) -> str:
+    return f"{time.day} {time:%B}"

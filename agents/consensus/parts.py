@@ -262,6 +262,8 @@ def remember_vote(desk: Desk, event: VerdictGiven) -> None:
     if not is_known or event.question.startswith(ANALYSIS):
         return
     votes = desk.voting.questions.votes.setdefault(f"{event.model} {event.instrument}", [])
+    if any(each.cites == event.repeats for each in votes):  # one answer was counted again, in a repeated vote
+        return
     votes[:] = [each for each in votes if each.action != "HOLD"]
 
     # If many votes await their outcome, the newest makes room. Otherwise a long horizon would never show an outcome.

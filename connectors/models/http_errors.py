@@ -42,6 +42,7 @@ _STATUSES: dict[int, tuple[Outcome, bool, str]] = {
 BAD_KEY = _STATUSES[401][2]
 NO_CREDIT = _STATUSES[402][2]
 NO_ACCESS = _STATUSES[403][2]
+NO_CONNECTION = "no connection to the provider"
 DAY_USED_UP = "the account's quota for the day is used up"
 _ABOUT_ACCOUNT = {
     BAD_KEY: re.compile(
@@ -163,7 +164,7 @@ def _messages(error: object, depth: int = 0) -> Iterator[str]:
 
 def no_connection() -> CallError:
     """Return the error of a call that never reached the provider. It costs nothing."""
-    return CallError("unavailable", "no connection to the provider", FREE, may_retry=True)
+    return CallError("unavailable", NO_CONNECTION, FREE, may_retry=True)
 
 
 def timed_out(within_s: float) -> CallError:

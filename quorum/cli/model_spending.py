@@ -40,14 +40,21 @@ def callable_models(file: Path, name: str, options: Sequence[str]) -> dict[str, 
     Raises BookError if one has no key or no price.
     """
     from quorum.storage.book.files import build_book
+
+    # The book's folder may not exist yet, so the models' files are tried from the current one.
+    here = _models_named(options, Path())
+    voting = {"models": here, "analysts": {"models": list(here)}, "consensus": {"agree": 1}}
+    sample = {"name": name, "instruments": [{"id": "ANY@any"}], **voting}
+    require_callable(build_book(sample, Path(file.name), is_sample=True))
+    return _models_named(options, file.parent)
+
+
+def _models_named(options: Sequence[str], folder: Path) -> dict[str, Any]:
     from quorum.storage.book.model_option import model_named
 
-    named = [model_named(each, file.parent) for each in options]
+    named = [model_named(each, folder) for each in options]
     names = [each for each, _ in named]
-    models = {f"{each}-{n}" if names.count(each) > 1 else each: model for n, (each, model) in enumerate(named, 1)}
-    voting = {"models": models, "analysts": {"models": list(models)}, "consensus": {"agree": 1}}
-    require_callable(build_book({"name": name, "instruments": [{"id": "ANY@any"}], **voting}, file, is_sample=True))
-    return models
+    return {f"{each}-{n}" if names.count(each) > 1 else each: model for n, (each, model) in enumerate(named, 1)}
 
 
 def confirm_recording(book: Book, sources: Sources, cassette: Path, *, yes: bool) -> Decimal | None:

@@ -7,15 +7,18 @@ from decimal import Decimal, localcontext
 from typing import cast
 
 from quorum.agents.desk import Desk, InstrumentState
+from quorum.connectors.models.http_errors import NO_CONNECTION
+from quorum.connectors.models.provider import TOO_LONG
 from quorum.ledger.money import CONTEXT, exact, plain
 from quorum.replay.cassette.recorded import Verdict
 from quorum.reports.measures.answer_coverage import in_words
 from quorum.reports.pages.opinions import AllowedPosition, ModelOpinion, ShownStory, SymbolOpinion
 from quorum.schemas.base import Event, base_of
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import Clamp, ConsensusReached, TradeApproved, TradeRejected
 from quorum.schemas.events.parts import FigurePart
 from quorum.schemas.events.texts import NewsPublished
-from quorum.schemas.events.verdicts import QuestionAsked, TextPart, VerdictGiven
+from quorum.schemas.events.verdicts import QuestionAsked, TextPart, VerdictFailed, VerdictGiven
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.asking.session import AskSession
 
@@ -47,22 +50,31 @@ def opinion_on(session: AskSession, name: str, todays: Sequence[Verdict], since_
         asked_at=question.observed_at,
         consensus=reached.action if reached else None,
         confidence=reached.confidence if reached else None,
-        votes=[_opinion(each) for each in last_answers.values()],
+        votes=[_opinion(desk.book, each) for each in last_answers.values()],
         stories=[ShownStory(headline=x.title, source=x.source, published_at=x.occurred_at, url=x.url) for x in stories],
         position=_position(desk, instrument, [each for each in decisions if each.instrument == name]),
         lacks=[*_lacks(instrument, question, has_news=bool(stories))],
     )
 
 
-def _opinion(verdict: Verdict) -> ModelOpinion:
+def _opinion(book: Book, verdict: Verdict) -> ModelOpinion:
     model = verdict.model
     id_ = verdict.repeats or verdict.id
     if not isinstance(verdict, VerdictGiven):
-        failure = in_words(verdict.reason, verdict.detail)
+        failure = _failure(book, verdict)
         return ModelOpinion(model=model, action=None, confidence=None, reason=failure, verdict=id_)
     return ModelOpinion(
         model=model, action=verdict.action, confidence=verdict.confidence, reason=verdict.reasoning, verdict=id_
     )
+
+
+def _failure(book: Book, verdict: VerdictFailed) -> str:
+    if verdict.detail == TOO_LONG:
+        return f"its reply was cut off; raise models.{verdict.model}.max_reply_tokens in the book, and ask again"
+    model = book.models.get(verdict.model)
+    if verdict.detail == NO_CONNECTION and model and model.endpoint:
+        return f"there is no connection to {model.endpoint}; check that its server is running"
+    return in_words(verdict.reason, verdict.detail)
 
 
 def _lacks(instrument: InstrumentState, question: QuestionAsked, *, has_news: bool) -> Iterator[str]:

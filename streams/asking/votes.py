@@ -10,6 +10,7 @@ from threading import Thread
 
 from msgspec.structs import replace
 
+from quorum.connectors.models.provider import parameters_in
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.ask_models import Recording, blames_account
 from quorum.replay.cassette.gateway import answered, as_answer_to
@@ -39,7 +40,15 @@ def is_settled(book: Book, todays: list[Verdict]) -> bool:
     """Return whether an instrument's last vote of today has heard exactly the book's models, and each has answered."""
     last = [each for each in todays if each.question == todays[-1].question]
     has_all = {each.model for each in last} in ({*book.asked}, {book.analysts.screen})
-    return has_all and all(map(is_answer, last))
+    return has_all and all(_still_holds(book, each) for each in last)
+
+
+def _still_holds(book: Book, verdict: Verdict) -> bool:
+    """Return whether a verdict is an answer of one of the book's models, under the settings that it has now."""
+    model = book.models.get(verdict.model)
+    if model is None or not is_answer(verdict):
+        return False
+    return verdict.parameters_sha256 == (parameters_in(book, verdict.model) if model.is_outside else "")
 
 
 class Panel:
@@ -53,9 +62,8 @@ class Panel:
 
     def vote(self, session: AskSession, instrument: str, todays: list[Verdict]) -> None:
         """Have the desk ask about an instrument, and journal the answers. Those among `todays` are used again."""
-        earlier = {
-            each.model: each for each in todays if is_answer(each) and not (each.repeats or each.is_second_round)
-        }
+        first_hand = (each for each in todays if not (each.repeats or each.is_second_round))
+        earlier = {each.model: each for each in first_hand if _still_holds(self._book, each)}
         seq = session.seq
         session.request_vote(instrument)
 

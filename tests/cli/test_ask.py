@@ -205,6 +205,41 @@ def test_an_unknown_symbol_a_failing_model_and_a_source_that_is_down_stop_nothin
         assert (len(broken.requests), len(user.model.requests)) == (3, 2)
 
 
+def test_a_python_voter_works_on_the_first_visit(user: Mornings) -> None:
+    Path("mine.py").write_text(
+        "def vote(question):\n    return {'action': 'BUY', 'confidence': 0.9, 'reasoning': 'So.'}\n"
+    )
+    assert user.ask(WEDNESDAY, "NVDA", "--model", "mine.py")["symbols"][0]["consensus"] == "BUY"
+
+
+def test_an_answer_that_is_counted_again_in_a_retry_is_remembered_once(user: Mornings) -> None:
+    user.answers("SELL", 0.77)
+    with scripted() as broken:
+        broken.status = 401
+        user.run(WEDNESDAY, "NVDA", *user.option, "--model", f"vllm:broken@{broken.settings['endpoint']}")
+        broken.status = 200
+        user.ask("2026-02-04T13:20")
+        user.ask(THURSDAY)
+    assert user.last_question.count("SELL with confidence 0.77") == 1
+
+
+def test_another_model_under_the_same_name_is_asked_again_and_starts_a_new_record(user: Mornings) -> None:
+    user.ask(WEDNESDAY, "NVDA", *user.option)
+    assert user.ask("2026-02-12T13:00")["records"]["reader"]["calls"] == 1
+    BOOK.write_text(BOOK.read_text().replace("model_id: reader", "model_id: other"))
+    record = user.ask("2026-02-12T13:10")["records"]["reader"]
+    assert (len(user.model.requests), record["calls"], record["open_calls"]) == (3, 0, 1)
+
+
+def test_of_a_weekends_answers_only_the_last_is_a_call(user: Mornings) -> None:
+    for day, action in (("07", "SELL"), ("08", "SELL"), ("09", "BUY")):
+        user.answers(action)
+        user.ask(f"2026-02-{day}T13:00", "NVDA", *user.option)
+    record = user.ask("2026-02-17T13:00")["records"]["reader"]
+    expected = by_hand([Said(datetime.fromisoformat("2026-02-09T13:00"), "NVDA", "BUY")], user.bars, "2026-02-17")
+    assert (record["calls"], record["right"]) == (1, expected["right"])
+
+
 def test_a_symbol_whose_prices_fail_is_not_asked_and_catches_up_later(user: Mornings) -> None:
     user.ask(WEDNESDAY, "NVDA", "AAPL", *user.option)
     bars = user.bars.pop("NVDA")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
+from decimal import Decimal
 from pathlib import Path
 
 import pyarrow.parquet as pq
@@ -41,7 +42,7 @@ def test_the_demo_shows_a_limit_an_injection_and_a_breaker_at_work(demo: tuple[P
     out, printed = demo
     run = RunDir(out / "run")
     entry = next(run.events("risk-decisions", TradeApproved))
-    assert [(each.limit, each.after) for each in entry.clamps] == [("max_position_pct", 60_000)]
+    assert [(each.limit, each.after) for each in entry.clamps] == [("max_position_pct", Decimal(60_000))]
     assert "cut to 60,000 USD" in " ".join(printed.split())
     assert next(run.events("risk-decisions", TradeRejected)).limit == "flash_move"
 

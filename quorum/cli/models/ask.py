@@ -11,6 +11,7 @@ from quorum.cli.options import MODEL_FORMS, AsJson
 from quorum.cli.prerequisites import models_of_options, require_installed
 from quorum.cli.printing import interruptible
 from quorum.runtime.garbage_collection import gc_paused
+from quorum.schemas.errors import BookError
 
 
 def ask(
@@ -48,6 +49,8 @@ def ask(
 
     Example: quorum ask NVDA --model gemini:gemini-3.5-flash --model anthropic:claude-haiku-4-5
     """
+    if not (model or (folder / "book.yaml").is_file()):
+        raise BookError("name the models to ask, as in --model ollama:qwen3:8b or --model gemini:gemini-3.5-flash")
     tickers = [each for word in symbols or () for each in word.split(",") if each]
     with gc_paused(is_lasting=True):
         require_installed("live", models_of_options(model or []))

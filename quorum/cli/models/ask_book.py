@@ -65,8 +65,6 @@ class AskFolder:
 
     def choose_models(self, options: Sequence[str]) -> None:
         """Let the models of `--model` vote, or else those of the last time. Each needs its key and its price."""
-        if not options and not self._written:
-            raise BookError("name the models to ask, as in --model ollama:qwen3:8b or --model gemini:gemini-3.5-flash")
         if not options:
             return
 

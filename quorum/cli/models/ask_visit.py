@@ -137,7 +137,7 @@ def _failed_models(symbols: Sequence[SymbolOpinion]) -> Iterator[str]:
             failed.setdefault(vote.model, {})[each.symbol] = vote.reason
     for model, reasons in failed.items():
         reason = printable(next(iter(reasons.values())))
-        yield f"{model} has not answered on {', '.join(reasons)} ({reason}); the other answers are kept for today"
+        yield f"{model} has not answered on {', '.join(reasons)} ({reason}); asking again repeats only those"
 
 
 def _print(found: Opinions) -> None:

@@ -1,7 +1,8 @@
 """Each model's record in a journal whose answers carry the times at which they really arrived.
 
 A call is a BUY or a SELL. It is scored from the open of the first daily bar that begins after the answer, to the close
-of the last day of the book's horizon. Both prices came after the answer, so no model can have remembered them.
+of the last day of the book's horizon. Both prices came after the answer, so no model can have remembered them. Of
+several answers before one open, as on a weekend, only the last counts.
 
 Following a model means to put a stake on each of its calls for that time, and to pay the costs of a round trip. The
 stake is the book's order size divided by the days of the horizon, so that daily calls add up to one full position.
@@ -93,6 +94,7 @@ class TrackRecords:
         self._open: dict[str, list[_Answer]] = {}
         self._scored: list[_Answer] = []
         self._bills: dict[str, Decimal] = {}
+        self._identities: dict[str, tuple[object, ...]] = {}
         for event in events:
             self._follow(event)
 
@@ -100,6 +102,7 @@ class TrackRecords:
         match event:
             case BookChanged():
                 self._book = book_of(event.settings)
+                self._forget_replaced_models(self._book)
                 ids = (each.id for each in self._book.instruments)
                 self._calendars = dict(zip(ids, calendars(self._book), strict=True))
             case VerdictGiven() | VerdictFailed() if not event.repeats:
@@ -112,12 +115,28 @@ class TrackRecords:
             case BarClosed() if event.key in self._open:
                 self._add_bar(event)
 
+    def _forget_replaced_models(self, book: Book) -> None:
+        """Start a new record for a name that now stands for another model."""
+        for name, model in book.models.items():
+            identity = model.kind, model.model_id, model.file and model.file.sha256
+            if self._identities.setdefault(name, identity) == identity:
+                continue
+            self._identities[name] = identity
+            self._bills.pop(name, None)
+            for answers in (self._scored, *self._open.values()):
+                answers[:] = [each for each in answers if each.verdict.model != name]
+
     def _add_bar(self, bar: BarClosed) -> None:
         opened_at = bar.occurred_at - bar.interval_ns
         if calendar := self._calendars.get(bar.key):
             opened_at, _ = calendar.span_of_bar(opened_at, bar.occurred_at, bar.interval_ns)
 
         answers = self._open[bar.key]
+        starting = [each for each in answers if not each.started_at and each.verdict.observed_at < opened_at]
+        latest = {each.verdict.model: each.verdict.id for each in starting}
+        superseded = {each.verdict.id for each in starting} - set(latest.values())
+        answers = [each for each in answers if each.verdict.id not in superseded]
+
         for each in (each for each in answers if each.verdict.observed_at < opened_at):
             if not each.started_at:
                 each.started_at = opened_at

@@ -92,6 +92,7 @@ def symbol_lines(opinion: SymbolOpinion, found: Opinions) -> Iterator[str]:
     name = f" ({opinion.name})" if opinion.name else ""
     price = f"{opinion.price:,.8g} {found.currency} at the close of {moment(opinion.priced_at)} UTC"
     yield f"{opinion.symbol}{printable(name)}: {_consensus(opinion)}; {price}"
+    yield f"  Asked at {moment(opinion.asked_at)[:16]} UTC."
 
     for vote in opinion.votes:
         said = f"{vote.action} {vote.confidence:.2f}" if vote.action else "no answer"
@@ -102,7 +103,7 @@ def symbol_lines(opinion: SymbolOpinion, found: Opinions) -> Iterator[str]:
         seen = len(opinion.stories)
         yield f"  Stories, {min(seen, SHOWN_STORIES)} of the {seen} that the models saw:"
     else:
-        yield "  There was no news, so this vote rests on prices and figures alone."
+        yield "  The models were shown no news, so this vote rests on prices and figures alone."
     for story in opinion.stories[:SHOWN_STORIES]:
         headline = shorten(printable(story.headline), HEADLINE_CHARS, placeholder=" …")
         yield f"    {moment(story.published_at)[5:16]}  {headline} ({printable(story.source)})"
@@ -114,7 +115,7 @@ def symbol_lines(opinion: SymbolOpinion, found: Opinions) -> Iterator[str]:
 
 def _consensus(opinion: SymbolOpinion) -> str:
     if opinion.consensus is None:
-        return "no consensus"
+        return "no consensus" if any(vote.action for vote in opinion.votes) else "no model has answered"
     agreeing = sum(vote.action == opinion.consensus for vote in opinion.votes)
     return f"{opinion.consensus}, by {agreeing} of {len(opinion.votes)}, confidence {opinion.confidence:.2f}"
 

@@ -114,8 +114,12 @@ def mornings(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Mornings
 def by_hand(said: Sequence[Said], bars: Mapping[str, Sequence[DailyBar]], today: str) -> dict[str, float]:
     """Score answers with a plain loop, on the bars before `today`. New York opens at 14:30 UTC in winter."""
     record = dict.fromkeys(("calls", "open_calls", "right", "following", "holding"), 0.0)
+    last_before_open = {}
     for at, symbol, action in said:
         later = [bar for bar in bars[symbol] if f"{at:%Y-%m-%d %H:%M}" < f"{bar.day} 14:30" and bar.day < today]
+        last_before_open[symbol, later[0].day if later else at] = action, later
+
+    for action, later in last_before_open.values():
         if len(later) < HORIZON_DAYS:
             record["open_calls"] += action != "HOLD"
             continue

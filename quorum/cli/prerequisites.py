@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from importlib.util import find_spec
 from pathlib import Path
@@ -27,7 +28,7 @@ def require_installed(extra: Literal["live", "kafka"], models: Mapping[str, Mode
     The error also names the models' missing keys. If no package is missing, the models' clients report those.
     """
     extras = [extra, "models"] if any(model.is_hosted for model in models.values()) else [extra]
-    missing = [module for each in extras for module in _TELLING_MODULES[each] if find_spec(module) is None]
+    missing = [module for each in extras for module in _TELLING_MODULES[each] if not _is_installed(module)]
     if not missing:
         return
 
@@ -48,6 +49,11 @@ def models_of_options(options: Sequence[str]) -> dict[str, ModelSettings]:
 
     named = (model_named(each, Path.cwd()) for each in options)
     return {name: ModelSettings(**model) for name, model in named if model["kind"] in HOSTED}
+
+
+def _is_installed(module: str) -> bool:
+    # Faust replaces its own module with one that `find_spec` raises an error for.
+    return bool(sys.modules.get(module) or find_spec(module))
 
 
 def _missing_keys(models: Mapping[str, ModelSettings]) -> Iterator[str]:

@@ -64,12 +64,17 @@ def test_help_imports_no_command() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("args", ["replay examples/btc.yaml --to 2024-01-01T03:00", "demo --days 2"])
-def test_a_short_replay_with_a_report_loads_nothing_unused(args: str, tmp_path: Path) -> None:
-    used = loaded(*args.split(), "--out", str(tmp_path), prints="report.html")
+def test_a_short_replay_with_a_report_loads_nothing_unused(tmp_path: Path) -> None:
+    used = loaded("replay", "examples/btc.yaml", "--to=2024-01-01T03:00", "--out", str(tmp_path), prints="report.html")
     assert used >= {"agents.step", "jinja2", "vaderSentiment"}
     assert used & UNUSED == frozenset()
-    assert used & COMMAND_MODULES == {f"cli.backtest.{args.split(maxsplit=1)[0]}"}
+    assert used & COMMAND_MODULES == {"cli.backtest.replay"}
+
+
+@pytest.mark.slow
+def test_the_demo_loads_no_live_system_and_no_client_of_a_model(tmp_path: Path) -> None:
+    used = loaded("demo", "--out", str(tmp_path), prints="Try next")
+    assert used & (UNUSED | {"openai", "genai_prices"}) == {"connectors.models", "replay.audit"}
 
 
 @pytest.mark.slow

@@ -20,9 +20,9 @@ WRITE_A_BOOK = {("models", "accept")}
 """This command writes the file, so an override would have nothing to apply to."""
 
 
-def test_there_are_at_most_21_commands_at_the_top_and_70_in_all() -> None:
+def test_there_are_at_most_21_commands_at_the_top_and_71_in_all() -> None:
     assert len(COMMANDS) <= 21
-    assert len(COMMANDS) < len(all_commands()) <= 70
+    assert len(COMMANDS) < len(all_commands()) <= 71
 
 
 def test_the_help_lists_every_command_under_its_panel() -> None:

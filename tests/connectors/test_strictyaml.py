@@ -64,7 +64,7 @@ def test_reads_supported_yaml(text: str, value: object) -> None:
         ("a: !!python/object/apply:os.system [ls]", r"tags \(!\) are not supported"),
         ("a: !!int x", r"tags \(!\) are not supported"),
         ("a: 1\n---\nb: 2", "line 2: a second document starts here"),
-        ("a: 1\n\tb: 2", "not YAML: line 2: found a tab"),
+        ("a: 1\n\tb: 2", "not YAML: line 2: it has a tab"),
         ("a: \x07", "not YAML: it contains a control character"),
         ('a: "\\ud800"', "not YAML: line 1"),
         ("a: [", "not YAML: line 2"),

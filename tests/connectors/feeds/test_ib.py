@@ -148,7 +148,7 @@ def listen(chosen: IbFeed) -> Listener:
 
 def test_names_the_extra_to_install_if_ib_async_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "ib_async", None)
-    with pytest.raises(FeedError, match=r'^feed es: ib_async is not installed; .* "quorum-trading\[ib\]"$'):
+    with pytest.raises(FeedError, match=r'^feed es: ib_async is not installed; .* "quorum-trading\[live\]"$'):
         InteractiveBrokers("es", settings())
 
 

@@ -89,7 +89,7 @@ def test_a_mistake_is_one_sentence_before_anything_is_written(venue: tuple[Simul
             ("BTX/USDT@binance", venue[1], "", 2, "BTC/USDT?"),
             ("BTC/USDT@binanse", venue[1], "", 2, "binance?"),
             ("BTC/USDT@binance", abroad, "", 2, "serves your country"),
-            ("BTC/USDT@binance", venue[1], "ccxt", 2, "[feeds]"),
+            ("BTC/USDT@binance", venue[1], "ccxt", 2, "[live]"),
         ]
         for instrument, url, lacking, code, words in cases:
             found = failure(book_file(tmp_path, instrument), "--venue-url", url, lacking=lacking)

@@ -49,6 +49,7 @@ class ProgressBar(progress.Progress):
             *(columns or _columns()), console=on, transient=True, disable=on.is_jupyter or not on.is_terminal
         )
         self._drawn_at = 0.0
+        self._told_pct: int | None = None
 
     def start(self) -> None:
         """Start drawing the bar. If control codes in printed text were being escaped, they still are."""
@@ -62,10 +63,8 @@ class ProgressBar(progress.Progress):
     def update(self, task_id: progress.TaskID, **changes: Any) -> None:  # noqa: ANN401 - those of rich
         """Change a task's progress."""
         super().update(task_id, **changes)
-        if self.is_watched and self.get_time() - self._drawn_at >= REDRAW_S:
-            self._drawn_at = self.get_time()
-            with suppress(BrokenPipeError):
-                os.write(2, f"{PROGRESS_MARK}{self.tasks[0].percentage / 100:.3f}\n".encode())
+        if self.is_watched:
+            self._tell_server()
         if self.console.is_jupyter and (self.finished or self.get_time() - self._drawn_at >= REDRAW_S):
             self._draw_in_cell(self.get_renderable())
 
@@ -74,6 +73,15 @@ class ProgressBar(progress.Progress):
         super().stop()
         if self.console.is_jupyter:
             self._draw_in_cell("")
+
+    def _tell_server(self) -> None:
+        """Report every whole percent. A limit by time would drop the last report before a long step."""
+        done_pct = int(self.tasks[0].percentage)
+        if done_pct == self._told_pct:
+            return
+        self._told_pct = done_pct
+        with suppress(BrokenPipeError):
+            os.write(2, f"{PROGRESS_MARK}{done_pct / 100}\n".encode())
 
     def _draw_in_cell(self, bar: console.RenderableType) -> None:
         plain = Console(force_jupyter=False, color_system=None, width=NOTEBOOK_COLUMNS)

@@ -11,7 +11,9 @@ from io import StringIO
 from pathlib import Path
 from unittest.mock import patch
 
-from quorum.display.console import Console, ProgressBar
+import pytest
+
+from quorum.display.console import PROGRESS_MARK, Console, ProgressBar, counted_progress
 from quorum.display.output import data_output, guard_output, visible
 from tests.support.architecture.tree import imports, sources
 from tests.support.cli.commands import SESSION, quorum
@@ -93,3 +95,14 @@ def test_every_command_prints_through_the_guarded_console() -> None:
         if name in ("rich.console.Console", "rich.progress.Progress", "rich.progress.track", "rich.print")
     ]
     assert found == []
+
+
+def test_a_server_is_told_the_latest_progress_however_quickly_it_comes(
+    capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ProgressBar, "is_watched", True)
+    with counted_progress("backtests") as show:
+        for done in range(501):
+            show(done, 1000)
+    told = [float(line.removeprefix(PROGRESS_MARK)) for line in capfd.readouterr().err.splitlines() if line]
+    assert told == [percent / 100 for percent in range(51)]

@@ -95,5 +95,19 @@ _NAMES_BY_ADVICE = {
 }
 GUESSES = {name: advice for advice, names in _NAMES_BY_ADVICE.items() for name in names.split(", ")}
 """The words after `quorum`, to the advice."""
-OPTION_GUESSES = {"--start": "--from", "--since": "--from", "--end": "--to", "--until": "--to", "--output": "--out"}
+OPTION_GUESSES = {
+    "--start": "--from",
+    "--start-date": "--from",
+    "--since": "--from",
+    "--timerange": "--from",
+    "--period": "--from",
+    "--end": "--to",
+    "--end-date": "--to",
+    "--until": "--to",
+    "--output": "--out",
+    "--datadir": "--archive",
+    "--data": "--archive",
+    "--param": "--set",
+    "--params": "--set",
+}
 """Options of other tools, to ours."""

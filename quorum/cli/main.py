@@ -7,6 +7,7 @@ import errno
 import faulthandler
 import os
 import sys
+from difflib import get_close_matches
 from typing import Annotated, NoReturn
 
 import typer
@@ -122,14 +123,31 @@ def _usage_sentence(error: UsageError) -> str:
     command = error.ctx.command_path if error.ctx else "quorum"
     if isinstance(error, NoSuchOption):
         known = [name for each in error.ctx.command.params for name in each.opts] if error.ctx else []
-        meant = [guess] if (guess := OPTION_GUESSES.get(error.option_name)) in known else error.possibilities
-        advice = f"did you mean {meant[0]}?" if meant else f"see `{command} --help`"
-        return f"`{command}` has no option {error.option_name}; {advice}"
+        return f"`{command}` has no option {error.option_name}; {_instead_of(error.option_name, known, command)}"
     message = " ".join(error.format_message().split()).rstrip(".")
     message = message.replace(". Choose from:", ", one of").replace("Value error, ", "")
     if "unexpected extra argument" in message and {"--set", "--vary"} & set(sys.argv):
-        message += "; write a setting without spaces, as PATH=VALUE"
+        message += "; write a setting without spaces, as PATH=VALUE, and repeat the option for each"
+    elif "unexpected extra argument" in message and "=" in message:
+        message += "; put --set before a setting"
     return f"{message[:1].lower()}{message[1:]}" + (f"; see `{command} --help`" if error.ctx else "")
+
+
+def _instead_of(option: str, known: list[str], command: str) -> str:
+    """Return what to write in place of an unknown option."""
+    guess = OPTION_GUESSES.get(option)
+    if guess in known:
+        return f"did you mean {guess}?"
+
+    # Without the dashes, which would make any two short names look alike.
+    name = option.lstrip("-")
+    names = {each.lstrip("-"): each for each in known}
+    close = get_close_matches(name, names, n=1, cutoff=0.7)
+    if close:
+        return f"did you mean {names[close[0]]}?"
+    if "--set" in known:
+        return f"change a setting with --set PATH=VALUE, or see `{command} --help`"
+    return f"see `{command} --help`"
 
 
 def _exit_with_error(sentence: str, exit_code: int) -> NoReturn:

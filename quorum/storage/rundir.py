@@ -72,6 +72,10 @@ def open_run(folder: Path) -> RunDir:
         reason = f"no such folder in {Path.cwd()}"
     elif folder.suffix in (".yaml", ".yml"):
         reason = f"`quorum replay {folder}` backtests this book, and prints the folder of its run"
+    elif (folder.parent / BOOK).is_file():
+        reason = f"it is a part of one; name {folder.parent}"
+    elif runs := sorted(each.parent for each in folder.glob(f"*/{BOOK}")):
+        reason = f"name one of the runs in it, such as {runs[0]}"
     else:
         reason = f"{BOOK} is missing"
     raise ArchiveError(f"{folder}: is not the folder of a run: {reason}")

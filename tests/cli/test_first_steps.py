@@ -57,6 +57,14 @@ def test_code_that_has_run_from_another_folder_is_not_trusted() -> None:
         ("exits: {stop_pct: 5%}", "write 5 instead"),
         ("breakers: {cooldown_min: 2h}", "write 120 instead"),
         ("risk: {max_order_notional: $5k}", "write 5000 instead"),
+        ("risk: {max_drawdown: 20}", "breakers.max_drawdown_pct"),
+        ("risk: 5", "{order_pct: …}"),
+        ("models: [gpt-4o]", "{NAME: {kind: …}}"),
+        ("analysts: {models: finance}", "[A, B]"),
+        ("analysts: {every_min: 2.5}", "a whole number"),
+        ("exits: {trailing_stop: 3}", "trail_pct"),
+        ("replay: {from: yesterday}", "such as 2025-03-01"),
+        ("entries: 1", "`signal`"),
     ],
 )
 def test_a_mistake_in_a_book_names_what_was_meant(line: str, hint: str) -> None:
@@ -72,6 +80,10 @@ def test_a_mistake_in_a_book_names_what_was_meant(line: str, hint: str) -> None:
         ("replay rsi.yaml --set cash=100,000", "write 100000 instead"),
         ("replay rsi.yaml --set buy=35", "strategy.with.buy"),
         ("replay rsi.yaml --from 2019-01-01 --to 2019-06-01", "from 2024-01-01 to 2024-04-30"),
+        ("replay rsi.yaml --timerange 20240101-20240301", "--from"),
+        ("replay rsi.yaml --cash 5000", "--set PATH=VALUE"),
+        ("sweep rsi.yaml --vary strategy.with.buy=range(25,35)", "FIRST:LAST:STEP"),
+        ("replay rsi.yaml cash=5000", "--set"),
         ("replay prices.csv", "quorum import prices.csv"),
         ("explain runs/absent", "no such folder"),
         ("audit runs/absent", "no such folder"),
@@ -80,6 +92,12 @@ def test_a_mistake_in_a_book_names_what_was_meant(line: str, hint: str) -> None:
 )
 def test_a_mistake_in_a_command_names_what_was_meant(command: str, hint: str) -> None:
     assert hint in refusal(*command.split())
+
+
+@pytest.mark.parametrize("place", ["runs/rsi/summary.json", "runs"])
+def test_a_path_beside_a_run_leads_to_the_run(place: str) -> None:
+    assert quorum(*REPLAY).code == 0
+    assert refusal("audit", place).endswith(" runs/rsi")
 
 
 def test_a_text_in_place_of_a_number_is_not_quoted_because_it_may_be_a_secret() -> None:
@@ -101,6 +119,7 @@ def test_a_size_that_looks_like_a_fraction_gets_a_warning(size: str, is_warned: 
         (RULE.replace("rsi(14)", "rsi(bar.close, 14)"), "strength=rsi(14)"),
         (RULE.replace("import rsi", "import RSI"), "lower case"),
         (RULE.replace("strength <", "bar.Close <"), "bar.close"),
+        (RULE.replace("strength <", "bar['close'] <"), "bar.close"),
         (RULE.replace("strength <", "strength[-1] <"), "history(200)"),
     ],
 )

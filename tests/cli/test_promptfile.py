@@ -126,7 +126,7 @@ def test_rejects_changed_text_under_an_old_version_and_shows_the_new_digest(tmp_
             FRONT.replace(SEAL, "draft").replace("mine", "numbers").replace(": 2", ": 1") + TEXT,
             "rename",
         ),
-        (7, None, "Expected `object | null`, got `int`, at `analysts.prompt`"),
+        (7, None, "analysts.prompt must be"),
         ({"name": "a", "version": 1, "text": "Vote {{now}}."}, None, "prompt a@1 has a slot in its instruction"),
     ],
 )

@@ -76,7 +76,7 @@ def test_a_sweep_varies_an_indicator_and_equals_the_replay() -> None:
         ("buy: 25", "by: 25", "rsi.py: `with` sets by, but the settings are: strength.period, buy, leave"),
         ("buy: 25", "buy: .nan", "strategy.with.buy"),
         ("rule: rsi.py", "rule: missing.py", "missing.py: no such file"),
-        ("rule: rsi.py", "rule: rsi", "must name a .py file, or one of ema_cross"),
+        ("rule: rsi.py", "rule: rsi", "did you mean rsi.py"),
         ("rule: rsi.py", "rule: ema_cross", "has no parameters"),
     ],
 )

@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Sequence
 from copy import deepcopy
+from difflib import get_close_matches
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
@@ -196,8 +197,11 @@ def _rule_named(name: object, path: Path, read: ReadCode) -> Code:
         return _code_of(name, path, "strategy.rule", read)
     if isinstance(name, str) and name in library():
         return library()[name]
-    names = ", ".join(dict.fromkeys([*BUILT_IN, *library()]))
-    raise BookError(f"{path}: strategy.rule must name a .py file, or one of {names}")
+
+    files = [file.name for file in path.parent.glob("*.py")]
+    close = get_close_matches(str(name), [*files, *BUILT_IN, *library()], n=1)
+    guess = f"; did you mean {close[0]}?" if close else ""
+    raise BookError(f"{path}: strategy.rule must name a .py file, or a rule from `quorum strategy list`{guess}")
 
 
 def _code_of(reference: object, book: Path, setting: str, read: ReadCode) -> Code:

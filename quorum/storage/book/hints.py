@@ -6,9 +6,10 @@ import re
 from collections.abc import Iterator
 from decimal import Decimal
 from difflib import get_close_matches
-from typing import Any, get_args, get_type_hints
+from typing import Any, get_args, get_origin
 
 from msgspec import Meta
+from msgspec.structs import FieldInfo, fields
 
 from quorum.schemas.book.book import Book
 from quorum.storage.book.overrides import setting_paths
@@ -23,13 +24,28 @@ _ELSEWHERE = {
     "venue.slippage_bps": "slippage",
     "cash": "capital initial_capital initial_cash init_cash starting_cash dry_run_wallet",
     "instruments": "symbol symbols ticker tickers pair pairs pair_whitelist",
-    "risk.order_pct": "size position_size stake stake_amount",
+    "risk.order_pct": "size position_size stake stake_amount leverage",
     "strategy.with": "params parameters",
     "replay.from": "start start_date",
     "replay.to": "end end_date",
 }
 """What other engines call a setting."""
 _SETTING_FOR = {name: setting for setting, names in _ELSEWHERE.items() for name in names.split()}
+_SIGNALS_ELSEWHERE = ("entries", "short_entries", "long_entries", "buy_signal", "sell_signal")
+_MOST_SUGGESTIONS = 3
+_STEM = 5
+"""So many equal letters at their start make two names related, like `trailing_stop` and `trail_pct`."""
+_FORMS = {
+    "object": "names with values",
+    "array": "a list",
+    "str": "a text",
+    "int": "a whole number",
+    "float": "a number",
+    "decimal": "a number",
+    "bool": "true or false",
+    "null": "empty",
+}
+"""By msgspec's names of types."""
 _UNITS = {
     "pct": "percent",
     "bps": "basis points",
@@ -50,7 +66,7 @@ def explained(refusal: str, settings: dict[str, Any]) -> str:
     inner = _inside(Book, place)
 
     if unknown := re.search(r"unknown field `([^.`]+)`", refusal):
-        known = [name for kind in inner if isinstance(kind, type) for name in getattr(kind, "__struct_fields__", ())]
+        known = [name for kind in inner for name in _settings_of(kind)]
         return _unknown_setting(place, unknown[1], known)
     if missing := re.search(r"missing required field `(.+?)`", refusal):
         return f"{place}.{missing[1]} is missing" if place else f"{missing[1]} is missing"
@@ -58,12 +74,18 @@ def explained(refusal: str, settings: dict[str, Any]) -> str:
         return f"{place} cannot be {wrong[1]}; use one of {', '.join(map(str, inner))}"
     if re.match(r"Invalid decimal string|Expected `(int|float|decimal)( \| null)?`, got `str`", refusal):
         return _no_number(place, settings) or refusal
+    if wrong := re.match(r"Expected `(\w+)[^`]*`, got `(\w+)`, at `", refusal):
+        return _wrong_form(place, wrong[1], wrong[2]) or refusal
+    return _pattern_in_words(refusal) or refusal
 
+
+def _pattern_in_words(refusal: str) -> str:
+    """Return the error for a text that does not match its regular expression, if that has a description."""
     if wrong := re.search(r"matching regex (.+), at (a name in )?`(.+)`", refusal):
         for form in _inside(Book, wrong[3]):
             if isinstance(form, Meta) and repr(form.pattern) == wrong[1] and form.description:
                 return f"{wrong[2] or ''}{wrong[3]} must be {form.description}"
-    return refusal
+    return ""
 
 
 def _unknown_setting(place: str, name: str, known: list[str]) -> str:
@@ -72,13 +94,50 @@ def _unknown_setting(place: str, name: str, known: list[str]) -> str:
         unit = _UNITS.get(meant.rpartition("_")[2])
         return f"{path} is not a setting; did you mean {meant}{f', in {unit}' if unit else ''}?"
 
-    elsewhere = [each for each in setting_paths() if each.endswith(f".{name}")]
-    close = elsewhere if len(elsewhere) == 1 else get_close_matches(name, known, n=1)
+    if name in _SIGNALS_ELSEWHERE:
+        return f"{path} is not a setting; give one `signal` with the position to hold (docs/guides/frames.md)"
+
+    # The name may be right but in another section, or lack its unit.
+    endings = (f".{name}", *(f".{name}_{unit}" for unit in _UNITS))
+    elsewhere = [each for each in setting_paths() if each.endswith(endings)]
+    here = [each.rpartition(".")[2] for each in elsewhere if each.rpartition(".")[0] == place]
+    close = here or (elsewhere if len(elsewhere) <= _MOST_SUGGESTIONS else [])
+    close = close or get_close_matches(name, known, n=1, cutoff=0.7)
+    close = close or [each for each in known if each[:_STEM] == name[:_STEM]][:_MOST_SUGGESTIONS]
     if close:
-        return f"{path} is not a setting; did you mean {close[0]}?"
+        return f"{path} is not a setting; did you mean {' or '.join(close)}?"
     if place in ("", "strategy"):
         return f"{path} is not a setting; if it is a parameter of your rule, write strategy.with.{name}"
     return f"{path} is not a setting; docs/reference/settings.md lists them"
+
+
+def _wrong_form(place: str, expected: str, found: str) -> str:
+    """Return the error for a list in place of a number, and so on."""
+    if expected not in _FORMS or found not in _FORMS:
+        return ""
+    found_form = "a fraction" if (expected, found) == ("int", "float") else _FORMS[found]
+    sentence = f"{place} must be {_FORMS[expected]}, not {found_form}"
+
+    if expected == "str" and found in ("int", "float", "bool"):
+        return f"{sentence}; put it in quotes"
+    if expected not in ("object", "array"):
+        return sentence
+    return f"{sentence}; write it as {_example(place, expected)}"
+
+
+def _example(place: str, expected: str) -> str:
+    """Return YAML for a list or a section, with the settings that it needs, or else with its first."""
+    sections = [kind for kind in _inside(Book, place) if _settings_of(kind)]
+    if not sections:
+        return "[A, B]" if expected == "array" else "{NAME: VALUE}"
+    settings = list(_settings_of(sections[0]).values())
+    shown = [each for each in settings if each.required] or settings[:1]
+    section = "{" + ", ".join(f"{each.encode_name}: …" for each in shown) + "}"
+
+    if expected == "array":
+        return f"[{section}]"
+    is_by_name = not place.endswith("]") and _has_map(_type_at(Book, place))
+    return f"{{NAME: {section}}}" if is_by_name else section
 
 
 def _no_number(place: str, settings: dict[str, Any]) -> str:
@@ -91,8 +150,8 @@ def _no_number(place: str, settings: dict[str, Any]) -> str:
         wanted = f"{path} must be a plain number" + (f", in {_UNITS[ending]}" if ending in _UNITS else "")
         if (meant := _number_meant(text, ending)) is not None:
             return f"{wanted}; write {meant.normalize():f} instead of {text}"
-        if re.fullmatch(r"[\d.]+(-|\.\.)[\d.]+", text):
-            return f"{wanted}; a sweep takes a range as FIRST:LAST:STEP"
+        if re.fullmatch(r"[\d.]+(-|\.\.| to | )[\d. ]+|[\w.]*[(\[{][\d.]+.*", text):
+            return f"{wanted}; a sweep takes a range as FIRST:LAST:STEP, or a list as A,B,C"
         return wanted
     return ""
 
@@ -124,13 +183,30 @@ def _number_meant(text: str, ending: str) -> Decimal | None:
 
 def _inside(kind: Any, place: str) -> tuple[Any, ...]:  # noqa: ANN401 - any type that a field may have
     """Return the section types, or the allowed values, at a path in the book, such as `models[...].kind`."""
+    found = _type_at(kind, place)
+    return () if found is None else _parts(found)
+
+
+def _type_at(kind: Any, place: str) -> Any:  # noqa: ANN401
+    """Return the declared type of the last setting in a path, or None if the file chose one of its names."""
     for name in re.findall(r"\w+", re.sub(r"\[.*?\]", "", place)):
-        known = [part for part in _parts(kind) if name in getattr(part, "__struct_fields__", ())]
-        if not known:  # a name that the file chose
-            return ()
-        kind = get_type_hints(known[0], include_extras=True)[name]
-    return _parts(kind)
+        known = [part for part in _parts(kind) if name in _settings_of(part)]
+        if not known:
+            return None
+        kind = _settings_of(known[0])[name].type
+    return kind
+
+
+def _settings_of(kind: object) -> dict[str, FieldInfo]:
+    """Return a section's settings by the names that a file gives them. Other types have none."""
+    if not (isinstance(kind, type) and hasattr(kind, "__struct_fields__")):
+        return {}
+    return {each.encode_name: each for each in fields(kind)}
 
 
 def _parts(kind: Any) -> tuple[Any, ...]:  # noqa: ANN401
     return tuple(part for each in get_args(kind) for part in _parts(each)) or (kind,)
+
+
+def _has_map(kind: Any) -> bool:  # noqa: ANN401
+    return get_origin(kind) is dict or any(map(_has_map, get_args(kind)))

@@ -10,6 +10,13 @@ from quorum.series.define import Bar
 
 PORTING = "a class of another engine does not run here; docs/guides/porting.md shows how it becomes a function"
 _OTHER_ENGINES = ("backtesting", "backtrader", "freqtrade", "lumibot", "nautilus_trader", "zipline")
+_FRAME_HABITS = {
+    r"'float' object (is not subscriptable|has no attribute '(iloc|shift|rolling|mean|values)')": (
+        "a price or an indicator is one number, that of this bar; for earlier bars, add `past=history(200)`"
+    ),
+    r"tuple indices must be integers or slices, not str": "a bar is not a data frame; write its fields as `bar.close`",
+}
+"""Python's messages for code that expects pandas, with the advice."""
 
 
 def advice_on(error: BaseException) -> str:
@@ -26,7 +33,6 @@ def advice_on(error: BaseException) -> str:
         close = get_close_matches(str(error.name).lower(), Bar._fields, n=1)
         return f"did you mean bar.{close[0]}?" if close else f"a bar has {', '.join(Bar._fields)}"
 
-    is_used_as_series = r"'float' object (is not subscriptable|has no attribute '(iloc|shift|rolling|mean|values)')"
-    if isinstance(error, TypeError | AttributeError) and re.match(is_used_as_series, str(error)):
-        return "a price or an indicator is one number, that of this bar; for earlier bars, add `past=history(200)`"
-    return ""
+    if not isinstance(error, TypeError | AttributeError):
+        return ""
+    return next((advice for message, advice in _FRAME_HABITS.items() if re.match(message, str(error))), "")

@@ -85,7 +85,8 @@ def test_a_worker_replaces_its_killed_processes(kafka: Kafka, tmp_path: Path) ->
         session.send_events(events)
         session.wait_until_settled(book)
         session.wait_for("all are ready", lambda: "desk.2/desk" in page("readyz"))
-        series = 'quorum_journal_entries_total{book="alpha",process="sequencer.2"}'
+        # Kafka's group decides which of the two sequencers gets the book.
+        series = 'quorum_journal_entries_total{book="alpha",process="sequencer'
         session.wait_for("the new sequencer has reported its metrics", lambda: series in page("metrics"))
         worker.terminate()
         assert worker.wait(PATIENCE_S) == CRASHED

@@ -105,8 +105,9 @@ export function tradeCard(trade, trades, book, entries) {
     const signal = proposal && find("Consensus", proposal.event.consensus);
     const asked = signal && entries.find(({ event }) => event.type === "QuestionAsked" && event.question === signal.event.question);
     const fills = entries.filter(({ event }) => event.type === "OrderFilled" && event.order === order.id);
+    const isOnlyTheVote = (reason) => signal?.sentence.replace(` ${order.instrument}`, "") === reason;
     return [
-      proposal && h("p", prose(proposal.event.reason)),
+      proposal && !isOnlyTheVote(proposal.event.reason) && h("p", prose(proposal.event.reason)),
       signal && [
         h("p", h("b", signal.sentence)),
         signal.event.votes.map((each) => h("div", vote(each), evidence(find("VerdictGiven", each.verdict)?.event ?? {}))),

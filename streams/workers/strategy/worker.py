@@ -228,7 +228,8 @@ class Followers:
                 else:
                     lost.add(name)
 
-        new = {name: HostedBook(name, self._start(name)) for name in lost - {*self.books, *self.dropped}}
+        unstarted = sorted(lost - {*self.books, *self.dropped})  # a set's order would differ between processes
+        new = {name: HostedBook(name, self._start(name)) for name in unstarted}
         self.books |= new
         if new:
             for name, position in self._log.restore(new).items():

@@ -269,7 +269,7 @@ def test_repeating_the_run_of_a_function_keeps_the_users_files() -> None:
         ({"csah": 5}, "csah is not a setting; did you mean cash"),
         ({"risk.order_pc": 5}, "risk.order_pc is not a setting; did you mean order_pct"),
         ({"cash": float("nan")}, "`cash`"),
-        ({"cash": object()}, "`cash`"),
+        ({"cash": object()}, "cash must be a number"),
         ({"models": {}}, "removes nothing"),
         ({"start": "2024-01-03", "end": date(2024, 1, 2)}, "end 2024-01-02 is not after start 2024-01-03"),
         ({"log": "none"}, "log cannot be 'none'"),

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from heapq import merge
 from operator import itemgetter
@@ -28,7 +28,7 @@ from quorum.archive.importers.settings import ImportSettings
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.control import (
     BookChangeRequested,
     BookPaused,
@@ -56,7 +56,6 @@ from tests.support.integration.faults import Tail
 from tests.support.integration.session import Session, archived_events
 from tests.support.patience import PATIENCE_S
 from tests.support.pinned import pinned
-from tests.support.replay.memorylog import MemoryLog
 
 pytestmark = pytest.mark.nightly
 
@@ -356,16 +355,17 @@ def by_feed(events: Iterable[Event]) -> dict[tuple[str, str], list[Event]]:
     return feeds
 
 
-def digest_in_one_batch(book: Book, entries: Sequence[Event]) -> str:
-    """Process a journal in one batch, not entry by entry like the audit; return the log's digest."""
+def derived_in_one_batch(book: Book, entries: Sequence[Event]) -> list[Event]:
+    """Process a journal in one batch, not entry by entry like the audit; return what the desk derives."""
     host = BookHost(book.name)
-    log = MemoryLog()
-    log.derived(host.software_event(entries[0].observed_at))
-    for entry in entries:
-        log.journal(entry)
-    for event in host.feed(entries):
-        log.derived(event)
-    return log.sha256()
+    return [host.software_event(entries[0].observed_at), *host.feed(entries)]
+
+
+def lines_by_topic(events: Iterable[Event]) -> dict[str, list[bytes]]:
+    lines = defaultdict[str, list[bytes]](list)
+    for event in events:
+        lines[TOPIC_OF[type(event)]].append(encode(event))
+    return lines
 
 
 def events_of(run: Path, topics: Iterable[str]) -> list[Event]:
@@ -420,14 +420,18 @@ def test_recorded_weeks_with_restarts_and_commands_replay_identically(
         run = tmp_path / "runs" / book.name
         done = exported[book.name]
         audited = audit(run)
-        crashes = sum("without shutting down" in each.text for each in RunDir(run).events("alerts", AlertRaised))
+        warnings = [each for each in RunDir(run).events("alerts", AlertRaised) if "without shutting down" in each.text]
+        crashes = len(warnings)
         assert crashes <= supervisor.restarts, "at most one warning for each restart"
         assert audited.journal_entries == done.journal_entries
         assert audited.derived_events == done.derived_events - 1 - crashes, "all but the software's version and crashes"
         assert audited.trusted[-1].endswith("are not rebuilt: 1")
         entries = events_of(run, [JOURNAL])
         derived = events_of(run, DERIVED_TOPICS)
-        assert digest_in_one_batch(book, entries) == done.log_sha256, "the same log, however its journal is cut"
+        of_the_desk = [event for event in derived if event not in warnings]  # the sequencer writes those
+        assert lines_by_topic(derived_in_one_batch(book, entries)) == lines_by_topic(of_the_desk), (
+            "the same log, however its journal is cut"
+        )
         assert by_feed(entries) == by_feed(inputs[book.name]), "none lost, doubled, changed or moved"
         answered = {entry.order for entry in entries if isinstance(entry, OrderAnswer)}
         accepted = [entry.order for entry in entries if isinstance(entry, OrderAccepted | OrderRejected)]

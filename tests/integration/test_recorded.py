@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from heapq import merge
 from operator import itemgetter
@@ -28,7 +28,7 @@ from quorum.archive.importers.settings import ImportSettings
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_own
 from quorum.schemas.events.control import (
     BookChangeRequested,
     BookPaused,
@@ -40,11 +40,10 @@ from quorum.schemas.events.control import (
 )
 from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequested
 from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRejected, OrderRequested
-from quorum.schemas.events.operations import AlertRaised, JournalProcessed
+from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.book.files import load_book
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL
-from quorum.storage.rundir import RunDir
 from quorum.storage.time_span import parse_span
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
@@ -53,6 +52,7 @@ from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.integration.faults import Tail
+from tests.support.integration.readings import differing_topics, is_crash_warning
 from tests.support.integration.session import Session, archived_events
 from tests.support.patience import PATIENCE_S
 from tests.support.pinned import pinned
@@ -361,13 +361,6 @@ def derived_in_one_batch(book: Book, entries: Sequence[Event]) -> list[Event]:
     return [host.software_event(entries[0].observed_at), *host.feed(entries)]
 
 
-def lines_by_topic(events: Iterable[Event]) -> dict[str, list[bytes]]:
-    lines = defaultdict[str, list[bytes]](list)
-    for event in events:
-        lines[TOPIC_OF[type(event)]].append(encode(event))
-    return lines
-
-
 def events_of(run: Path, topics: Iterable[str]) -> list[Event]:
     lines = (line for topic in topics for line in (run / "log" / f"{topic}.jsonl").read_bytes().splitlines())
     return [decode_own(line) for line in lines]
@@ -420,16 +413,14 @@ def test_recorded_weeks_with_restarts_and_commands_replay_identically(
         run = tmp_path / "runs" / book.name
         done = exported[book.name]
         audited = audit(run)
-        warnings = [each for each in RunDir(run).events("alerts", AlertRaised) if "without shutting down" in each.text]
-        crashes = len(warnings)
+        entries = events_of(run, [JOURNAL])
+        derived = events_of(run, DERIVED_TOPICS)
+        crashes = sum(map(is_crash_warning, derived))
         assert crashes <= supervisor.restarts, "at most one warning for each restart"
         assert audited.journal_entries == done.journal_entries
         assert audited.derived_events == done.derived_events - 1 - crashes, "all but the software's version and crashes"
         assert audited.trusted[-1].endswith("are not rebuilt: 1")
-        entries = events_of(run, [JOURNAL])
-        derived = events_of(run, DERIVED_TOPICS)
-        of_the_desk = [event for event in derived if event not in warnings]  # the sequencer writes those
-        assert lines_by_topic(derived_in_one_batch(book, entries)) == lines_by_topic(of_the_desk), (
+        assert differing_topics(derived_in_one_batch(book, entries), derived) == [], (
             "the same log, however its journal is cut"
         )
         assert by_feed(entries) == by_feed(inputs[book.name]), "none lost, doubled, changed or moved"

@@ -18,6 +18,7 @@ from quorum.runtime.crashes import CRASHED
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from tests.support.integration.readings import JournalCount
 from tests.support.integration.session import Session, sample_events, write_live_book, wrongly_answered
 from tests.support.patience import PATIENCE_S
 
@@ -85,9 +86,9 @@ def test_a_worker_replaces_its_killed_processes(kafka: Kafka, tmp_path: Path) ->
         session.send_events(events)
         session.wait_until_settled(book)
         session.wait_for("all are ready", lambda: "desk.2/desk" in page("readyz"))
-        # Kafka's group decides which of the two sequencers gets the book.
-        series = 'quorum_journal_entries_total{book="alpha",process="sequencer'
-        session.wait_for("the new sequencer has reported its metrics", lambda: series in page("metrics"))
+        # Kafka's group decides which of the two sequencers gets the book. Each clock event adds to its count.
+        counted = JournalCount("alpha")
+        session.wait_for("a new sequencer reports its metrics", lambda: counted.has_grown(page("metrics")))
         worker.terminate()
         assert worker.wait(PATIENCE_S) == CRASHED
         export(KafkaLog(kafka), book.name, tmp_path / "run")

@@ -126,11 +126,16 @@ def _usage_sentence(error: UsageError) -> str:
         return f"`{command}` has no option {error.option_name}; {_instead_of(error.option_name, known, command)}"
     message = " ".join(error.format_message().split()).rstrip(".")
     message = message.replace(". Choose from:", ", one of").replace("Value error, ", "")
-    if "unexpected extra argument" in message and {"--set", "--vary"} & set(sys.argv):
-        message += "; write a setting without spaces, as PATH=VALUE, and repeat the option for each"
-    elif "unexpected extra argument" in message and "=" in message:
-        message += "; put --set before a setting"
+    if "unexpected extra argument" in message:
+        message += _about_a_stray_setting(message)
     return f"{message[:1].lower()}{message[1:]}" + (f"; see `{command} --help`" if error.ctx else "")
+
+
+def _about_a_stray_setting(complaint: str) -> str:
+    """Return a hint if an extra argument may be a setting or a part of one, and otherwise an empty string."""
+    if {"--set", "--vary"} & set(sys.argv):
+        return "; write a setting without spaces, as PATH=VALUE, and repeat the option for each"
+    return "; put --set before a setting" if "=" in complaint else ""
 
 
 def _instead_of(option: str, known: list[str], command: str) -> str:

@@ -14,9 +14,7 @@ from msgspec.structs import FieldInfo, fields
 from quorum.schemas.book.book import Book
 from quorum.storage.book.overrides import setting_paths
 
-OTHER_NAMES = {"strategy.target_atr": "strategy.take_profit_atr", "breakers.actions": "breakers.responses"}
-"""Paths that people may try, with the setting that they mean."""
-_ELSEWHERE = {
+_OTHER_NAMES = {
     "exits.stop_pct": "stop stop_loss stoploss stop_loss_pct sl sl_stop",
     "exits.take_profit_pct": "take_profit takeprofit tp tp_stop minimal_roi",
     "features.bar_s": "timeframe interval freq frequency resolution bar_size",
@@ -28,9 +26,11 @@ _ELSEWHERE = {
     "strategy.with": "params parameters",
     "replay.from": "start start_date",
     "replay.to": "end end_date",
+    "strategy.take_profit_atr": "strategy.target_atr",
+    "breakers.responses": "breakers.actions",
 }
-"""What other engines call a setting."""
-_SETTING_FOR = {name: setting for setting, names in _ELSEWHERE.items() for name in names.split()}
+"""What people may call a setting, mostly after other engines. A name without a dot counts in every section."""
+_SETTING_FOR = {name: setting for setting, names in _OTHER_NAMES.items() for name in names.split()}
 _SIGNALS_ELSEWHERE = ("entries", "short_entries", "long_entries", "buy_signal", "sell_signal")
 _MOST_SUGGESTIONS = 3
 _STEM = 5
@@ -90,7 +90,7 @@ def _pattern_in_words(refusal: str) -> str:
 
 def _unknown_setting(place: str, name: str, known: list[str]) -> str:
     path = f"{place}.{name}" if place else name
-    if meant := OTHER_NAMES.get(path) or _SETTING_FOR.get(name):
+    if meant := _SETTING_FOR.get(path) or _SETTING_FOR.get(name):
         unit = _UNITS.get(meant.rpartition("_")[2])
         return f"{path} is not a setting; did you mean {meant}{f', in {unit}' if unit else ''}?"
 

@@ -140,6 +140,7 @@ def lift_all(desk: Desk) -> None:
                 reset(desk, name, instrument, "operator")
             elif restriction.source == "operator":
                 del restrictions[name]
+                _await_next_auction(desk, instrument)
 
     desk.breakers.samples.clear()
     desk.breakers.suspended.clear()
@@ -173,11 +174,15 @@ def reset(desk: Desk, name: str, instrument: InstrumentState | None, reason: str
     if name == "drawdown":  # a flat book would never get back within the limit
         desk.breakers.peak = desk.breakers.equity
 
-    covered = instrument.listings if instrument else desk.listed
-    for each in covered:
-        auctions.schedule_again(desk, each)
+    _await_next_auction(desk, instrument)
     key = _mark_dirty(desk, instrument)
     desk.emit(BreakerReset, key, desk.cause, rule=name, reason=reason, response=response)
+
+
+def _await_next_auction(desk: Desk, instrument: InstrumentState | None) -> None:
+    """Keep the entries that a lifted restriction has held back from being sent between two auctions."""
+    for each in instrument.listings if instrument else desk.listed:
+        auctions.schedule_again(desk, each)
 
 
 def reset_expired(desk: Desk, instrument: InstrumentState | None = None) -> None:

@@ -10,7 +10,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import HaltRequested, Leg
-from tests.support.agents.builders import at, bar, clock, make_input, minutes_of, pause, resume
+from tests.support.agents.builders import at, bar, clock, kill, make_input, minutes_of, pause, resume
 from tests.support.agents.scene import Scene, all_of, cancels
 from tests.support.agents.stating import ask, holding, leg, stops, trades
 from tests.support.agents.trading import fill_all
@@ -108,6 +108,16 @@ def test_an_entry_that_was_held_back_is_not_made_if_the_auction_would_undo_it(
     ask(scene, leg(side * 0.5))
     ask(scene, leg(side * size, at="close"), full_quantity=full)
     assert trades(scene.send(resume(2))) == ["entry 50"] * is_made
+
+
+@pytest.mark.parametrize("halt", [pause(1), kill(1)], ids=["pause", "kill"])
+@pytest.mark.parametrize(("resumed_at", "place_from"), [(50, LAST_CALL), (DAY + 5, DAY + LAST_CALL)])
+def test_a_resumed_book_enters_at_the_next_auction(halt: Event, resumed_at: float, place_from: float) -> None:
+    scene = brief(execution={"at": "close"})
+    scene.send(halt)
+    ask(scene, leg(1))
+    events = scene.send(clock(45), resume(resumed_at), clock(place_from - 5))
+    assert timings(events) == [("close", place_from)]
 
 
 @pytest.mark.parametrize(("resumed_at", "place_from"), [(50, LAST_CALL), (DAY + 5, DAY + LAST_CALL)])

@@ -358,7 +358,7 @@ ROWS: dict[Callable[[Cases], Timed], tuple[str, str]] = {
     Cases.notebook: ("20 years of days, in a running notebook", "backtesting.py"),
     Cases.minutes: ("a year of minutes, 17,836 trades", "backtesting.py"),
     Cases.month: ("a month of them, without the start", "NautilusTrader"),
-    Cases.brackets: ("the same with stop and take-profit", "backtesting.py"),
+    Cases.brackets: ("that year with stop and take-profit", "backtesting.py"),
     Cases.quiet: ("the same year, 153 trades", "backtesting.py"),
     Cases.ten: ("ten instruments, two years of hours", "backtesting.py"),
     Cases.sweep_levels: ("100 stops and take-profits, days", "backtesting.py"),

@@ -66,6 +66,14 @@ def test_a_second_demo_in_the_same_folder_is_the_same(demo: tuple[Path, str]) ->
     assert (quorum("demo", "--out", out).out, log_sha256_of(out / "run")) == (printed, log)
 
 
+@pytest.mark.parametrize("name", ["book.yaml", "bars.csv", "prompt.md"])
+def test_the_demo_does_not_overwrite_a_file_of_the_user(tmp_path: Path, name: str) -> None:
+    (tmp_path / name).write_text("mine")
+    result = quorum("demo", "--out", tmp_path)
+    assert (result.code, name in result.err) == (2, True)
+    assert {each.name: each.read_text() for each in tmp_path.iterdir()} == {name: "mine"}
+
+
 def test_committed_examples_match_their_generator(tmp_path: Path) -> None:
     make_sample.main(tmp_path)
     made = {path.relative_to(tmp_path) for path in tmp_path.rglob("*") if path.is_file()}

@@ -13,11 +13,12 @@ from msgspec.structs import replace
 from quorum.archive.lake.chains import read_partition
 from quorum.archive.lake.compact import compact
 from quorum.archive.lake.kafka_record import KafkaRecord
+from quorum.archive.lake.layout import raw_table
 from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import Event
-from quorum.schemas.errors import BookError, KafkaError, StoreError
+from quorum.schemas.errors import BookError, KafkaError, RecreatedError, StoreError
 from quorum.schemas.events.control import BookRetirementRequested
 from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS
 from quorum.streams.hosting.recovery import starts_of
@@ -25,12 +26,13 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import Start, change_request
 from quorum.streams.ops.command_signing import public_key, signed
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
+from quorum.streams.transports.kafka.cluster import topic_ids
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.lake.backlog import backlogs
 from quorum.streams.workers.lake.restore import restore
-from quorum.streams.workers.lake.segments import check_history
+from quorum.streams.workers.lake.segments import ArchiveOffset, archive_unless_recreated, check_history
 from quorum.streams.workers.lake.writer import Writer
 from quorum.streams.workers.sequencer.registry import loaded_registry
 from quorum.streams.workers.sequencer.writer import Journal
@@ -163,6 +165,22 @@ def test_a_recreated_topic_is_refused_after_it_has_outgrown_the_lake(
         if is_running:
             recreate()
         wait_for(lambda: "other records" in str(health.readyz()) or len(in_lake(store, "ticks", 0)) > 10)
+    assert len(in_lake(store, "ticks", 0)) == 10
+
+
+def test_a_segment_is_saved_if_its_topic_is_gone_but_not_if_it_was_created_again(kafka: Kafka, tmp_path: Path) -> None:
+    TextPublisher(kafka, Random(1)).ticks(15, partition=0)
+    records = raw_table(0, on_kafka(kafka, "ticks", 0))
+    store = FolderStore(tmp_path)
+    position = ArchiveOffset(ManifestChain(store, "ticks", 0), 0, topic_ids(kafka, ["ticks"])["ticks"])
+    archive_unless_recreated(kafka, "ticks", position, 5, records[:5])
+
+    delete_topics(kafka, ["ticks"])
+    archive_unless_recreated(kafka, "ticks", position._replace(first=5), 10, records[5:10])
+
+    create_topics(kafka)
+    with pytest.raises(RecreatedError):
+        archive_unless_recreated(kafka, "ticks", position._replace(first=10), 15, records[10:])
     assert len(in_lake(store, "ticks", 0)) == 10
 
 

@@ -240,6 +240,19 @@ class TopicWatch:
         self._admin = None
 
 
+def topic_ids(kafka: Kafka, topics: Collection[str]) -> dict[str, str]:
+    """Return the present id of each topic, by its name without the namespace.
+
+    A topic is left out if it does not exist, or if no broker answers within `ABSENT_TIMEOUT_S`.
+    """
+    if not topics:
+        return {}
+    admin = _shared_admin(kafka)
+    names = {kafka.name(topic): topic for topic in topics}
+    answers = admin.describe_topics(TopicCollection([*names]), request_timeout=ABSENT_TIMEOUT_S)
+    return {names[name]: str(each.result().topic_id) for name, each in answers.items() if each.exception() is None}
+
+
 def _shared_admin(kafka: Kafka) -> AdminClient:
     """Return the one client with which this process watches a cluster's topics. It lives while a watch uses it."""
     admin = _WATCHING.get(kafka)

@@ -27,14 +27,21 @@ from quorum.schemas.errors import KafkaError, QuorumError
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
-from quorum.streams.transports.kafka.cluster import NO_TOPIC, Cluster, no_topic
+from quorum.streams.transports.kafka.cluster import NO_TOPIC, Cluster, no_topic, topic_ids
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.permissions import ARCHIVER_GROUP
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.records import headers_in
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import PARTITIONS_OF, Place, is_filler
-from quorum.streams.workers.lake.segments import ArchiveOffset, Done, PartitionArchiver, archive, check_history, locate
+from quorum.streams.workers.lake.segments import (
+    ArchiveOffset,
+    Done,
+    PartitionArchiver,
+    archive_unless_recreated,
+    check_history,
+    locate,
+)
 
 EVERY_S = 60.0
 """Maximum time that a record waits for its segment to fill."""
@@ -121,8 +128,9 @@ class Archiver(WorkerPart):
     def _on_assign(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
         """Start each partition at the end of its chain. If the chain cannot be continued, pause the partition."""
         archivers = [PartitionArchiver(self._topics[place.topic], place.partition) for place in partitions]
-        bounds = bounds_of(self._kafka, [(archiver.topic, archiver.partition) for archiver in archivers])
-        jobs = [self._pool.submit(self._locate, archiver.topic, archiver.partition, bounds) for archiver in archivers]
+        ids = topic_ids(self._kafka, sorted({each.topic for each in archivers}))
+        bounds = bounds_of(self._kafka, [(each.topic, each.partition) for each in archivers])
+        jobs = [self._pool.submit(self._locate, each.topic, each.partition, ids, bounds) for each in archivers]
         paused = []
         for place, archiver, job in zip(partitions, archivers, jobs, strict=True):
             self._archivers[place.topic, place.partition] = archiver
@@ -204,7 +212,9 @@ class Archiver(WorkerPart):
         assert archiver.position is not None  # noqa: S101 - a partition that is due has one
         end, records = archiver.segment()
         archiver.since = now
-        archiver.job = self._pool.submit(archive, archiver.position, end, records)
+        archiver.job = self._pool.submit(
+            archive_unless_recreated, self._kafka, archiver.topic, archiver.position, end, records
+        )
 
     def _finish(self, place: Place, archiver: PartitionArchiver, job: Future[Done]) -> None:
         """Process a job's result. If the job failed, the partition is read again from the end of its chain."""
@@ -226,7 +236,7 @@ class Archiver(WorkerPart):
 
     def _archived(self, archiver: PartitionArchiver, manifest: SegmentManifest) -> None:
         assert archiver.position is not None  # noqa: S101 - it was archived from there
-        archiver.position = ArchiveOffset(archiver.position.chain, manifest.next)
+        archiver.position = archiver.position._replace(first=manifest.next)
         archiver.planned = 0
         self._held_bytes -= archiver.drop(manifest.next)
         if archiver.has_failed:
@@ -246,13 +256,17 @@ class Archiver(WorkerPart):
         fresh.retry_at = time.monotonic() + self._health.restarting(archiver.name, str(error))
         log.warning("partition not archived", extra={"part": archiver.name, "error": str(error)})
 
-    def _locate(self, topic: str, partition: int, bounds: Mapping[Place, tuple[int, int]]) -> ArchiveOffset:
+    def _locate(
+        self, topic: str, partition: int, ids: Mapping[str, str], bounds: Mapping[Place, tuple[int, int]]
+    ) -> ArchiveOffset:
+        """Find where a partition continues. The topics' `ids` must have been read before their `bounds`."""
         position = locate(self._store, topic, partition, bounds)
         check_history(self._kafka, position.chain, topic, partition)
-        return position
+        return position._replace(topic_id=ids.get(topic, ""))
 
     def _locate_again(self, topic: str, partition: int) -> ArchiveOffset:
-        return self._locate(topic, partition, bounds_of(self._kafka, [(topic, partition)]))
+        ids = topic_ids(self._kafka, [topic])
+        return self._locate(topic, partition, ids, bounds_of(self._kafka, [(topic, partition)]))
 
     def _commit(self) -> None:
         """Commit how far each partition is archived, so that the alerts worker notices one that is stuck."""

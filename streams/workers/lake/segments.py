@@ -18,7 +18,8 @@ from quorum.archive.lake.chain_elements import SegmentManifest
 from quorum.archive.lake.layout import Fields, RawColumns
 from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import Store
-from quorum.schemas.errors import StoreError
+from quorum.schemas.errors import RecreatedError, StoreError
+from quorum.streams.transports.kafka.cluster import topic_ids
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.lake.restore import has_records
 
@@ -39,6 +40,8 @@ class ArchiveOffset(NamedTuple):
     chain: ManifestChain
     first: int
     """Offset at which the next segment begins."""
+    topic_id: str = ""
+    """Kafka's id of the topic in which the offset was looked up; empty if it is not known."""
 
 
 Done = ArchiveOffset | SegmentManifest | int
@@ -177,6 +180,20 @@ def check_history(kafka: Kafka, chain: ManifestChain, topic: str, partition: int
             f"{topic}/{partition}: Kafka has other records than the lake up to offset {last[-1].offset:,}: it was "
             "recreated or truncated, and has grown since; keep this lake, and see docs/runbook/lost-topic.md"
         )
+
+
+def archive_unless_recreated(
+    kafka: Kafka, topic: str, position: ArchiveOffset, end: int, records: pa.Table
+) -> SegmentManifest | int:
+    """Archive records that have been read already, or raise RecreatedError if their topic has a new id by now.
+
+    A consumer reads on at its old offset if the new topic has reached that. `TopicWatch` notices this only seconds
+    later, and a segment cannot be taken back. If the topic or the cluster is gone, the records are saved.
+    """
+    present_id = topic_ids(kafka, [topic]).get(topic)
+    if present_id is not None and present_id != position.topic_id:
+        raise RecreatedError(f"topic {topic} may have been created again, so it is compared with the lake once more")
+    return archive(position, end, records)
 
 
 def archive(position: ArchiveOffset, end: int, records: pa.Table) -> SegmentManifest | int:

@@ -112,9 +112,9 @@ def test_an_archiver_that_cannot_write_is_reported_and_old_notices_are_deleted(
     def archive(*arguments: Any) -> SegmentManifest | int:
         if not is_writable.is_set():
             raise StoreError("access denied")
-        return segments.archive(*arguments)
+        return segments.archive_unless_recreated(*arguments)
 
-    monkeypatch.setattr(archiver, "archive", archive)
+    monkeypatch.setattr(archiver, "archive_unless_recreated", archive)
     monkeypatch.setattr(archiver, "COMMIT_S", 0.2)
     TextPublisher(kafka, Random(1)).transactions()  # the partitions end with markers, which no segment contains
     routes = write_routes(tmp_path, grace_s=1, routes=[{"to": ["a", "b"], "kinds": ["lake"]}])

@@ -21,7 +21,7 @@ from quorum.schemas.events.control import (
     TradeDeclined,
 )
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
-from quorum.schemas.events.execution import OrderFilled, OrderRequested, Side
+from quorum.schemas.events.execution import OrderFilled, Side
 from quorum.schemas.topics import ORDERS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
@@ -31,6 +31,7 @@ from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.agents.builders import BTC, bar, make_book
 from tests.support.cli.commands import CommandResult, quorum
 from tests.support.integration.control import entries
+from tests.support.integration.readings import only_order
 from tests.support.integration.threads import BOOK, PARTITION, deciding, patiently, sequencing
 from tests.support.patience import wait_for
 from tests.support.schemas.samples import full
@@ -137,8 +138,7 @@ def test_the_kill_switch_completes_once_all_positions_are_closed(kafka: Kafka) -
             killed = unfinished(6, "kill", "btc", "--yes")
             assert re.search(rf"but still open after \d+ s: 0\.5 {BTC}", killed)
             assert commanded() == "closing"
-            (closing,) = (each for each in KafkaLog(kafka).events(ORDERS, "btc") if isinstance(each, OrderRequested))
-            fill(kafka, closing.id, "sell")
+            fill(kafka, only_order(KafkaLog(kafka).events(ORDERS, "btc")).id, "sell")
             reported_seq(patiently("control", "kill", "btc", "--yes"))
             assert commanded() == "killed"
 

@@ -6,8 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.schemas.base import Event
+from quorum.schemas.events.execution import OrderRequested
 from quorum.streams.workers.sequencer.entries import crash_alert
-from tests.support.integration.readings import JournalCount, differing_topics
+from tests.support.integration.readings import JournalCount, differing_topics, only_order
+from tests.support.schemas.samples import full
 
 CRASH = crash_alert("alpha", last=1, now=2)
 STALE = replace(CRASH, id="stale", seq=3, text="no prices")
@@ -28,6 +30,24 @@ def test_a_crash_warning_is_no_difference() -> None:
 @pytest.mark.parametrize("bug", PLANTED_LOGS)
 def test_any_other_alert_is_a_difference(bug: str) -> None:
     assert differing_topics([STALE, LOSS], PLANTED_LOGS[bug]) == ["alerts"]
+
+
+EXIT = full(OrderRequested)
+PLANTED_ORDERS = {
+    "the position is sold twice": [EXIT, replace(EXIT, id="second")],
+    "a repeat has another size": [EXIT, replace(EXIT, quantity=2 * EXIT.quantity)],
+    "nothing is ordered": [],
+}
+
+
+def test_a_repeated_exit_is_one_order() -> None:
+    assert only_order([EXIT, replace(EXIT)]) == EXIT
+
+
+@pytest.mark.parametrize("bug", PLANTED_ORDERS)
+def test_orders_that_differ_are_not_one_order(bug: str) -> None:
+    with pytest.raises(AssertionError):
+        only_order(PLANTED_ORDERS[bug])
 
 
 def page(count: int, book: str = "alpha", process: str = "sequencer.2") -> str:

@@ -9,6 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
+from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import TOPIC_OF
 
@@ -33,6 +34,13 @@ def _lines_by_topic(events: Iterable[Event]) -> defaultdict[str, list[bytes]]:
     for event in events:
         lines[TOPIC_OF[type(event)]].append(encode(event))
     return lines
+
+
+def only_order(events: Iterable[Event]) -> OrderRequested:
+    """Return the one order among some events. Exact copies do not count: the desk repeats an exit without an answer."""
+    orders = {encode(each): each for each in events if isinstance(each, OrderRequested)}
+    assert len(orders) == 1, orders
+    return next(iter(orders.values()))
 
 
 class JournalCount:

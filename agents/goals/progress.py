@@ -199,6 +199,7 @@ def _follow_end_of_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, e
         settle_for(instrument, leg, min(leg.quantity, held))
         trade.size = leg.size if is_at_market else max(trade.size, leg.size)
         goal.resting_entries = [each for each in goal.resting_entries if each is not leg]
+        size_scale_outs(instrument)
 
     # The price was already beyond the stop or take-profit, so the trade is over, as if it had closed at once.
     elif (
@@ -316,7 +317,7 @@ def _reduced(
     held = instrument.held(side)
     if order is None:
         give_up(desk, instrument, side, "closed")
-    elif _is_abandoned(instrument, trade, before):
+    elif _is_abandoned(instrument, trade, order, before):
         trade.ended_by = "target"
     elif order.protects:
         give_up(desk, instrument, side, "stop" if order.terms.role == "stop" else "take-profit")
@@ -353,18 +354,24 @@ def _closed(desk: Desk, instrument: InstrumentState, side: int) -> None:
         size_again(instrument)
 
 
-def _is_abandoned(instrument: InstrumentState, trade: Trade, held: Decimal) -> bool:
+def _is_abandoned(instrument: InstrumentState, trade: Trade, filled: Order, before: Decimal) -> bool:
     """Return whether a rule has left a position, or has come back before the exit could be canceled.
 
     Once such a position shrinks, it is closed. The new signal gets an entry of its own, with a new stop. A weight
-    keeps what is left.
+    keeps what is left. `filled` is the order that has just reduced the position from `before`.
     """
     if instrument.goal.unit == "weight" or trade.rolled:
         return False
+    if instrument.goal.side != trade.side:
+        return True
+
+    # Only an exit of the whole position counts. The order that has filled has shrunk together with the position.
     at_market = OrderTerms("exit", -trade.side)
-    orders = instrument.orders.working.values()
-    is_recalled = any(x.is_canceling and x.terms == at_market and x.open >= held for x in orders)
-    return is_recalled or instrument.goal.side != trade.side
+    for order in instrument.orders.working.values():
+        whole = instrument.held(trade.side) if order is filled else before
+        if order.is_canceling and order.terms == at_market and order.open >= whole:
+            return True
+    return False
 
 
 def _scaled_out(desk: Desk, instrument: InstrumentState, trade: Trade, order: Order, before: Decimal) -> None:

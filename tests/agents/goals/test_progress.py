@@ -105,6 +105,8 @@ def test_an_entry_that_the_balance_cut_short_counts_as_complete(side: int, steps
     book.want(*steps, trim(0.25, 110))
     book.fill("entry", 99, "4")
     book.cancel(NO_CASH)
+    assert book.total("exit") == 3
+
     book.want(*steps, trim(0.25, 111))
     assert book.orders() == {"exit 3 at 111"}
 
@@ -253,6 +255,18 @@ def test_a_signal_that_has_recalled_an_exit_gets_its_own_entry_if_the_old_stop_f
     book.send(wants(4, side))
     book.fill("stop", 90)
     assert book.orders() == {"entry 10"}
+
+
+@pytest.mark.parametrize(("wanted", "left"), [(0, "exit 6"), (0.5, "entry 4")])
+def test_an_exit_that_fills_in_part_before_its_cancel_arrives_goes_on_only_if_it_was_to_close_everything(
+    side: int, wanted: float, left: str
+) -> None:
+    book = Mirrored(side)
+    book.hold(leg(1, stop=90))
+    book.want(leg(wanted))
+    book.send(wants(4, side))
+    book.fill("exit", 100, "4")
+    assert book.orders() == {left, "stop at 90"}
 
 
 def test_a_position_that_a_reverse_split_pays_out_is_not_entered_again(side: int) -> None:

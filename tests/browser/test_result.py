@@ -74,6 +74,7 @@ def both(page: Page, made: Made, name: str) -> Iterator[str]:
     """Open a run from the list of runs, and then its report."""
     made.server.log_in(page)
     card(page, "Runs").get_by_role("link", name=name).click()
+    page.mouse.move(0, 0)  # a chart that appears under the pointer shows the values there, and not its last ones
     expect(card(page, "Equity")).to_be_visible()
     wait_until_drawn(page)
     yield "page"

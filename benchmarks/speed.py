@@ -243,7 +243,9 @@ class Cases:
         for name, minutes in ("month", 31 * 1_440), ("hour", 60):
             bars = self._folder / f"{name}.parquet"
             pq.write_table(year.slice(0, minutes), bars)
-            seconds.append((self._replay(self._edited(bars, {})).seconds, self._peer("nautilus", bars)))
+            ours = min(self._replay(self._edited(bars, {})) for _ in range(SHORT_RUNS))
+            theirs_s = min(self._peer("nautilus", bars) for _ in range(SHORT_RUNS))
+            seconds.append((ours.seconds, theirs_s))
         ours_s, theirs_s = np.subtract(seconds[0], seconds[1])
         return Timed(Used(ours_s), theirs_s)
 

@@ -77,7 +77,11 @@ class Calendar:
     @_remembered
     def span_of_bar(self, start: int, end: int, length: int) -> tuple[int, int]:
         """Return when trading began and ended within one bar, in ns; see `trading_span`."""
-        opens, closes = self.trading_span(*np.array([[start], [end], [length]]))
+        starts, ends, lengths = np.array([[start], [end], [length]])
+        if length < NS_PER_DAY:
+            opens, closes = self._span_in_sessions(starts, ends)
+        else:
+            opens, closes = self._span_of_days(starts, ends, lengths)
         return opens.item(), closes.item()
 
     def trading_span(self, starts: Ints, ends: Ints, lengths: Ints) -> tuple[Ints, Ints]:
@@ -87,16 +91,25 @@ class Calendar:
         to the sessions. A bar of a day or more covers whole trading days: those of its dates if it starts at midnight
         UTC, as an imported bar does, or else those that close within it.
         """
-        is_dated = starts % NS_PER_DAY == 0
-        is_long = lengths >= NS_PER_DAY
-        last = np.where(is_dated, self.days.searchsorted(ends), self.day_closes.searchsorted(ends, "right")) - 1
-        first = np.where(is_dated, self.days.searchsorted(starts), self.day_closes.searchsorted(starts, "right"))
-        last = np.where(is_dated & (ends % NS_PER_DAY > 0), self.day_closes.searchsorted(ends, "right") - 1, last)
+        of_days = self._span_of_days(starts, ends, lengths)
+        in_sessions = self._span_in_sessions(starts, ends)
+        opens, closes = np.where(lengths >= NS_PER_DAY, of_days, in_sessions)
+        return opens, closes
+
+    def _span_in_sessions(self, starts: Ints, ends: Ints) -> tuple[Ints, Ints]:
+        """Clip intraday bars to the sessions."""
+        first_opens = self.opens.take(self.closes.searchsorted(starts, "right"), mode="clip")
+        last_closes = self.closes[self.opens.searchsorted(ends) - 1]
+        return np.maximum(starts, first_opens), np.minimum(ends, last_closes)
+
+    def _span_of_days(self, starts: Ints, ends: Ints, lengths: Ints) -> tuple[Ints, Ints]:
+        """Return the open of each bar's first trading day, and the close of its last."""
+        has_start_date = starts % NS_PER_DAY == 0
+        has_both_dates = has_start_date & (ends % NS_PER_DAY == 0)
+        first = np.where(has_start_date, self.days.searchsorted(starts), self.day_closes.searchsorted(starts, "right"))
+        last = np.where(has_both_dates, self.days.searchsorted(ends), self.day_closes.searchsorted(ends, "right")) - 1
         first = np.where(lengths == NS_PER_DAY, np.maximum(first, last), first)
-        opens = np.maximum(starts, self.opens.take(self.closes.searchsorted(starts, "right"), mode="clip"))
-        closes = np.minimum(ends, self.closes[self.opens.searchsorted(ends) - 1])
-        whole = self.day_opens.take(first, mode="clip"), self.day_closes[last]
-        return np.where(is_long, whole[0], opens), np.where(is_long, whole[1], closes)
+        return self.day_opens.take(first, mode="clip"), self.day_closes[last]
 
 
 class Clock:

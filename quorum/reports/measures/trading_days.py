@@ -47,14 +47,17 @@ class TradingDays(NamedTuple):
                 seen = markets.setdefault(calendar, [])
                 if not (seen and np.array_equal(at, seen[-1])):  # the members of a universe mostly share their times
                     seen.append(at)
-        last: dict[int, int] = {}
+
+        # A day closes with its last price in any market.
+        last_prices = [np.empty((2, 0), np.int64)]
         for calendar, seen in markets.items():
             at = np.sort(np.concatenate(seen), kind="stable")
             dates, at = (_session_dates(at, calendar, book), at) if calendar else _plain_dates(at, book)
-            is_last = np.diff(dates, append=dates[-1:] + 1) > 0
-            for date, close in zip(dates[is_last].tolist(), at[is_last].tolist(), strict=True):
-                last[date] = max(close, last.get(date, 0))
-        dates, closes = np.array(sorted(last.items()), np.int64).reshape(-1, 2).T
+            last_prices.append(_last_of_each_date(dates, at))
+        dates, at = np.hstack(last_prices)
+        order = np.lexsort((at, dates))
+        dates, closes = _last_of_each_date(dates[order], at[order])
+
         first_end = closes[0] if len(closes) > 1 else NEVER  # the last day takes all that follows it
         has_moved = any((at[1:2] <= first_end).any() for seen in markets.values() for at in seen)
         return cls(dates, np.maximum.accumulate(closes), int(not has_moved))
@@ -120,6 +123,12 @@ def _usual_step(dates: Ints) -> int:
     steps = np.diff(dates)
     steps = np.sort(steps[steps > 0])
     return int(steps[(len(steps) - 1) // 2]) if len(steps) > 1 else 1
+
+
+def _last_of_each_date(dates: Ints, at: Ints) -> Ints:
+    """Return each date and its last time, in the shape (2, dates). Both arguments are sorted."""
+    is_last = np.diff(dates, append=dates[-1:] + 1) > 0
+    return np.stack((dates[is_last], at[is_last]))
 
 
 def _session_dates(at: Ints, calendar: Calendar, book: Book) -> Ints:

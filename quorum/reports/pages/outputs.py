@@ -60,7 +60,7 @@ def finish(
         write_csv(run_dir / TRIPS, ROUND_TRIPS, valued_trades(trips, results.trading, results.prices))
         if results.book.has_portfolio:
             write_csv(run_dir / WEIGHTS, WEIGHT_COLUMNS, chain.from_iterable(rebalances.weights))
-        pq.write_table(equity_table(results), run_dir / "equity.parquet", compression="zstd")
+        pq.write_table(equity_table(results), run_dir / "equity.parquet", compression="zstd", use_dictionary=False)
         pa.default_memory_pool().release_unused()  # the report is the peak of a run's memory
         write_summary(results.summary, run_dir)
         if report:

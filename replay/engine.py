@@ -45,7 +45,8 @@ from quorum.storage.log import Log
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.moments import closed_of
 
-ROWS_AT_ONCE = 4_096
+ROWS_AT_ONCE = 1_024
+"""Number of rows that become Python objects together. So many still fit into the processor's cache."""
 FEWEST_SKIPPED = 16
 """Number of ticks from which it is cheaper to skip them together than to take each."""
 RANK_OF = {kind: RANKS[topic] for kind, topic in TOPIC_OF.items() if topic in RANKS}

@@ -133,7 +133,9 @@ def _usage_sentence(error: UsageError) -> str:
 
 def _about_a_stray_setting(complaint: str) -> str:
     """Return a hint if an extra argument may be a setting or a part of one, and otherwise an empty string."""
-    if {"--set", "--vary"} & set(sys.argv):
+    if "--vary" in sys.argv:
+        return "; write the values without spaces, as PATH=A,B,C, and repeat the option for each setting"
+    if "--set" in sys.argv:
         return "; write a setting without spaces, as PATH=VALUE, and repeat the option for each"
     return "; put --set before a setting" if "=" in complaint else ""
 

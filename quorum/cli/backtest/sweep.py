@@ -15,7 +15,7 @@ from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, p
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError
-from quorum.storage.book.overrides import check_not_varied, parse_vary
+from quorum.storage.book.overrides import check_not_varied, variations
 from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
@@ -99,7 +99,7 @@ def sweep(
     data = read_settings(file, overrides, archive)
     if not vary:
         raise BookError(f"{file}: say what to vary, as in --vary risk.order_pct=1:20:1")
-    varied = dict(map(parse_vary, vary))
+    varied = variations(vary)
     check_not_varied(overrides, varied)
     settings = settings_of(varied)
     sources = Sources.of(build_book(data, file), file, archive, parse_span(start, end), verdicts, cassette=cassette)

@@ -121,7 +121,16 @@ def limits(
     """
     if not reason.strip():
         raise QuorumError("--reason is empty; say why the limits change")
-    send(command_of("limits", book, operator, changes=dict(map(_limit, changes)), reason=reason), wait_s)
+    send(command_of("limits", book, operator, changes=_limits(changes), reason=reason), wait_s)
+
+
+def _limits(texts: list[str]) -> dict[str, float]:
+    limits: dict[str, float] = {}
+    for name, value in map(_limit, texts):
+        if name in limits:
+            raise QuorumError(f"{name} is given twice; keep one")
+        limits[name] = value
+    return limits
 
 
 def _limit(text: str) -> tuple[str, float]:

@@ -121,11 +121,23 @@ def assignments(texts: Iterable[str]) -> dict[str, Any]:
     return values
 
 
+def variations(texts: Iterable[str]) -> dict[str, Sequence[Scalar]]:
+    """Parse each `--vary`, and return the values by path. Raises BookError, also if a path is given twice."""
+    varied: dict[str, Sequence[Scalar]] = {}
+    for place, values in map(parse_vary, texts):
+        if place in varied:
+            raise BookError(f"--vary {place} is given twice; list its values once, as in {place}=A,B,C")
+        varied[place] = values
+    return varied
+
+
 def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
     """Parse `PATH=FROM:TO:STEP`, both ends inclusive, or `PATH=A,B,C`. Raises BookError on anything else."""
     place, equals, values = text.partition("=")
     if not equals or not place or not values:
         raise BookError(f"--vary {text!r}: write PATH=FROM:TO:STEP or PATH=A,B,C, as in risk.order_pct=1:20:1")
+    if "=" in values:
+        raise BookError(f"--vary {text!r}: give each setting its own --vary")
     parts = values.split(":")
     if len(parts) == 1:
         return place, [parse_scalar(value.strip()) for value in values.split(",")]

@@ -33,7 +33,7 @@ _STATUSES: dict[int, tuple[Outcome, bool, str]] = {
     401: ("unavailable", False, "the key is not accepted"),
     402: ("unavailable", False, "the account has no credit"),
     403: ("unavailable", False, "the key may not use this model, or has expired"),
-    404: ("unavailable", False, "there is no such model or address"),
+    404: ("unavailable", False, "there is no such model or address, as when an endpoint lacks its /v1"),
     424: ("unavailable", True, "the model failed"),
     429: ("throttled", False, "the provider limits the rate of calls"),
     **dict.fromkeys((408, 504, 524), ("timeout", True, "the provider gave up on the model")),

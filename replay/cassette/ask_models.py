@@ -515,6 +515,8 @@ def _check_failures(verdict: Verdict, in_a_row: int) -> None:
         return
     if in_a_row >= MAX_FAILURES:
         remedy = _REMEDIES.get(verdict.reason, "try it with `quorum models test`")
+        if verdict.reason == "unavailable" and "(HTTP 4" in verdict.detail:  # the server is up, so waiting cannot help
+            remedy = "correct its settings, and try it with `quorum models test`"
         raise FailingModelError(
             f"model {verdict.model!r} failed {MAX_FAILURES} times in a row, so the recording has stopped"
             f" ({in_words(verdict.reason, verdict.detail)}); all answers are kept: {remedy}"

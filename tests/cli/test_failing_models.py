@@ -78,6 +78,15 @@ def test_a_streak_of_failures_stops_the_paying(
     assert [failure.reason for failure in kept(tmp_path, VerdictFailed)] == [reason] * 4
 
 
+@pytest.mark.parametrize(("status", "remedy"), [(404, "correct its settings"), (503, "once it responds")])
+def test_waiting_is_advised_only_if_the_server_may_recover(
+    status: int, remedy: str, tmp_path: Path, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ask_models, "MAX_FAILURES", 2)
+    server.plays([made({"detail": "Not here."}, status)])
+    assert remedy in run("replay", tmp_path, server).err
+
+
 @pytest.mark.parametrize("log", ["full", "decisions", "none"])
 def test_the_result_says_that_the_fallback_traded_alone(log: str, tmp_path: Path, server: Server) -> None:
     server.plays([NO_VOTES["unparsable"]])

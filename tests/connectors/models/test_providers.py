@@ -167,7 +167,7 @@ def test_an_http_400_message_is_quoted_without_the_key(server: Server) -> None:
 
 def test_an_http_404_message_is_quoted_in_full(server: Server) -> None:
     server.plays([made({"object": "error", "message": "none of the models is `x`", "code": 404}, 404)])
-    with pytest.raises(CallError, match=r"no such model or address \(HTTP 404\): none of the models is `x`"):
+    with pytest.raises(CallError, match=r"no such model or address.* \(HTTP 404\): none of the models is `x`"):
         provider_of(settings_of(OPENAI, server), 3.0).call(render(question()), "", 3.0, 300)
 
 

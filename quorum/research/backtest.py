@@ -51,8 +51,8 @@ class CaveatWarning(UserWarning):
 @keys_restored()
 def backtest(
     book: BookLike | None = None,
-    *,
     bars: object = None,
+    *,
     signal: object = None,
     weights: object = None,
     series: Mapping[str, object] | None = None,
@@ -262,6 +262,8 @@ def _prepared(
     out: Location | None,
 ) -> _Prepared:
     """Save any frames. Return what to replay."""
+    if hasattr(book, "shape"):  # other libraries take the prices first
+        raise BookError("the first argument is a book, not prices; pass them by name: bars=FRAME, signal=COLUMN")
     if given.bars is None and not (given.followed or given.series):
         return _Prepared(*changed_settings(book, rule, params, changes, archive), archive, None, None)
     if given.bars is None or archive is not None:

@@ -141,3 +141,42 @@ def test_weeks_that_pandas_labels_by_their_sundays_end_there(zone: str | None) -
     (fill,) = run.fills.to_pylist()
     assert f"{fill['timestamp']:%F}" == "2023-01-09"
     assert "last days of their weeks" in run.caveats[0]
+
+
+def test_crossings_in_place_of_positions_get_a_caveat() -> None:
+    bars = pd.DataFrame({"close": 100.0}, index=pd.date_range("2024-01-01", periods=60))
+    crossings = pd.Series([1, 0, 0, 0, 0, -1, 0, 0, 0, 0] * 6, index=bars.index)
+    with_gaps = crossings.where(crossings != 0)
+    assert "lasts one bar" in caveats(bars=bars, signal=crossings)
+    for positions in with_gaps, with_gaps.ffill(), crossings.replace(-1, 0).rolling(2).max():
+        assert "lasts one bar" not in caveats(bars=bars, signal=positions)
+
+
+@pytest.mark.parametrize("unit", ["s", "ms", "us"])
+def test_unix_times_that_were_taken_for_nanoseconds_are_refused(unit: str) -> None:
+    bars = ONE.set_axis(pd.to_datetime(ONE.index.as_unit(unit).astype("int64")))
+    with pytest.raises(QuorumError, match='unit="ms"'):
+        quorum.backtest(bars=bars, signal=bars.Close > 0)
+
+
+def test_prices_in_the_place_of_the_book_are_refused_with_the_keywords() -> None:
+    with pytest.raises(QuorumError, match="bars=FRAME, signal="):
+        quorum.backtest(ONE, UP)
+
+
+def test_a_signal_that_is_set_only_where_it_is_long_gets_a_caveat() -> None:
+    assert "never exits" in caveats(signal=UP.astype(float).where(UP))
+    for meant in UP, pd.Series(1.0, ONE.index), pd.Series(1.0, ONE.index[:1]), pd.Series(1.0, ONE.index[5:]):
+        assert "never exits" not in caveats(signal=meant)
+
+
+@pytest.mark.parametrize("is_by_ticker", [False, True])
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_column_that_is_added_to_a_download_counts_for_every_ticker(count: int, is_by_ticker: bool) -> None:
+    download = pd.concat({"A": ONE, "B": stock(1)} if count == 2 else {"A": ONE}, axis=1)
+    download = download if is_by_ticker else download.swaplevel(axis=1)
+    expected = fills(bars=download, signal=UP)
+    assert expected
+    download["up", ""] = UP  # the label that `download["up"] = UP` creates
+    assert fills(bars=download, signal="up") == expected
+    assert fills(bars=download, signal=download["up"]) == expected

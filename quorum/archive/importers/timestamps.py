@@ -233,7 +233,9 @@ def bar_times(picked: Picked, written: pa.ChunkedArray, batch: ImportBatch, subj
         )
     is_missing = written.is_null().to_numpy()
     known = written.drop_null().to_numpy()
-    interval_ns = batch.report.interval_ns = _interval(known, subject.places[~is_missing], batch)
+    _refuse_misread_unix_times(known)
+    interval_ns = _interval(known, subject.places[~is_missing], batch)
+    batch.report.interval_ns = interval_ns
     opened, closed = np.zeros((2, len(written)), np.int64)
     if interval_ns >= NS_PER_DAY:
         opened[~is_missing], closed[~is_missing] = _days(picked, known, batch, subject)
@@ -245,6 +247,15 @@ def bar_times(picked: Picked, written: pa.ChunkedArray, batch: ImportBatch, subj
     mask = is_missing if written.null_count else None
     columns = {"number": pa.array(opened, mask=mask), "interval_ns": pa.array(np.full(len(written), interval_ns))}
     return columns | event_times(picked, batch, subject, pa.array(closed, mask=mask))
+
+
+def _refuse_misread_unix_times(at: Ints) -> None:
+    """Raise ArchiveError if all times are in January 1970, where Unix times end up if their unit is taken too small."""
+    if len(at) and at.min() >= 0 and at.max() < 31 * NS_PER_DAY:
+        raise ArchiveError(
+            "all times are in January 1970, so Unix times were converted with the wrong unit;"
+            ' leave them as numbers, or name their unit, as in pd.to_datetime(times, unit="ms")'
+        )
 
 
 def _interval(at: Ints, places: Ints, batch: ImportBatch) -> int:

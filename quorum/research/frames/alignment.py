@@ -20,6 +20,9 @@ from quorum.strategies.host.wants import sizes_up_to
 
 NOISE = 1e-12
 """A smaller weight is what arithmetic or an optimizer has left of 0."""
+FEWEST_EVENTS = 5
+MOST_EVENT_SHARE = 0.25
+"""A signal may mark crossings, and not positions, if it is 0 in all but so many rows, and this share of them."""
 
 
 class BarTimes:
@@ -66,7 +69,26 @@ class BarTimes:
             cells.refuse(np.abs(cells.values) > self._largest, problem)
         values, last = self._table(found, name)
         self._note_foresight(values, name)
+        self._note_confusion_of_zero_and_nan(values, name)
         return self._at_closes(values, last)
+
+    def _note_confusion_of_zero_and_nan(self, positions: Floats, name: str) -> None:
+        if _looks_like_events(positions):
+            self.caveats.append(
+                f"Every position of {name} lasts one bar. A signal is the position to hold, and 0 closes it. If it"
+                " marks when to buy and to sell, put NaN between those rows."
+            )
+
+        # One number and then NaN is a way to buy and hold. To repeat that number after a gap has no effect.
+        is_stated = ~np.isnan(positions)
+        is_gap = ~is_stated & (self._closes > 0) & (is_stated.cumsum(axis=0) > 0)
+        is_repeated = (is_stated & (is_gap.cumsum(axis=0) > 0)).any()
+        only = np.nanmax(positions)
+        if only and only == np.nanmin(positions) and is_repeated:
+            self.caveats.append(
+                f"{name} is only {only:g} or NaN, so it never exits, because NaN keeps the position. To be flat in"
+                " those rows, use `.fillna(0)`."
+            )
 
     def column(self, found: Sequence[Cells], name: str) -> Published:
         """Convert a column of numbers to a series in which each value is known when its instrument's bar closes.
@@ -223,6 +245,15 @@ class BarTimes:
             if rows.any():
                 self.caveats.append(f"{name}: some labels {what} (the first is {labels.at(rows).first()}).")
         return steps, is_used & ~is_stray
+
+
+def _looks_like_events(positions: Floats) -> bool:
+    """Return whether a table of steps and instruments has few positions, each of which the next row ends."""
+    is_open = np.abs(positions[:-1]) > 0
+    following = positions[1:][is_open]
+    is_kept = np.isnan(following) | (following == positions[:-1][is_open])
+    most = MOST_EVENT_SHARE * np.count_nonzero(~np.isnan(positions))
+    return bool(FEWEST_EVENTS <= len(following) <= most and not is_kept.any())
 
 
 def _are_repeated(*columns: Ints) -> Mask:

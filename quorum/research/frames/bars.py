@@ -106,6 +106,9 @@ class ImportedBars:
                     .replace("name it with --map ts=COLUMN", "give it an index of times")
                 )
                 problem = re.sub(r", or accept the loss with --max-lost-pct \d+", "", problem)
+                problem = re.sub(
+                    r"set --(interval|time-format): .*", "give it an index of evenly spaced times", problem
+                )
                 raise ArchiveError(
                     re.sub(r"name [\w ]+ --map (\w+)=COLUMN", r"call one column `\1`", problem)
                 ) from None

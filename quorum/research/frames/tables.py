@@ -159,14 +159,26 @@ def _by_symbol(bars: Any) -> Mapping[object, Any]:
     if bars.ndim == 1:
         is_named = isinstance(bars.name, str) and (bars.name.isupper() or plain(bars.name) not in KNOWN)
         return {bars.name: bars} if is_named and bars.index.nlevels == 1 else {}
-    if (columns := bars.columns).nlevels == 1:
-        names = set(map(str, columns))
+    if bars.columns.nlevels == 1:
+        names = set(map(str, bars.columns))
         are_symbols = all(len(each) == 1 for each in names) and names >= set("abc") and not names >= set("ohlc")
         return dict(bars.items()) if are_symbols else {}  # an import would take `c` for the close
+    return _of_two_levels(bars)
+
+
+def _of_two_levels(bars: Any) -> dict[object, Any]:
+    """Return a frame for each symbol of a download from yfinance."""
+    # A column that was added under one name, as by `bars["signal"] = ...`, belongs to every symbol.
+    is_shared = bars.columns.get_level_values(-1) == ""
+    shared = {str(label[0]): column.array for label, column in bars.loc[:, is_shared].items()}
+    own = bars.loc[:, ~is_shared]
+
+    columns = own.columns
     levels = [n for n in range(columns.nlevels) if not any(plain(str(each)) in _CLOSES for each in columns.unique(n))]
     if len(levels) != 1:
         raise BookError("bars: two levels of columns must be the symbols, and fields with a `Close`, as in yfinance")
-    return {symbol: bars.xs(symbol, axis=1, level=levels[0]) for symbol in columns.unique(levels[0])}
+    (level,) = levels
+    return {symbol: own.xs(symbol, axis=1, level=level).assign(**shared) for symbol in columns.unique(level)}
 
 
 def _of_symbol(frame: Any, symbol: str) -> pa.Table:

@@ -65,6 +65,8 @@ def test_code_that_has_run_from_another_folder_is_not_trusted() -> None:
         ("exits: {trailing_stop: 3}", "trail_pct"),
         ("replay: {from: yesterday}", "such as 2025-03-01"),
         ("entries: 1", "`signal`"),
+        ("budget: 25000", "`cash`"),
+        ("benchmark: SPY", "run.against"),
     ],
 )
 def test_a_mistake_in_a_book_names_what_was_meant(line: str, hint: str) -> None:
@@ -83,6 +85,11 @@ def test_a_mistake_in_a_book_names_what_was_meant(line: str, hint: str) -> None:
         ("replay rsi.yaml --timerange 20240101-20240301", "--from"),
         ("replay rsi.yaml --cash 5000", "--set PATH=VALUE"),
         ("sweep rsi.yaml --vary strategy.with.buy=range(25,35)", "FIRST:LAST:STEP"),
+        ("sweep rsi.yaml --vary strategy.with.buy=25 30 35", "PATH=A,B,C"),
+        ("sweep rsi.yaml --vary strategy.with.buy=25 --vary strategy.with.buy=30", "strategy.with.buy=A,B,C"),
+        ("control limits rsi order_pct=1 risk.order_pct=50 --reason=test", "order_pct is given twice"),
+        ("sweep rsi.yaml --vary strategy.with.buy=25,30,cash=1000,2000", "its own --vary"),
+        ("replay AAPL", "--ticker AAPL"),
         ("replay rsi.yaml cash=5000", "--set"),
         ("replay prices.csv", "quorum import prices.csv"),
         ("explain runs/absent", "no such folder"),
@@ -134,3 +141,12 @@ def test_adjusted_closes_with_raw_opens_are_refused_with_the_remedy() -> None:
     Path("mixed.csv").write_text("\n".join(["Date,Open,High,Low,Close", *rows]))
     said = refusal("import", "mixed.csv")
     assert ("use the raw close" in said, "--max-lost-pct" in said) == (True, False)
+
+
+@pytest.mark.parametrize(("key", "is_warned"), [("Bitcoin", True), ("BTC", False)])
+def test_news_under_a_key_that_the_book_does_not_read_gets_a_warning(key: str, is_warned: bool) -> None:
+    Path("news.csv").write_text("time,title\n2024-01-05T10:30:00Z,Bitcoin surges to a record\n")
+    assert quorum("import", "news", "news.csv", f"--key={key}", "--into=archive").code == 0
+    voter = "--set=models={finance: {kind: finance}}", "--set=analysts.models=[finance]", "--set=consensus.agree=1"
+    done = quorum(*REPLAY, *voter, "--set=strategy.mode=consensus", "--to=2024-01-07")
+    assert (done.code, f"keys such as '{key}'" in done.err) == (0, is_warned)

@@ -194,6 +194,10 @@ class Archive:
         """Return tweets and news in replay order, limited to the subjects in the book's `text.keys` if it names any."""
         return self._events(TEXT_KINDS, frozenset(self._book.text.keys) or None, since_ns)
 
+    def all_texts(self) -> Iterator[Event]:
+        """Return tweets and news in replay order, whatever the book's `text.keys`."""
+        return self._events(TEXT_KINDS, None)
+
     def funding(self) -> Iterator[Event]:
         """Return the funding rates of the book's perpetuals from the first price on.
 

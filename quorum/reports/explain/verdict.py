@@ -147,7 +147,9 @@ def _only(events: Iterable[E], place: Finder, id: str, what: str) -> E:
     if id in found:
         return found[id]
     if not found:
-        raise ArchiveError(f"{place.where}: contains no {what} whose id begins with {id!r}")
+        raise ArchiveError(
+            f"{place.where}: contains no {what} whose id begins with {id!r}; a run's trades.csv has the ids"
+        )
     if len(found) > 1:
         listed = ", ".join([*found][:LISTED]) + (", ..." if len(found) > LISTED else "")
         raise ArchiveError(f"{place.where}: {len(found):,} {what} ids begin with {id!r}: {listed}; use a longer prefix")

@@ -104,14 +104,28 @@ def of_intervals(book: Book) -> Iterator[str]:
 
 def of_text_keys(book: Book, archive: Archive) -> Iterator[str]:
     """Yield a warning if the archive's first texts have keys that the book does not know, such as other companies."""
-    if book.text.keys or not book.asked:
+    if not book.asked:
         return
+
+    # A book that lists its keys reads no others.
+    if book.text.keys:
+        if next(archive.texts(), None) is None and (found := _first_text_keys(archive)):
+            yield (
+                f"the archive has texts under keys such as {min(found)!r}, but none under those in text.keys"
+                f" ({', '.join(book.text.keys)}); add that key there, or import the texts with another --key."
+            )
+        return
+
     known = {MARKET, *by_text_key(archive.instruments)}
-    if others := {text.key for text in islice(archive.texts(), SAMPLED_TEXTS)} - known:
+    if others := _first_text_keys(archive) - known:
         yield (
             f"texts under keys such as {min(others)!r} name no instrument of this book, so they count for every one;"
             " list the keys that you want in text.keys."
         )
+
+
+def _first_text_keys(archive: Archive) -> set[str]:
+    return {text.key for text in islice(archive.all_texts(), SAMPLED_TEXTS)}
 
 
 def _of_portfolio(watch: TradingWatch) -> Iterator[str]:

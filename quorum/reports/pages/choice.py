@@ -128,7 +128,7 @@ def read_choice(folder: Path) -> Choice:
     is_stored = (folder / CHOSEN).is_file()
     if not is_stored and not (folder / BOOK).is_file():
         raise ArchiveError(
-            f"{folder}: has no daily returns; name the folder of a finished run, or of a sweep with a winner"
+            f"{folder}: is not a finished run; name the folder of a finished run, or of a sweep with a winner"
         )
     check_plain(folder)
     damaged = f"{folder}: its daily returns cannot be read"

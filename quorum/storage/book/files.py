@@ -118,6 +118,8 @@ def written_settings(path: Path) -> dict[str, Any]:
         raise BookError(f"{path}: is data, not a book; run `quorum import {path}`, then `quorum new BOOK.yaml`")
     other = path.with_suffix(".yaml")
     advice = f"did you mean {other}?" if other.is_file() else "`quorum new BOOK.yaml` creates a book"
+    if path.name.isupper() and not other.is_file():
+        advice = f"for a ticker, `quorum new BOOK.yaml --ticker {path.name}` fetches its data and creates a book"
     absence = "no such file" if path.suffix or other.is_file() else f"no such file or folder in {Path.cwd()}"
     with reading(path, f"{absence}; {advice}"):
         data = read_yaml(path)

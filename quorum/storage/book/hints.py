@@ -97,6 +97,9 @@ def _unknown_setting(place: str, name: str, known: list[str]) -> str:
     if name in _SIGNALS_ELSEWHERE:
         return f"{path} is not a setting; give one `signal` with the position to hold (docs/guides/frames.md)"
 
+    if name == "benchmark":
+        return f"{path} is not a setting; compare a finished run with `run.against(...)` (docs/guides/python.md)"
+
     # The name may be right but in another section, or lack its unit.
     endings = (f".{name}", *(f".{name}_{unit}" for unit in _UNITS))
     elsewhere = [each for each in setting_paths() if each.endswith(endings)]
@@ -118,6 +121,8 @@ def _wrong_form(place: str, expected: str, found: str) -> str:
     found_form = "a fraction" if (expected, found) == ("int", "float") else _FORMS[found]
     sentence = f"{place} must be {_FORMS[expected]}, not {found_form}"
 
+    if place == "budget" and found != "array":  # Lumibot's name for the capital
+        return f"{sentence}; it limits what models may cost, and the starting capital is `cash`"
     if expected == "str" and found in ("int", "float", "bool"):
         return f"{sentence}; put it in quotes"
     if expected not in ("object", "array"):

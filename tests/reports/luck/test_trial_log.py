@@ -107,7 +107,7 @@ def test_later_trials_change_a_verdict_and_another_log_does_not_undo_earlier_one
 
 @pytest.mark.slow
 def test_refuses_what_it_cannot_judge(tmp_path: Path) -> None:
-    assert "has no daily returns" in refusal("explain", tmp_path)
+    assert "is not a finished run" in refusal("explain", tmp_path)
     store(tmp_path)
     assert "other trials" in refusal("explain", tmp_path, "--other-trials", "-1")
     table = pq.read_table(tmp_path / RETURNS)

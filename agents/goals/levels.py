@@ -55,11 +55,23 @@ def set_own_levels(desk: Desk, instrument: InstrumentState, leg: SizedLeg, price
         price = leg.limit
     leg.price = price
 
-    levels = (goal.levels if leg is goal.market_leg else leg.levels) or _NONE
+    levels = _stated_levels(instrument, leg)
     tick = instrument.spec.at(desk.now).tick_size
     vote = backing(desk, instrument, side) if instrument.signal.vote else None
     leg.stop = _own_stop(desk, instrument, leg, levels, vote.stop_price if vote else None, tick)
     leg.take_profit = _own_take_profit(desk, instrument, leg, levels, vote.target_price if vote else None, tick)
+
+
+def _stated_levels(instrument: InstrumentState, leg: SizedLeg) -> Levels:
+    """Return the stop and the take-profit that the target names for an entry."""
+    goal = instrument.goal
+    return (goal.levels if leg is goal.market_leg else leg.levels) or _NONE
+
+
+def is_voted_stop(instrument: InstrumentState, leg: SizedLeg, stop: PriceLevel | None) -> bool:
+    """Return whether an entry's stop is a price that only the vote has named."""
+    is_own_price = stop is not None and stop == leg.stop and stop.price is not None
+    return is_own_price and not _stated_levels(instrument, leg).stop
 
 
 def _own_stop(

@@ -9,6 +9,7 @@ from msgspec.structs import asdict, replace
 from quorum.agents.breakers.timetable import flat_span
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.goals import auctions, styles, votes
+from quorum.agents.goals.levels import is_voted_stop
 from quorum.agents.goals.progress import drop_leg
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
@@ -321,10 +322,12 @@ def reject(
         log_rejected_entry(desk, instrument, entry, denial)
         instrument.pending.confirmations = [x for x in instrument.pending.confirmations if x.proposal != entry.proposal]
 
-    # Some reasons end a new position's signal for good.
+    # Some reasons end a new position's signal for good. A vote's stop says nothing against the strategy's signal.
     first_leg = next((leg for leg in goal.entries if leg.side == side), None)
     opens_position = entry.leg is first_leg and not instrument.held_or_ordered(side)
-    if is_final or (when is When.NEW_SIGNAL and opens_position):
+    is_due_to_vote = denial.limit == "stop_price" and is_voted_stop(instrument, entry.leg, entry.stop)
+    is_signal_intact = is_due_to_vote and goal.source == "strategy"
+    if is_final or (when is When.NEW_SIGNAL and opens_position and not is_signal_intact):
         has_passed_level = denial.limit in ("stop_price", "take_profit_price")
         drop_leg(desk, instrument, entry.leg, "passed" if has_passed_level else "refused")
         return

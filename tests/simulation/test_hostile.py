@@ -59,16 +59,9 @@ FOUND_FAULTS = {
     "a stale exit hides a post-only entry from a reversal": (815_508, "style exits breakers checks"),
     "a vote comes while a time exit waits for volume": (816_948, "style exits breakers checks"),
     "a vote comes while a time exit waits for its bar": (819_350, "manual exits breakers checks"),
+    "a vote's passed stop ends the rule's signal": (631, "resumes style exits currencies costs unlimited"),
 }
 """The seeds and options that once showed a fault."""
-KNOWN_FAULTS = {
-    631: "an entry that a vote's passed stop has refused waits for the rule to turn, although a new vote should do",
-}
-"""Mixed seeds that show a fault which is not mended yet."""
-MIXED = [
-    pytest.param(seed, marks=[pytest.mark.xfail(reason=KNOWN_FAULTS[seed])] if seed in KNOWN_FAULTS else [])
-    for seed in range(sized(80, nightly=800))
-]
 
 
 def seeds_for(option: str, number: int) -> list[int]:
@@ -109,7 +102,7 @@ def test_no_single_feature_breaks_an_invariant(option: str, number: int) -> None
 
 
 @slow
-@pytest.mark.parametrize("seed", MIXED)
+@pytest.mark.parametrize("seed", range(sized(80, nightly=800)))
 def test_no_mix_of_features_breaks_an_invariant(seed: int) -> None:
     assert_sound(mixed(seed) if seed < 80 else mixed.__wrapped__(seed))
 

@@ -258,6 +258,21 @@ def test_an_entry_past_its_stop_is_rejected_if_the_book_sets_no_other() -> None:
     assert rejection_of(answers) == ("the price has passed the stop", "stop_price", "110", "103.0")
 
 
+@pytest.mark.parametrize("mode", ["consensus", "override", "advisory"])
+@pytest.mark.parametrize(("side", "action"), [(1, "BUY"), (-1, "SELL")])
+def test_a_votes_passed_stop_does_not_end_the_rules_signal(mode: str, side: int, action: str) -> None:
+    scene = Scene(make_book([{"id": BTC, "shortable": True}], strategy={"mode": mode, "rule": "external"}))
+    scene.moment(bar(1, 100.0), vote(1, action, confidence=0.5, stop_price=100.0 - side))
+    refused = scene.moment(bar(2, 100.0 - 2 * side), wants(2, side))
+    assert rejection_of(refused)[1] == "stop_price"
+    assert orders_in(scene.moment(bar(3, 100.0 - 3 * side))) == {}
+
+    answers = scene.send(vote(3, action, confidence=0.5, stop_price=100.0 - 5 * side))
+    assert only(TradeApproved, answers).stop_price == 100 - 5 * side
+    fill_all(scene, answers)
+    assert sign(scene.held()) == side
+
+
 def test_a_flat_market_still_gives_a_nonzero_stop_distance() -> None:
     scene = scene_of("consensus", "none", strategy={"stop_atr": 2.0})
     scene.market([100.0] * 4)

@@ -17,12 +17,14 @@ from quorum.connectors.environment import VARIABLES
 from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
 from quorum.schemas.book.account import IbContract
 from quorum.schemas.book.book import Source
+from quorum.schemas.book.settings import VARIABLE_NAME, Variable
 from quorum.schemas.errors import FeedError
 from quorum.schemas.fields import MAX_LEVELS, MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
 
 Seconds = Annotated[float, Meta(gt=0, le=86_400)]
 BackfillSeconds = Annotated[float, Meta(ge=0, le=1e9)]
 Name = Annotated[str, Meta(min_length=1, max_length=MAX_NAME_CHARS, pattern=f"^[^{UNPRINTABLE_IN_NAME[1:-1]}]+$")]
+RequiredVariable = Annotated[Variable, Meta(min_length=1)]
 
 
 class FeedSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="kind"):
@@ -60,8 +62,8 @@ class ExchangeFeed(FeedSettings, frozen=True, kw_only=True, tag="exchange"):
     """Replacements for the beginnings of the exchange's addresses, for example by your own gateway."""
     options: dict[str, Any] = {}
     """ccxt's `options`."""
-    api_key_env: str = ""
-    secret_env: str = ""
+    api_key_env: Variable = ""
+    secret_env: Variable = ""
 
     def __post_init__(self) -> None:
         """Refuse depth that nothing would carry."""
@@ -100,7 +102,7 @@ class XFeed(TextFeed, frozen=True, kw_only=True, tag="x"):
 
     stale_s: Annotated[float, Meta(gt=0, le=86_400)] = 25.0
     """Seconds of silence after which the feed reconnects. X sends a keep-alive at least every 20 s."""
-    bearer_token_env: Name = "X_BEARER_TOKEN"  # noqa: S105 - the variable's name, not the secret
+    bearer_token_env: RequiredVariable = "X_BEARER_TOKEN"  # noqa: S105 - the variable's name, not the secret
     query: Annotated[str, Meta(max_length=400)] = "-is:retweet"
     """Added to the words in each rule, in X's query language."""
     repair_pages: Annotated[int, Meta(ge=1, le=100)] = 20
@@ -111,7 +113,7 @@ class XFeed(TextFeed, frozen=True, kw_only=True, tag="x"):
 class NewsApiFeed(TextFeed, frozen=True, kw_only=True, tag="newsapi"):
     """Articles from NewsAPI."""
 
-    api_key_env: Name = "NEWSAPI_KEY"
+    api_key_env: RequiredVariable = "NEWSAPI_KEY"
     endpoint: Literal["everything", "top-headlines"] = "everything"
     language: Annotated[str, Meta(pattern="^([a-z]{2})?$")] = ""
     country: Annotated[str, Meta(pattern="^([a-z]{2})?$")] = ""
@@ -147,7 +149,7 @@ class RssFeed(TextFeed, frozen=True, kw_only=True, tag="rss"):
     source: Annotated[str, Meta(max_length=MAX_NAME_CHARS)] = ""
     """Publisher of the entries; the default is the feed's own title."""
     poll_s: Seconds = 300.0
-    authorization_env: str = ""
+    authorization_env: Variable = ""
     """Variable with the value of the `Authorization` header, for feeds that require one."""
 
     def __post_init__(self) -> None:
@@ -275,7 +277,8 @@ def load_feeds(path: Path) -> dict[str, Kind]:
     except OSError as error:
         raise FeedError(f"{path}: cannot be read: {error.strerror or error}") from None
     except (InvalidFileError, msgspec.ValidationError) as error:
-        raise FeedError(f"{where}: {error}") from None
+        reason = str(error).replace(f"`str` matching regex {VARIABLE_NAME.pattern!r}", str(VARIABLE_NAME.description))
+        raise FeedError(f"{where}: {reason}") from None
     return feeds
 
 

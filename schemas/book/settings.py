@@ -32,6 +32,13 @@ MANY = Meta(extra={"items": MAX_INSTRUMENTS})
 """Raises the limit on the number of items in a list or map."""
 Names = Annotated[tuple[str, ...], MANY]
 
+VARIABLE_NAME = Meta(
+    pattern=r"^([A-Z_][A-Z0-9_]{0,199})?$(?!\n)",
+    description="the name of an environment variable, in capitals, and never the key itself",
+)
+"""Settings are logged, so a key that is pasted in place of its variable's name must be refused."""
+Variable = Annotated[str, VARIABLE_NAME]
+
 Share = Annotated[float, within(_LEAST, 1, or_zero=True)]
 Percent = Annotated[float, within(0.0001, 10_000_000)]
 """Percentage of equity or of a price."""

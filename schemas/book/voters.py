@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal, get_args
 from msgspec import Meta
 
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.settings import Amount, Count, Delay, Section, within
+from quorum.schemas.book.settings import Amount, Count, Delay, Section, Variable, within
 from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.fields import Note
 from quorum.schemas.voter_inputs import INPUTS, Input, is_given
@@ -88,7 +88,7 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     """For kind `bedrock`: the AWS region, such as `us-east-1`."""
     endpoint: str = ""
     """URL to use instead of the provider's own, such as `http://localhost:8000/v1`."""
-    api_key_env: str = ""
+    api_key_env: Variable = ""
     """Name of the environment variable that contains the API key. The variable `QUORUM_KEYS` must allow that key to be
     sent to the endpoint's host. If empty, the first key that is allowed for the host is used."""
     usd_per_million_prompt_tokens: Amount | None = None

@@ -112,6 +112,15 @@ def test_a_text_in_place_of_a_number_is_not_quoted_because_it_may_be_a_secret() 
     assert ("in percent" in said, "123abc" in said) == (True, False)
 
 
+@pytest.mark.parametrize("setting", ["api_key", "token", "api_key_env"])
+@pytest.mark.parametrize("key", ["sk-ant-123abc", "gsk_123abc", "Xy123abc"])
+def test_a_key_in_a_book_is_refused_and_written_nowhere(setting: str, key: str) -> None:
+    model = f"models: {{claude: {{kind: anthropic, model_id: claude-haiku-4-5, {setting}: {key}}}}}"
+    Path("rsi.yaml").write_text(f"{Path('rsi.yaml').read_text()}{model}\n")
+    said = refusal(*REPLAY)
+    assert ("environment variable" in said, key in said, Path("runs").exists()) == (True, False, False)
+
+
 @pytest.mark.parametrize(("size", "is_warned"), [("0.2", True), ("20", False)])
 def test_a_size_that_looks_like_a_fraction_gets_a_warning(size: str, is_warned: bool) -> None:
     done = quorum(*REPLAY, f"--set=risk.order_pct={size}")

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
 
-from quorum.connectors.feeds.settings import Kind
+from quorum.connectors.feeds.settings import Kind, load_feeds
 from quorum.connectors.keys import key_for
 from quorum.connectors.models import provider_of
 from quorum.schemas.book.book import ModelSettings
-from quorum.schemas.errors import SecretError
+from quorum.schemas.errors import FeedError, SecretError
 from quorum.streams.workers.feeds.feed_kinds import open_feed
 
 SECRET = "wJalrXUtnFEMI-a-secret"
@@ -42,6 +43,17 @@ def test_a_settings_file_cannot_send_an_arbitrary_environment_variable(
     with pytest.raises((SecretError, msgspec.ValidationError)) as refused:
         _opened(settings)
     assert SECRET not in str(refused.value)
+
+
+@pytest.mark.parametrize(("kind", "setting"), [("newsapi", "api_key_env"), ("x", "bearer_token_env")])
+def test_a_key_in_place_of_its_variable_is_refused_without_being_quoted(
+    kind: str, setting: str, tmp_path: Path
+) -> None:
+    path = tmp_path / "feeds.yaml"
+    path.write_text(f"feeds: {{f: {{kind: {kind}, {setting}: ab12cd34}}}}")
+    with pytest.raises(FeedError, match="name of an environment variable") as refused:
+        load_feeds(path)
+    assert "ab12cd34" not in str(refused.value)
 
 
 def _opened(settings: dict[str, Any]) -> object:

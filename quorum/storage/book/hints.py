@@ -32,6 +32,15 @@ _OTHER_NAMES = {
 """What people may call a setting, mostly after other engines. A name without a dot counts in every section."""
 _SETTING_FOR = {name: setting for setting, names in _OTHER_NAMES.items() for name in names.split()}
 _SIGNALS_ELSEWHERE = ("entries", "short_entries", "long_entries", "buy_signal", "sell_signal")
+_SECRETS = ("api_key", "apikey", "apiKey", "api_secret", "secret", "token", "password")
+_ADVICE_ON = {
+    "benchmark": "compare a finished run with `run.against(...)` (docs/guides/python.md)",
+    **dict.fromkeys(_SIGNALS_ELSEWHERE, "give one `signal` with the position to hold (docs/guides/frames.md)"),
+    **dict.fromkeys(
+        _SECRETS, "books are logged, so put the key into an environment variable, such as ANTHROPIC_API_KEY"
+    ),
+}
+"""What to do about a name for which Quorum has no setting."""
 _MOST_SUGGESTIONS = 3
 _STEM = 5
 """So many equal letters at their start make two names related, like `trailing_stop` and `trail_pct`."""
@@ -94,11 +103,8 @@ def _unknown_setting(place: str, name: str, known: list[str]) -> str:
         unit = _UNITS.get(meant.rpartition("_")[2])
         return f"{path} is not a setting; did you mean {meant}{f', in {unit}' if unit else ''}?"
 
-    if name in _SIGNALS_ELSEWHERE:
-        return f"{path} is not a setting; give one `signal` with the position to hold (docs/guides/frames.md)"
-
-    if name == "benchmark":
-        return f"{path} is not a setting; compare a finished run with `run.against(...)` (docs/guides/python.md)"
+    if name in _ADVICE_ON:
+        return f"{path} is not a setting; {_ADVICE_ON[name]}"
 
     # The name may be right but in another section, or lack its unit.
     endings = (f".{name}", *(f".{name}_{unit}" for unit in _UNITS))

@@ -21,7 +21,7 @@ from quorum.replay.settings import BacktestOptions, Sources
 from quorum.reports.measures.frame_terms import caveat_for_frames
 from quorum.reports.measures.routine import by_importance, digest
 from quorum.research.alternatives import build_alternative, read_vary
-from quorum.research.books import BookLike, Location, changed_settings
+from quorum.research.books import BookLike, Location, changed_settings, keyword_hints
 from quorum.research.comparison import Sweep
 from quorum.research.experiments.sweep import settings_of
 from quorum.research.experiments.sweep_runner import TABLE, Sweeper, local_pool
@@ -44,7 +44,7 @@ from quorum.strategies.library import FOLLOWERS, suffix_of
 class CaveatWarning(UserWarning):
     """Warns that a backtest's result could mislead, for example because trading stopped early.
 
-    `replay` and `sweep` issue this warning. The result's `caveats` has the full sentences.
+    `backtest` and `sweep` issue this warning. The result's `caveats` has the full sentences.
     """
 
 
@@ -77,8 +77,8 @@ def backtest(
     Args:
         book: Path of a book's YAML file, or a dict with the same settings. Default: a book derived from `bars`.
         bars: Prices to use in place of an archive, from pandas, Polars or Arrow, with a row per bar: one OHLCV frame, a
-            dict of frames by symbol, a download from yfinance, or a table with a column of closes for each symbol. A
-            copy is saved in `runs/data-DIGEST`.
+            dict of frames by symbol, a download from yfinance, or a table with a column of closes for each symbol.
+            With `out`, a copy is saved beside that folder, in `data-DIGEST`.
         signal: The position to hold after each row's bar has closed: 1 is fully long, 0 flat, -1 fully short, and NaN
             keeps the position. Pass a column, the name of a column of `bars`, or a frame with a column for each symbol.
         weights: Target fractions of equity, with the shape (rebalances, symbols). Each row is traded after its bar has
@@ -116,10 +116,10 @@ def backtest(
     """
     if log not in ("full", "decisions"):
         raise BookError(f'log cannot be {log!r}; use "full" or "decisions", because the tables are read from the log')
-    data, path, archive, caveats, naming = _prepared(
-        book, rule, params, changes, archive, _Given(bars, _followed(signal, weights), series or {}), out
-    )
-    built = build_book(data, path)
+    given = _Given(bars, _followed(signal, weights), series or {})
+    with keyword_hints(changes):
+        data, path, archive, caveats, naming = _prepared(book, rule, params, changes, archive, given, out)
+        built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(built.name, built, sources, log) if out is None else Path(out)
     report = bars is None if report is None else report
@@ -167,11 +167,11 @@ def sweep(
         vary: The values to try, by the path of a setting or the name of a strategy's parameter. The keys `"signal"` and
             `"weights"` take alternatives for those arguments: a dict by name, or a frame with one signal in each
             column.
-        bars: Prices to use in place of an archive, as in `replay`.
-        signal: The position to hold after each bar, as in `replay`.
-        weights: Target fractions of equity, as in `replay`.
-        series: External data by name, as in `replay`.
-        rule: The strategy, as in `replay`. If it is a function and not a file, only one process is used.
+        bars: Prices to use in place of an archive, as in `backtest`.
+        signal: The position to hold after each bar, as in `backtest`.
+        weights: Target fractions of equity, as in `backtest`.
+        series: External data by name, as in `backtest`.
+        rule: The strategy, as in `backtest`. If it is a function and not a file, only one process is used.
         params: Values for the strategy's parameters that are not varied.
         archive: Where the market data and news are. Default: the book's.
         start: Date or time at which each backtest begins, in UTC unless it has a time zone.
@@ -206,10 +206,10 @@ def sweep(
     followed += [(kind, {suffix_of(name): x for name, x in named.items()}) for kind, named in alternatives.items()]
     if callable(rule):  # a varied parameter needs no default
         changes |= {place: values[0] for place, values in varied.items() if place.startswith("strategy.with.")}
-    data, path, archive, caveats, _ = _prepared(
-        book, rule, params, changes, archive, _Given(bars, followed, series or {}), out
-    )
-    built = build_book(data, path)
+    given = _Given(bars, followed, series or {})
+    with keyword_hints(changes):
+        data, path, archive, caveats, _ = _prepared(book, rule, params, changes, archive, given, out)
+        built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(f"{built.name}-sweep", built, sources, varied) if out is None else Path(out)
     sweeper = Sweeper(data, settings, sources, partial(build_alternative, path=path))

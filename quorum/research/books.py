@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from os import PathLike, fspath
 from pathlib import Path
 from typing import Any
@@ -50,6 +52,18 @@ def changed_settings(
     sections = {name: value for name, value in changes.items() if "." not in name}
     paths = {name: value for name, value in changes.items() if "." in name}
     return with_archive(with_values(_merged(data, plain(sections)), plain(paths)), path.parent, archive), path
+
+
+@contextmanager
+def keyword_hints(changes: Mapping[str, object]) -> Iterator[None]:
+    """If an error in the block suggests a setting for one of these keywords, add how a call passes that setting."""
+    try:
+        yield
+    except BookError as error:
+        found = re.search(r": (\w+) is not a setting; did you mean (\w+)\.(\w+)[^.]*\?$", str(error))
+        if found and found[1] in changes:
+            error.args = (f'{error} Pass it as {found[2]}={{"{found[3]}": ...}}.',)
+        raise
 
 
 def without_votes(settings: dict[str, Any], rule: Code | str) -> dict[str, Any]:

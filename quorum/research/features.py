@@ -47,7 +47,7 @@ def features(
         archive: Where the market data is. Default: the book's.
         start: Date or time at which the rows begin, in UTC unless it has a time zone.
         end: Date or time before which the rows end.
-        **changes: Settings that override the book's, as in `replay`.
+        **changes: Settings that override the book's, as in `backtest`.
 
     Returns:
         A `Table` with one row per bar and instrument, sorted by time. Its columns are the fields of `Bar`, followed by

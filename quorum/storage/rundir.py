@@ -65,9 +65,13 @@ _TYPE = b'{"type":"'
 
 def open_run(folder: Path) -> RunDir:
     """Return the run in a folder. Raises ArchiveError if there is none."""
-    if (folder / BOOK).is_file():
-        return RunDir(folder)
+    if not (folder / BOOK).is_file():
+        raise not_a_run(folder)
+    return RunDir(folder)
 
+
+def not_a_run(folder: Path) -> ArchiveError:
+    """Return the error for a path that is no run, with what was probably meant."""
     if not folder.exists():
         reason = f"no such folder in {Path.cwd()}"
     elif folder.suffix in (".yaml", ".yml"):
@@ -78,7 +82,7 @@ def open_run(folder: Path) -> RunDir:
         reason = f"name one of the runs in it, such as {runs[0]}"
     else:
         reason = f"{BOOK} is missing"
-    raise ArchiveError(f"{folder}: is not the folder of a run: {reason}")
+    return ArchiveError(f"{folder}: is not the folder of a run: {reason}")
 
 
 @contextmanager

@@ -18,6 +18,7 @@ from quorum.indicators import rsi
 def wanted(bar, last, strength=rsi(14), buy=30.0):
     return LONG if strength < buy else FLAT
 """
+WITH_HISTORY = "from quorum import history\n" + RULE.replace("buy=30.0", "buy=30.0, past=history(9)")
 REPLAY = "replay", "rsi.yaml", "--no-report"
 WHAT_IF = "replay", "runs/rsi", "--set=strategy.with.buy=35"
 
@@ -94,6 +95,7 @@ def test_a_mistake_in_a_book_names_what_was_meant(line: str, hint: str) -> None:
         ("replay prices.csv", "quorum import prices.csv"),
         ("explain runs/absent", "no such folder"),
         ("audit runs/absent", "no such folder"),
+        ("explain rsi.yaml", "quorum replay rsi.yaml"),
         ("audit rsi.yaml", "quorum replay rsi.yaml"),
     ],
 )
@@ -134,9 +136,15 @@ def test_a_size_that_looks_like_a_fraction_gets_a_warning(size: str, is_warned: 
         ("class Cross:\n    def next(self): ...\n", "porting.md"),
         (RULE.replace("rsi(14)", "rsi(bar.close, 14)"), "strength=rsi(14)"),
         (RULE.replace("import rsi", "import RSI"), "lower case"),
+        (RULE.replace("strength <", "close <"), "bar.close"),
         (RULE.replace("strength <", "bar.Close <"), "bar.close"),
         (RULE.replace("strength <", "bar['close'] <"), "bar.close"),
         (RULE.replace("strength <", "strength[-1] <"), "history(200)"),
+        (RULE.replace("buy=30.0", "buy=30.0, past=history(9)"), "from quorum import history"),
+        (RULE.replace("import rsi", "import history, rsi"), "from quorum import history"),
+        (RULE.replace("from quorum.indicators", "from quorum"), "from quorum.indicators import rsi"),
+        (RULE.replace("rsi(14)", "ema(14)"), "from quorum.indicators import ema"),
+        (WITH_HISTORY.replace("strength <", "past.close.rolling(3).mean() <"), "past.frame()"),
     ],
 )
 def test_a_habit_from_another_engine_gets_advice(source: str, hint: str) -> None:

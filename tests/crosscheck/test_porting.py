@@ -180,3 +180,9 @@ def test_a_column_that_is_added_to_a_download_counts_for_every_ticker(count: int
     download["up", ""] = UP  # the label that `download["up"] = UP` creates
     assert fills(bars=download, signal="up") == expected
     assert fills(bars=download, signal=download["up"]) == expected
+
+
+@pytest.mark.parametrize("keyword", ["commission", "taker_bps"])
+def test_a_setting_in_a_section_is_suggested_in_the_form_of_a_call(keyword: str) -> None:
+    with pytest.raises(QuorumError, match=r'venue=\{"taker_bps"'):
+        caveats(signal=UP, **{keyword: 20})

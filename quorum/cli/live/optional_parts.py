@@ -39,7 +39,10 @@ def add_feeds(
         given |= process.opened.enter_context(continued_market(books, ids, process.past))
     plan = FeedPlan(given, url, priced_like)
     if lacking := plan.check(books, process.registry.books):
-        tell(f"no feed has prices of {', '.join(lacking)}; name one with --feeds, or send them (docs/guides/paper.md)")
+        tell(
+            f"no feed has prices of {', '.join(lacking)}; name an exchange in the id, as in BTC/USD@kraken, or a feed"
+            " with --feeds, or send the prices yourself (docs/guides/paper.md)"
+        )
     process.add_feeds(books, plan)
 
 

@@ -27,7 +27,7 @@ from quorum.reports.pages.results import Summary, trial_of_run
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, QuorumError
-from quorum.storage.rundir import BOOK, RunDir
+from quorum.storage.rundir import BOOK, RunDir, not_a_run
 from quorum.storage.trial_log import LoggedTrial, count_trials
 
 RETURNS = "daily_returns.parquet"
@@ -123,8 +123,8 @@ def hindsight_caveats(book: Book) -> list[str]:
 
 def read_choice(folder: Path) -> Choice:
     """Read the folder of a run, a sweep or an experiment. Raises ArchiveError if it is none of them, or damaged."""
-    if not folder.exists():
-        raise ArchiveError(f"{folder}: no such folder in {Path.cwd()}; name the folder of a run or of a sweep")
+    if not folder.is_dir():
+        raise not_a_run(folder)
     is_stored = (folder / CHOSEN).is_file()
     if not is_stored and not (folder / BOOK).is_file():
         raise ArchiveError(

@@ -206,7 +206,7 @@ class BarTimes:
         if is_bar[1:].any() and labels.are_dates and self._is_intraday:
             self.caveats.append(
                 f"{name}: labels such as {labels.first()} are taken as the first bars of their days. If the numbers"
-                " use whole days, they look ahead; give them the labels of the last bars."
+                " use whole days, they look ahead; add `.shift(1)`, or give them the labels of the last bars."
             )
         dates = labels.local.astype("datetime64[ns]")
         way = "the last close by the end of its day"

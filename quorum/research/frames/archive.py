@@ -133,7 +133,7 @@ class FrameArchive:
             self._add(key, self._timeline.column([cells], name))
 
     def saved(self) -> Path:
-        """Save the bars and series as an archive, unless it exists, and return its folder, `runs/data-DIGEST`."""
+        """Save the bars and series as an archive, unless it exists, and return its folder, `data-DIGEST`."""
         if not self._series:
             return self._bars.folder
         keys = pa.array([MARKET, *(each.id for each in self._built.instruments)])

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import threading
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from logging import getLogger
@@ -63,9 +65,21 @@ def stop_on_signal() -> Iterator[threading.Event]:
 
 
 def end_process(reason: str) -> NoReturn:
-    """Log `reason` and exit immediately, without waiting for any thread."""
-    log.critical(reason)
-    os._exit(CRASHED)
+    """Log `reason` and where each thread is, and exit immediately, without waiting for any of them."""
+    try:
+        log.critical(reason, extra={"stacks": _stacks()})
+    finally:
+        os._exit(CRASHED)
+
+
+def _stacks() -> dict[str, list[str]]:
+    """Return each thread's calls, innermost first. After a hang, nothing else shows what the process waited for."""
+    names = {thread.ident: thread.name for thread in threading.enumerate()}
+    stacks = {}
+    for ident, frame in sys._current_frames().items():  # noqa: SLF001 - documented, despite its name
+        calls = [f"{each.f_code.co_qualname}:{line}" for each, line in traceback.walk_stack(frame)]
+        stacks[f"{names.get(ident, 'native')} {ident}"] = calls
+    return stacks
 
 
 def _announce(stopping: threading.Event, ended: threading.Event, signum: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import subprocess
 import sys
@@ -77,6 +78,33 @@ with shutdown.stop_on_signal() as stopping:
         [sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, timeout=PATIENCE_S, check=False
     )
     assert (ended.returncode, ended.stdout) == (CRASHED, "asked\n")
+
+
+@pytest.mark.slow
+def test_a_process_that_gives_up_logs_what_its_threads_wait_for() -> None:
+    script = """
+import threading
+from quorum.streams.supervisor.monitoring.logs import configure
+from quorum.streams.supervisor.shutdown import end_process
+
+def wait_for_the_broker():
+    waiting.set()
+    threading.Event().wait()
+
+configure("desk")
+waiting = threading.Event()
+threading.Thread(target=wait_for_the_broker, name="consumer").start()
+waiting.wait()
+end_process("planned")
+"""
+    ended = subprocess.run(
+        [sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, timeout=PATIENCE_S, check=False
+    )
+
+    stacks = json.loads(ended.stderr)["stacks"]
+    (calls,) = [calls for thread, calls in stacks.items() if thread.startswith("consumer")]
+    assert ended.returncode == CRASHED
+    assert any(call.startswith("wait_for_the_broker:") for call in calls)
 
 
 @pytest.mark.slow

@@ -189,7 +189,7 @@ class Session:
         for worker in workers:
             self._end(worker, signal.SIGTERM)
         for worker in workers:
-            assert worker.wait(PATIENCE_S) == 0
+            assert worker.wait(PATIENCE_S) == 0, self.log_of(worker)[-LOG_TAIL_CHARS:]
 
     def _end(self, worker: subprocess.Popen[bytes], how: signal.Signals) -> None:
         if worker.poll() is None:

@@ -26,6 +26,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerResponse
 from quorum.schemas.jsonschema import field_doc
 from quorum.series.parameters import Setting, settings_in
+from quorum.storage.book.hints import explained, setting_meant, with_unit
 from quorum.strategies.host.loading import rule_in
 from quorum.strategies.library import library
 from quorum.strategies.runtime import live, require_trusted
@@ -253,7 +254,10 @@ def changed_book(book: Book, change: WhatIfChange, rule_file: Code | None = None
     has_outside = any(model.is_outside for model in book.models.values())
     if book.on_unrecorded == "fail" or (book.on_unrecorded == "ask" and has_outside):
         data["on_unrecorded"] = "fallback"
-    changed = parse_book(data)
+    try:
+        changed = parse_book(data)
+    except BookError as error:
+        raise BookError(explained(str(error), data)) from None
     for code in (changed.strategy.rule, changed.risk.code):
         if isinstance(code, Code):
             require_trusted(code, [rule_file, *named] if rule_file else named)
@@ -277,7 +281,8 @@ def check_allowed(book: Book, paths: Collection[str]) -> None:
     allowed = [option.setting for option in _settings(book)]
     for path in paths:
         if path not in allowed and not re.fullmatch(rf"{re.escape(PARAMETER)}[\w.]+", path):
-            close = get_close_matches(path, allowed, n=1, cutoff=0.8)
+            meant = setting_meant(path)
+            close = [with_unit(meant)] if meant in allowed else get_close_matches(path, allowed, n=1, cutoff=0.8)
             advice = f"did you mean {close[0]}?" if close else "use `quorum replay BOOK.yaml --set`"
             if "." not in path and not close:
                 advice = f"if it is a parameter of the rule, write {PARAMETER}{path}, or else {advice}"

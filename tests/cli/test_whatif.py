@@ -12,7 +12,7 @@ import pytest
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
-from tests.support.cli.commands import EXAMPLES, refusal
+from tests.support.cli.commands import EXAMPLES, quorum, refusal
 from tests.support.cli.own_voters import REPLAY, succeeds, write_book
 from tests.support.replay.cassettes import bars
 
@@ -115,6 +115,10 @@ def test_mistakes_get_one_sentence() -> None:
         "--set risk.order_pct": "write PATH=VALUE",
         "--set risk.order_pc=1": "did you mean risk.order_pct?",
         "--set risk.order_pct=nan": "risk.order_pct",
+        "--set risk.max_position_pct=30%": "write 30 instead",
+        "--set features.bar_s=4h": "write 14400 instead",
+        "--set strategy.mode=strict": "advisory",
+        "--set commission=0.001": "venue.taker_bps, in basis points",
         "--without x": "the choices are: m",
         "--without m": "use advisory",
         "--rule x": "there is no rule 'x'",
@@ -126,6 +130,15 @@ def test_mistakes_get_one_sentence() -> None:
     assert "was interrupted" in refusal("replay", "run")
     Path("run/replay.json").unlink()
     assert "live session" in refusal("replay", "run")
+
+
+def test_a_size_that_looks_like_a_fraction_gets_a_warning() -> None:
+    result = quorum("replay", "run", "--set", "risk.order_pct=0.2")
+    assert (result.code, "write 20" in result.err) == (0, True)
+
+
+def test_a_sweep_asks_for_the_book_in_place_of_a_run() -> None:
+    assert "BOOK.yaml" in refusal("sweep", "run", "--vary", "risk.order_pct=1,2")
 
 
 def test_a_smaller_size_shows_the_first_difference_and_what_it_led_to() -> None:

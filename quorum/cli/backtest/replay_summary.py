@@ -39,8 +39,7 @@ FULLY_INVESTED_PCT = 100.0
 @gc_paused(is_lasting=True)
 def run_replay(book: Book, settings: BacktestOptions, as_json: bool = False) -> None:
     """Replay a book with a progress bar and print the result. Exits if Ctrl-C interrupted it."""
-    run = RunningReplay(book, settings)
-    tell(*(f"warning: {each}" for each in run.cautions()))
+    run = _prepared(book, settings)
     summary = run_with_progress(run)
     print_result(run.book, summary, settings, as_json, run.unanswered)
 
@@ -63,11 +62,18 @@ def print_result(
 
 def completed(book: Book, settings: BacktestOptions) -> Summary | Unlogged:
     """Run a backtest with a progress bar, and return its summary without printing it. Exits after Ctrl-C."""
-    summary = run_with_progress(RunningReplay(book, settings))
+    summary = run_with_progress(_prepared(book, settings))
     tell_kept(settings.out, newest_run(settings.out), RUN_FILES)
     if summary.interrupted:
         raise typer.Exit(INTERRUPTED)
     return summary
+
+
+def _prepared(book: Book, settings: BacktestOptions) -> RunningReplay:
+    """Return a replay that is ready to run, and print the warnings that are known in advance."""
+    run = RunningReplay(book, settings)
+    tell(*(f"warning: {each}" for each in run.cautions()))
+    return run
 
 
 def _print_summary(book: Book, summary: Summary | Unlogged, folder: Path) -> None:

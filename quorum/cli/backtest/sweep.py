@@ -77,19 +77,15 @@ def sweep(
     Example: quorum sweep matrix.yaml
     """
     with gc_paused(is_lasting=True):
-        from quorum.connectors.files.strict_yaml import read_yaml
         from quorum.replay.settings import Sources
         from quorum.research.experiments.sweep import settings_of
         from quorum.research.experiments.sweep_runner import PAGE, Sweeper, local_pool
-        from quorum.storage.book.files import build_book, read_settings
-        from quorum.storage.book.read_errors import reading
+        from quorum.storage.book.files import build_book, read_settings, written_settings
         from quorum.storage.study import BACKTESTS, STUDY_FILES, UNFINISHED, newest_study
 
     if ray and workers:
         raise BookError("--ray uses every core of the cluster; leave out --workers")
-    with reading(file):
-        written = read_yaml(file)
-    if isinstance(written, dict) and "books" in written:  # no book has that setting
+    if "books" in written_settings(file):  # no book has that setting
         from quorum.cli.backtest.matrix import run_matrix
 
         refuse_options(ctx, "a matrix, whose file sets it", "vary", "archive", "start", "end", "verdicts", "cassette")

@@ -116,6 +116,8 @@ def written_settings(path: Path) -> dict[str, Any]:
         raise BookError(f"{path}: is a strategy file, not a book; `quorum new BOOK.yaml --rule {path}` creates one")
     if path.suffix in DATA_FILES:
         raise BookError(f"{path}: is data, not a book; run `quorum import {path}`, then `quorum new BOOK.yaml`")
+    if path.is_dir():
+        raise BookError(f"{path}: is a folder, not a book; name a BOOK.yaml, which `quorum new BOOK.yaml` creates")
     other = path.with_suffix(".yaml")
     advice = f"did you mean {other}?" if other.is_file() else "`quorum new BOOK.yaml` creates a book"
     if path.name.isupper() and not other.is_file():

@@ -88,6 +88,18 @@ def explained(refusal: str, settings: dict[str, Any]) -> str:
     return _pattern_in_words(refusal) or refusal
 
 
+def setting_meant(path: str) -> str:
+    """Return the setting that other engines know by this name, such as `exits.stop_pct` for `stop_loss`, or else ""."""
+    name = path.rpartition(".")[2]
+    return _SETTING_FOR.get(path) or _SETTING_FOR.get(name, "")
+
+
+def with_unit(setting: str) -> str:
+    """Return a setting's name and its unit, if it has one, as in `venue.taker_bps, in basis points`."""
+    unit = _UNITS.get(setting.rpartition("_")[2])
+    return f"{setting}, in {unit}" if unit else setting
+
+
 def _pattern_in_words(refusal: str) -> str:
     """Return the error for a text that does not match its regular expression, if that has a description."""
     if wrong := re.search(r"matching regex (.+), at (a name in )?`(.+)`", refusal):
@@ -99,9 +111,8 @@ def _pattern_in_words(refusal: str) -> str:
 
 def _unknown_setting(place: str, name: str, known: list[str]) -> str:
     path = f"{place}.{name}" if place else name
-    if meant := _SETTING_FOR.get(path) or _SETTING_FOR.get(name):
-        unit = _UNITS.get(meant.rpartition("_")[2])
-        return f"{path} is not a setting; did you mean {meant}{f', in {unit}' if unit else ''}?"
+    if meant := setting_meant(path):
+        return f"{path} is not a setting; did you mean {with_unit(meant)}?"
 
     if name in _ADVICE_ON:
         return f"{path} is not a setting; {_ADVICE_ON[name]}"

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from cProfile import Profile
 
+from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.events.execution import OrderFilled
 from tests.support.replay.market import IDS, Market, engine_of
 from tests.support.strategies.rules import rule_book, rule_file
 
 MOST_CALLS = {"quiet bar": 11.5, "trade": 740}
-"""About a tenth above what they take. A trade is a reversal: an exit and an entry, with their fills."""
+"""One more call for each quiet bar exceeds this. A trade is a reversal: an exit and an entry, with their fills."""
 BARS = 2_000
 
 
@@ -29,7 +30,8 @@ def _counted(bars: int, answer: str) -> tuple[int, int]:
     fills = _Fills()
     engine = engine_of(book, fills)
     profile = Profile(builtins=False)
-    profile.runcall(list, engine.run(frames))
+    with gc_paused():  # a collection runs other code, such as the callback that Hypothesis leaves behind
+        profile.runcall(list, engine.run(frames))
     return sum(each.callcount for each in profile.getstats()), len(fills)
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from operator import itemgetter
+
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.state.breakers import AwaitedAnswers, AwaitedBars
@@ -21,7 +24,10 @@ def expect_answer(desk: Desk, instrument: InstrumentState) -> None:
     answers = desk.awaited
     answers.bar_seq = desk.seq
     awaited = answers.unanswered.setdefault(instrument.name, AwaitedBars(desk.now))
-    awaited.bars = [(seq, closed_at) for seq, closed_at in awaited.bars if _is_fresh(desk, closed_at)]
+
+    # A feed that catches up can send thousands of bars before the first answer, so only the oldest are looked at.
+    while awaited.bars and not _is_fresh(desk, closed_at=awaited.bars[0][1]):
+        del awaited.bars[0]
     awaited.bars.append((desk.seq, desk.now))
     awaited.has_fresh_answer = False
 
@@ -42,8 +48,9 @@ def note_answer(desk: Desk) -> None:
 
     # After an answer to a recent bar, the wait counts from the oldest bar that is still unanswered.
     for awaited in answers.unanswered.values():
-        if any(seq <= answered_seq and _is_fresh(desk, closed_at) for seq, closed_at in awaited.bars):
-            awaited.bars = [(seq, closed_at) for seq, closed_at in awaited.bars if seq > answered_seq]
+        answered = bisect_right(awaited.bars, answered_seq, key=itemgetter(0))
+        if answered and _is_fresh(desk, closed_at=awaited.bars[answered - 1][1]):
+            del awaited.bars[:answered]
             _, awaited.since = awaited.bars[0]
             awaited.has_fresh_answer = True
 

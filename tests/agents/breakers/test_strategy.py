@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from cProfile import Profile
+
 import pytest
 from msgspec.structs import replace
 
 from quorum.agents.settings import started
+from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderRequested
@@ -13,7 +16,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import HaltRequested
 from tests.support.agents.answers import stated, wants
 from tests.support.agents.builders import BTC, ETH, T0, at, backlog, bar, clock, make_book, make_input
-from tests.support.agents.scene import Scene, all_of, only
+from tests.support.agents.scene import Scene, all_of, journaled, only
 from tests.support.agents.trading import order_scene
 
 
@@ -58,6 +61,20 @@ def test_an_entry_waits_only_for_the_answer_to_its_own_bar(unanswered: str, *, w
     scene.send(bar(3, 100.0, key=unanswered))
     answers = scene.send(stated(3, *wants(3, "long").targets, saw=saw))
     assert bool(all_of(OrderRequested, answers)) != waits
+
+
+def test_a_bar_costs_hardly_more_when_many_await_their_answer() -> None:
+    def calls_per_bar(count: int) -> float:
+        """A feed sends `count` bars at once, and the strategy has answered none."""
+        desk = live_scene().desk
+        profile = Profile(builtins=False)
+        for minute in range(2, count + 2):
+            late = bar(minute, 100.0, observed_at=at(count + 2))
+            profile.runcall(step, desk, journaled(late, desk.book.name, desk.seq + 1))
+        assert len(desk.awaited.unanswered[BTC].bars) == count
+        return sum(each.callcount for each in profile.getstats()) / count
+
+    assert calls_per_bar(800) < 1.5 * calls_per_bar(100)
 
 
 def test_a_backlog_is_announced_once_with_its_length() -> None:

@@ -125,8 +125,7 @@ class Cases:
 
     def daily(self) -> Timed:
         """Replay Apple's days from 2012 to 2017."""
-        ours = min(self._replay(self._edited(self._days, DAILY)) for _ in range(SHORT_RUNS))
-        theirs_s = min(self._peer("backtesting", self._days) for _ in range(SHORT_RUNS))
+        ours, theirs_s = self._fastest("backtesting", self._days, DAILY)
         return Timed(ours, theirs_s, self._beside(self._days))
 
     def notebook(self) -> Timed:
@@ -243,8 +242,7 @@ class Cases:
         for name, minutes in ("month", 31 * 1_440), ("hour", 60):
             bars = self._folder / f"{name}.parquet"
             pq.write_table(year.slice(0, minutes), bars)
-            ours = min(self._replay(self._edited(bars, {})) for _ in range(SHORT_RUNS))
-            theirs_s = min(self._peer("nautilus", bars) for _ in range(SHORT_RUNS))
+            ours, theirs_s = self._fastest("nautilus", bars, {})
             seconds.append((ours.seconds, theirs_s))
         ours_s, theirs_s = np.subtract(seconds[0], seconds[1])
         return Timed(Used(ours_s), theirs_s)
@@ -346,6 +344,15 @@ class Cases:
         ours = _summary(self._out)
         check_same(engine, used.printed[0], ours["metrics"]["fills"], ours["end_equity"])
         return used.seconds
+
+    def _fastest(self, engine: str, bars: Path, changes: dict[str, Any]) -> tuple[Used, float]:
+        """Return Quorum's fastest run and a peer's. They take turns, so that a slow spell of the machine hits both."""
+        ours = []
+        theirs_s = []
+        for _ in range(SHORT_RUNS):
+            ours.append(self._replay(self._edited(bars, changes)))
+            theirs_s.append(self._peer(engine, bars))
+        return min(ours), min(theirs_s)
 
     def _beside(self, bars: Path) -> str:
         if not self._has_all_peers:

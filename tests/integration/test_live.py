@@ -43,19 +43,23 @@ def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tm
     session.books = [tmp_path / "alpha.yaml"]
     try:
         workers = {role: session.start("ops", "worker", role, "--worker", role) for role in ROLES}
-        events = list(sample_events(book, 900))
+        events = sample_events(book, 5_000)
         session.wait_for_clocks(book)
-        for n, lo in enumerate(range(0, len(events), 180)):
-            session.send_events(events[lo : lo + 180], pause_s=0.03)
-            if n == 0:
-                session.wait_until_processed(book)  # a kill turns waiting events into a backlog, which is not traded
+        sent = session.send_until_traded(book, events)
+
+        # The market goes on while workers are down. How much of it is traded depends on how soon they are back.
+        for n, role in enumerate(victims):
             if n == 1:
                 session.send_events([command(BookPaused, "alpha")])
             if n == 2:
                 session.send_events([command(BookResumed, "alpha")])
-            role = victims[n % len(victims)]
             session.kill(workers[role])
             workers[role] = session.start("ops", "worker", role, "--worker", role)
+            sent += session.send_events(events, pause_s=0.03, limit=150)
+
+        # The book must trade again, with the workers that replaced the killed ones.
+        session.wait_for_clocks(book)
+        sent += session.send_until_traded(book, events)
         session.wait_for("a voter has answered", lambda: bool(published(kafka, "verdicts")))
         session.wait_until_settled(book)
         done = export(KafkaLog(kafka), book.name, tmp_path / "run")
@@ -64,7 +68,8 @@ def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tm
     audited = audit(tmp_path / "run")
     assert audited.journal_entries == done.journal_entries
     types = session.count_types(tmp_path / "run")
-    assert types["BarClosed"] == 900, "no input is lost, none doubled"
+    journaled = sum(types[kind] for kind in ("BarClosed", "TweetPosted", "NewsPublished"))
+    assert journaled == sent, "no input is lost, none doubled"
     assert types["OrderRequested"] > 5
     assert wrongly_answered(tmp_path / "run") == []
     assert types["VerdictGiven"] > 0

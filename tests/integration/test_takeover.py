@@ -30,7 +30,7 @@ def test_a_worker_takes_over_the_books_of_a_killed_one(kafka: Kafka, tmp_path: P
     assert len({partition_of(book.name) for book in books}) == 2
     session = Session(kafka, tmp_path)
     session.books = [tmp_path / f"{book.name}.yaml" for book in books]
-    events = sample_events(books[0], 900)
+    events = sample_events(books[0], 5_000)
     sent = 0
 
     def all_processed() -> bool:
@@ -50,6 +50,8 @@ def test_a_worker_takes_over_the_books_of_a_killed_one(kafka: Kafka, tmp_path: P
             sent += session.send_events(events, pause_s=0.005, limit=100)
             session.wait_for("both books go on", all_resumed)
             workers[name] = session.start("live", "--worker", name)
+        for book in books:
+            sent += session.send_until_traded(book, events)
         session.wait_until_settled(*books)
         for book in books:
             export(KafkaLog(kafka), book.name, tmp_path / book.name)
@@ -59,7 +61,6 @@ def test_a_worker_takes_over_the_books_of_a_killed_one(kafka: Kafka, tmp_path: P
         audit(tmp_path / book.name)
         types = session.count_types(tmp_path / book.name)
         assert sum(types[kind] for kind in ("BarClosed", "TweetPosted", "NewsPublished")) == sent
-        assert types["OrderRequested"] > 0
         assert wrongly_answered(tmp_path / book.name) == []
 
 

@@ -23,9 +23,16 @@ from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own, encode
-from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderExpired, OrderRejected, OrderRequested
+from quorum.schemas.events.execution import (
+    OrderAccepted,
+    OrderAnswer,
+    OrderExpired,
+    OrderFilled,
+    OrderRejected,
+    OrderRequested,
+)
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.schemas.topics import FILL_TOPICS, TOPIC_OF, TOPICS, TOPICS_OF
+from quorum.schemas.topics import FILL_TOPICS, ORDERS, TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.schemas.wire import key_of
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
@@ -222,6 +229,24 @@ class Session:
             self._producer.flush()
         return count
 
+    def send_until_traded(self, book: Book, events: Iterator[Event]) -> int:
+        """Send events until the book has ordered a new entry and got its fill. Return how many were sent.
+
+        The market waits for the desk. At a fixed pace, each signal could end before a busy machine acts on it.
+        """
+        earlier = {order.id for order in self._orders(book)}
+        sent = 0
+
+        def has_traded() -> bool:
+            nonlocal sent
+            sent += self.send_events(events, pause_s=0.01, limit=10)
+            self.wait_until_processed(book)
+            entries = {order.id for order in self._orders(book) if order.role == "entry"} - earlier
+            return any(isinstance(answer, OrderFilled) and answer.order in entries for answer in self._answers(book))
+
+        self.wait_for("a new entry is filled", has_traded)
+        return sent
+
     def flush(self) -> None:
         """Wait until Kafka has everything that was sent: a missing event would prove nothing about the workers."""
         left = self._producer.flush(PATIENCE_S)
@@ -320,12 +345,20 @@ class Session:
 
     def _unanswered(self, book: Book) -> set[str]:
         """Return the ids of orders that no executor has answered; it may still be starting."""
+        ordered = {order.id for order in self._orders(book)}
+        return ordered - {answer.order for answer in self._answers(book)}
+
+    def _orders(self, book: Book) -> list[OrderRequested]:
+        messages = read_back(self.kafka, ORDERS, partition_of(book.name), 0)
+        events = (decode_own(message.value() or b"") for message in messages)
+        return [event for event in events if isinstance(event, OrderRequested) and event.book == book.name]
+
+    def _answers(self, book: Book) -> list[OrderAnswer]:
+        """Return the executors' answers in the book's partition."""
         partition = partition_of(book.name)
-        orders = [decode_own(message.value() or b"") for message in read_back(self.kafka, "orders", partition, 0)]
-        answers = (message for topic in FILL_TOPICS for message in read_back(self.kafka, topic, partition, 0))
-        fills = [decode_own(message.value() or b"") for message in answers]
-        ordered = {order.id for order in orders if isinstance(order, OrderRequested) and order.book == book.name}
-        return ordered - {answer.order for answer in fills if isinstance(answer, OrderAnswer)}
+        messages = (message for topic in FILL_TOPICS for message in read_back(self.kafka, topic, partition, 0))
+        events = (decode_own(message.value() or b"") for message in messages)
+        return [event for event in events if isinstance(event, OrderAnswer)]
 
     @staticmethod
     def count_types(run: Path) -> Counter[str]:

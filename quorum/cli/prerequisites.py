@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from quorum.connectors.extras import not_installed
-from quorum.schemas.errors import BookError, QuorumError, SecretError
+from quorum.schemas.errors import ArchiveError, BookError, QuorumError, SecretError
 
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book, ModelSettings
@@ -20,15 +20,21 @@ _TELLING_MODULES = {
     "models": ("genai_prices", "openai"),
 }
 """An extra counts as installed if these are. A lock file may leave out its other modules on purpose."""
+_STOCK_MODULES = {"yahoo": "yfinance", "alpaca": "alpaca"}
+"""For each source of stock prices, the module that downloads them."""
 
 
-def require_installed(extra: Literal["live", "kafka"], models: Mapping[str, ModelSettings]) -> None:
+def require_installed(
+    extra: Literal["live", "kafka"], models: Mapping[str, ModelSettings], modules: Sequence[str] = ()
+) -> None:
     """Raise QuorumError unless an extra is installed, and with it whatever these models need.
 
-    The error also names the models' missing keys. If no package is missing, the models' clients report those.
+    `modules` are further modules of the extra that this run needs. The error also names the models' missing keys. If
+    no package is missing, the models' clients report those.
     """
     extras = [extra, "models"] if any(model.is_hosted for model in models.values()) else [extra]
-    missing = [module for each in extras for module in _TELLING_MODULES[each] if not _is_installed(module)]
+    telling = [module for each in extras for module in _TELLING_MODULES[each]]
+    missing = [module for module in [*telling, *modules] if not _is_installed(module)]
     if not missing:
         return
 
@@ -49,6 +55,21 @@ def models_of_options(options: Sequence[str]) -> dict[str, ModelSettings]:
 
     named = (model_named(each, Path.cwd()) for each in options)
     return {name: ModelSettings(**model) for name, model in named if model["kind"] in HOSTED}
+
+
+def modules_of_tickers(tickers: Sequence[str]) -> list[str]:
+    """Return the modules that download the stocks among some tickers."""
+    from quorum.archive.backfill.ticker import parse_ticker
+
+    modules = []
+    for text in tickers:
+        try:
+            ticker = parse_ticker(text)
+        except ArchiveError:
+            continue  # the command reports it
+        if not ticker.is_coin:
+            modules.append(_STOCK_MODULES[ticker.venue])
+    return modules
 
 
 def _is_installed(module: str) -> bool:

@@ -260,7 +260,7 @@ def test_a_sweep_shows_its_progress_and_is_canceled(toy: Page, tmp_path: Path, m
 def test_a_ticker_becomes_a_run_with_and_without_voters(
     page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    imitated = "from tests.support.cli.tickers import prices, stocks; stocks._from_yahoo = prices"
+    imitated = "import pytest, tests.support.cli.tickers as t; t.imitate_stock_sources(pytest.MonkeyPatch())"
     with sources(tmp_path, monkeypatch) as services:
         run_jobs_after(imitated, tmp_path, monkeypatch)
         page.get_by_label("Ticker", exact=True).fill("nvda")

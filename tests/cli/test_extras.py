@@ -10,8 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from quorum.cli.prerequisites import modules_of_tickers
 from quorum.connectors.extras import EXTRA_OF, install_command
 from quorum.connectors.files.user_folders import books_folder
+from quorum.connectors.keys import ALPACA_KEYS
 from tests.support.cli.commands import quorum
 
 ROOT = Path(__file__).parents[2]
@@ -37,6 +39,28 @@ def test_a_missing_package_is_reported_with_the_extra_to_install(
     install = f'{sys.executable} -m pip install "quorum-trading[{EXTRA_OF[module]}]"'
     own = f"there is no book in {books_folder()}, and for books on Kafka, " if "status" in command else ""
     assert result.stderr == f"quorum: {own}{module} is not installed; run {install}\n"
+
+
+@pytest.mark.parametrize("command", [("ask", "BTC", "NVDA"), ("new", "a.yaml", "--ticker=BTC", "--ticker=NVDA")])
+@pytest.mark.parametrize(("module", "alpaca_key"), [("yfinance", ""), ("alpaca", "key")])
+def test_a_missing_source_of_stock_prices_is_named_with_the_missing_key_before_any_work(
+    command: tuple[str, ...], module: str, alpaca_key: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setitem(sys.modules, module, None)
+    monkeypatch.delenv("ANTHROPIC_API_KEY", raising=False)
+    for name in ALPACA_KEYS:
+        monkeypatch.setenv(name, alpaca_key)
+
+    result = quorum(*command, "--model", "anthropic:claude-haiku-4-5")
+    assert result.code == 2
+    assert "ANTHROPIC_API_KEY" in result.err
+    assert f"{module} is not installed" in result.err
+    assert not any(tmp_path.iterdir())
+
+
+def test_coins_and_mistyped_tickers_need_no_source_of_stock_prices() -> None:
+    assert modules_of_tickers(["BTC", "SOL/USDT@okx", "no ticker"]) == []
 
 
 def test_core_dependencies_contain_no_extra() -> None:

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import typer
 
 from quorum.cli.options import MODEL_FORMS, Overrides, refuse_options
-from quorum.cli.prerequisites import models_of_options, require_installed
+from quorum.cli.prerequisites import models_of_options, modules_of_tickers, require_installed
 from quorum.cli.printing import say, tell
 from quorum.runtime.bundled import FOLDERS
 
@@ -138,7 +138,7 @@ def new(
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
     if ticker:
         refuse_options(ctx, "--ticker", "instrument", "archive", "like")
-        require_installed("live", models_of_options(model or []))
+        require_installed("live", models_of_options(model or []), modules_of_tickers(ticker))
         from quorum.cli.book.ticker import TickerOptions, download_only_prices, write_ticker_book
 
         request = TickerOptions(ticker, called, model or [], news or [], start, end)

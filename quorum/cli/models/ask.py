@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from quorum.cli.options import MODEL_FORMS, AsJson
-from quorum.cli.prerequisites import models_of_options, require_installed
+from quorum.cli.prerequisites import models_of_options, modules_of_tickers, require_installed
 from quorum.cli.printing import interruptible
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.errors import BookError
@@ -53,7 +53,7 @@ def ask(
         raise BookError("name the models to ask, as in --model ollama:qwen3:8b or --model gemini:gemini-3.5-flash")
     tickers = [each for word in symbols or () for each in word.split(",") if each]
     with gc_paused(is_lasting=True):
-        require_installed("live", models_of_options(model or []))
+        require_installed("live", models_of_options(model or []), modules_of_tickers(tickers))
         from quorum.cli.models.ask_visit import visit
 
         with interruptible("the answers so far are kept; repeat the command for the others"):

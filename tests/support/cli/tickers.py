@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import date, datetime, timedelta
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 
@@ -26,6 +28,13 @@ def prices(symbol: str, _since: datetime) -> stocks.Stock:
     return stocks.Stock("USD", bars if name else [], [("2024-03-07", "dividend", "0.04")], name)
 
 
+def imitate_stock_sources(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let yfinance and alpaca-py count as installed, and have `prices` answer in their place."""
+    for module, download in (("yfinance", "_from_yahoo"), ("alpaca", "_from_alpaca")):
+        monkeypatch.setitem(sys.modules, module, ModuleType(module))
+        monkeypatch.setattr(stocks, download, prices)
+
+
 @contextmanager
 def sources(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Services]:
     """Serve news and filings to a user who works in `folder`, and has no key but EDGAR_IDENTITY."""
@@ -35,8 +44,7 @@ def sources(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Services]
             monkeypatch.delenv(name, raising=False)
         for name in ("QUORUM_SOURCES_URL", "EDGAR_IDENTITY"):
             monkeypatch.setenv(name, services.environment[name])
-        for name in ("_from_yahoo", "_from_alpaca"):
-            monkeypatch.setattr(stocks, name, prices)
+        imitate_stock_sources(monkeypatch)
         services.articles += [
             Article("2024-03-05T13:00:00Z", "Nvidia wins an order from a carmaker"),
             Article("2024-03-05T16:00:00Z", "Nvidia opens a laboratory in Lisbon"),

@@ -48,7 +48,7 @@ def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tm
         sent = session.send_until_traded(book, events)
 
         # The market goes on while workers are down. How much of it is traded depends on how soon they are back.
-        for n, role in enumerate(victims):
+        for n, role in enumerate([*victims, victims[0]]):
             if n == 1:
                 session.send_events([command(BookPaused, "alpha")])
             if n == 2:

@@ -61,6 +61,7 @@ def test_a_worker_takes_over_the_books_of_a_killed_one(kafka: Kafka, tmp_path: P
         audit(tmp_path / book.name)
         types = session.count_types(tmp_path / book.name)
         assert sum(types[kind] for kind in ("BarClosed", "TweetPosted", "NewsPublished")) == sent
+        assert types["OrderRequested"] > 0
         assert wrongly_answered(tmp_path / book.name) == []
 
 

@@ -332,6 +332,9 @@ class ReplaySettings(Section, frozen=True, kw_only=True):
     """Folder in which the models' answers are recorded, so that each is paid for only once. It must be inside the
     folder of the book's file, as `cassettes/my` is. `quorum replay` asks for missing answers after you confirm their
     price."""
+    allow: Names = ()
+    """Codes of the refusals that you have checked and want to override, such as `[split]` for a fall that is a real
+    crash. The backtest then runs, and its result says what you confirmed."""
 
 
 class Book(Section, frozen=True, kw_only=True):

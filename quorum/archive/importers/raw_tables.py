@@ -105,9 +105,9 @@ def read_table(data: bytes, path: Path, report: ImportReport, encoding: str = ""
     if data.startswith(b"DBN") and not data[3:4].isalpha():
         report.format = "DBN"
         return _csv(_from_dbn(data), report)
-    data, encoding = as_utf8(data, encoding, report)
+    data = as_utf8(data, encoding, report)
     is_json = re.match(rb"\s*(\{|\[\s*[\[\]{\d\"])", data)
-    report.format = ("JSON" if is_json else "CSV") + (f" in {encoding}" if encoding else "")
+    report.format = "JSON" if is_json else "CSV"
     if is_json:
         return _json(data, path, report)
     return _csv(data, report) if data and not data.isspace() else NO_ROWS

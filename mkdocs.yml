@@ -150,6 +150,7 @@ nav:
       - reference/simulated-exchange.md
       - reference/currencies.md
       - reference/metrics.md
+      - reference/caveats.md
       - reference/api.md
       - reference/monitoring.md
       - reference/recovery.md

@@ -30,6 +30,7 @@ from quorum.replay.provenance import this_provenance
 from quorum.replay.settings import BacktestOptions, Progress, Reached
 from quorum.replay.warm_up import Past
 from quorum.reports.measures import caveats
+from quorum.reports.measures.caveat import RefusedRunError, refuse_unconfirmed
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish, write_summary
@@ -52,6 +53,7 @@ class RunningReplay:
         self.book = msgspec.json.decode(encode(book), type=Book)
         """The book as an audit will read it: a 0 that Python code gave for a float is logged as 0.0."""
         self.settings = settings
+        refuse_unconfirmed(self.book, settings.frame_caveats or ())
         self._source = self._opened()
         self._replayed = settings.replayed()
         recorded = RecordedVerdicts()
@@ -85,7 +87,7 @@ class RunningReplay:
             from quorum.connectors.documents import undocumented  # noqa: PLC0415 - most books have none
 
             found += undocumented(self.book)
-        found += caveats.of_web_search(self.book).values()
+        found += map(str, caveats.of_web_search(self.book))
         found += caveats.of_text_keys(self.book, self._source)
         found += of_other_servers(self.book, self._asked) if self._asked else ()
         return [*found, *self._overruled, *caveats.of_fractions(self.book), *caveats.of_intervals(self.book)]
@@ -107,7 +109,8 @@ class RunningReplay:
         Raises ArchiveError if the folder contains anything but a run or cannot be written, or if the archive cannot be
         read; QuorumError if a verdict is missing and `on_unrecorded` is `fail`, or if it cannot be requested;
         StoppedError if an agent fails. The log up to that point is kept, with the alert about a failed agent. See
-        `storage.rundir.new_run` for its place.
+        `storage.rundir.new_run` for its place. Raises RefusedRunError, and keeps nothing, if the figures are probably
+        wrong.
         """
         with gc_paused(), new_run(self.settings.out, self._is_partial) as out:
             if self.settings.speed is not None and self.settings.cassette is not None:
@@ -120,8 +123,17 @@ class RunningReplay:
                 rmtree(out / LOG, ignore_errors=True)  # a run without a log has none
                 self._ask(on_progress, on_asked)
                 summary = self._run(out, on_progress)
+            self._check_trustworthy(summary, out)
         record_trials([trial_of_run(self.book, summary)])
         return summary
+
+    def _check_trustworthy(self, summary: Summary | Unlogged, out: Path) -> None:
+        """Raise RefusedRunError if the run has a caveat that its book must confirm."""
+        try:
+            refuse_unconfirmed(self.book, () if summary.interrupted else summary.caveat_records)
+        except RefusedRunError:
+            rmtree(out / LOG, ignore_errors=True)  # with a log, the folder would be kept as that of a failed run
+            raise
 
     def _is_partial(self) -> bool:
         return self.engine is not None and self.engine.is_partial

@@ -11,6 +11,7 @@ import msgspec
 
 from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import place_of
+from quorum.reports.measures.caveat import Caveat
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.book.files import archive_of, cassette_of, period_of
@@ -80,7 +81,7 @@ class BacktestOptions(Sources, frozen=True, kw_only=True):
     """Whether `verdicts` is the folder of the replay of which this is a what-if."""
     confirmed_usd: Decimal | None = None
     """The most that the user has agreed to pay for missing answers. With None, only the book's budget limits it."""
-    frame_caveats: tuple[str, ...] | None = None
+    frame_caveats: tuple[Caveat, ...] | None = None
     """Caveats on the frames from which `quorum.backtest` has made the archive; None if it was not made from frames."""
 
     def check_replaceable(self, book: Book) -> None:

@@ -45,6 +45,13 @@ Cassette = Annotated[
         help="Folder of recorded model answers. A missing answer is requested once, within the budget, and saved there."
     ),
 ]
+Allow = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="CODE",
+        help="Run despite the refusal with this code, such as `split` for a real crash. Repeatable.",
+    ),
+]
 LakeBook = Annotated[
     str, typer.Option("--book", metavar="NAME", help="The book to read, if the lake contains several.")
 ]

@@ -18,8 +18,8 @@ from quorum.connectors.environment import keys_restored
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import RunningReplay as Replay
 from quorum.replay.settings import BacktestOptions, Sources
-from quorum.reports.measures.frame_terms import caveat_for_frames
-from quorum.reports.measures.routine import by_importance, digest
+from quorum.reports.measures.caveat import Caveat, marked, refusals_for_python, refuse_unconfirmed, with_allowed
+from quorum.reports.measures.stored_caveats import as_record
 from quorum.research.alternatives import build_alternative, read_vary
 from quorum.research.books import BookLike, Location, changed_settings, keyword_hints
 from quorum.research.comparison import Sweep
@@ -44,7 +44,7 @@ from quorum.strategies.library import FOLLOWERS, suffix_of
 class CaveatWarning(UserWarning):
     """Warns that a backtest's result could mislead, for example because trading stopped early.
 
-    `backtest` and `sweep` issue this warning. The result's `caveats` has the full sentences.
+    `backtest` and `sweep` issue this warning. The result's `caveats` has the same sentences, with their codes.
     """
 
 
@@ -58,6 +58,7 @@ def backtest(
     series: Mapping[str, object] | None = None,
     rule: Location | Function | None = None,
     params: Mapping[str, float] | None = None,
+    allow: Collection[str] = (),
     archive: Location | None = None,
     start: str | date | None = None,
     end: str | date | None = None,
@@ -88,6 +89,8 @@ def backtest(
         rule: The strategy: a function as for `@rule`, `@portfolio` or `@columns`, the path of a Python file relative to
             the working directory, or the name of a built-in rule. Default: the book's.
         params: Values for the strategy's parameters, such as `{"buy": 25}`. A book has these under `strategy.with`.
+        allow: Codes of refusals that you have checked, such as `["split"]` for a fall that is a real crash. The result
+            says what you confirmed. See docs/reference/caveats.md.
         archive: Where the market data and news are: a folder, a file or `s3://BUCKET/PREFIX`. Default: the book's.
         start: Date or time at which the backtest begins, in UTC unless it has a time zone.
         end: Date or time before which the backtest ends.
@@ -107,7 +110,8 @@ def backtest(
         The finished `Run`, with its metrics, trades and daily returns.
 
     Raises:
-        QuorumError: The arguments, the book or the data are invalid, or the strategy or the engine failed.
+        QuorumError: The arguments, the book or the data are invalid, the strategy or the engine failed, or the figures
+            would probably be wrong.
         KeyboardInterrupt: The run was interrupted. The message names the folder of the partial run.
 
     Example:
@@ -119,6 +123,7 @@ def backtest(
     given = _Given(bars, _followed(signal, weights), series or {})
     with keyword_hints(changes):
         data, path, archive, caveats, naming = _prepared(book, rule, params, changes, archive, given, out)
+        data = with_allowed(data, allow)
         built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(built.name, built, sources, log) if out is None else Path(out)
@@ -126,9 +131,11 @@ def backtest(
     settings = BacktestOptions(
         **msgspec.structs.asdict(sources), out=folder, log=log, report=report, frame_caveats=caveats
     )
-    running = Replay(built, settings)
-    _warn(running.cautions())
-    if (ended := run_with_progress(running)).interrupted:
+    with refusals_for_python(has_frames=bars is not None):
+        running = Replay(built, settings)
+        _warn(running.cautions())
+        ended = run_with_progress(running)
+    if ended.interrupted:
         raise KeyboardInterrupt(f"the partial run is in {newest_run(folder)}")
     if out is None and callable(rule):
         folder = _renamed(folder, built.name, ended.log_sha256, RUN_FILES)
@@ -148,6 +155,7 @@ def sweep(
     series: Mapping[str, object] | None = None,
     rule: Location | Function | None = None,
     params: Mapping[str, float] | None = None,
+    allow: Collection[str] = (),
     archive: Location | None = None,
     start: str | date | None = None,
     end: str | date | None = None,
@@ -173,6 +181,7 @@ def sweep(
         series: External data by name, as in `backtest`.
         rule: The strategy, as in `backtest`. If it is a function and not a file, only one process is used.
         params: Values for the strategy's parameters that are not varied.
+        allow: Codes of refusals that you have checked, as in `backtest`.
         archive: Where the market data and news are. Default: the book's.
         start: Date or time at which each backtest begins, in UTC unless it has a time zone.
         end: Date or time before which each backtest ends.
@@ -209,11 +218,13 @@ def sweep(
     given = _Given(bars, followed, series or {})
     with keyword_hints(changes):
         data, path, archive, caveats, _ = _prepared(book, rule, params, changes, archive, given, out)
+        data = with_allowed(data, allow)
         built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(f"{built.name}-sweep", built, sources, varied) if out is None else Path(out)
     sweeper = Sweeper(data, settings, sources, partial(build_alternative, path=path))
-    with closing(local_pool(workers)) as pool:
+    with refusals_for_python(has_frames=bars is not None), closing(local_pool(workers)) as pool:
+        refuse_unconfirmed(built, caveats or ())
         outcomes, significance, is_interrupted = sweeper.run_into(folder, pool)
     written = newest_study(folder)
     if is_interrupted:
@@ -221,9 +232,7 @@ def sweep(
     moved = [] if written == folder else [f"This sweep is in {written}; the more complete one is still in {folder}."]
     if out is None and callable(rule):
         written = _renamed(written, f"{built.name}-sweep", (written / TABLE).read_bytes(), STUDY_FILES["sweep"])
-    swept = Sweep(written, outcomes, significance)
-    if caveats is not None:
-        swept.caveats = by_importance(*map(caveat_for_frames, (*caveats, *swept.caveats)))
+    swept = Sweep(written, outcomes, significance, None if caveats is None else marked(built, caveats))
     _warn((*moved, *swept.caveats))
     return swept
 
@@ -243,7 +252,7 @@ class _Prepared(NamedTuple):
     settings: dict[str, Any]
     path: Path
     archive: Location | None
-    caveats: tuple[str, ...] | None
+    caveats: tuple[Caveat, ...] | None
     """None without frames."""
     naming: Naming | None
 
@@ -285,9 +294,8 @@ def _prepared(
     if isinstance(strategy, ColumnsDefinition):
         rule = frames.shown_to(strategy, is_marked=isinstance(rule, ColumnsDefinition))
     archive = frames.saved() if out is None else kept_beside(frames.saved(), Path(out))
-    return _Prepared(
-        *changed_settings(frames.book, rule, params, changes, archive), archive, tuple(frames.caveats), frames.naming()
-    )
+    caveats = tuple(map(as_record, frames.caveats))
+    return _Prepared(*changed_settings(frames.book, rule, params, changes, archive), archive, caveats, frames.naming())
 
 
 def sources_of(
@@ -321,5 +329,5 @@ def _renamed(folder: Path, name: str, result: object, files: Collection[str]) ->
 
 
 def _warn(sentences: Iterable[str]) -> None:
-    if text := digest(sentences):
+    if text := "\n".join(dict.fromkeys(sentences)):
         warnings.warn(text, CaveatWarning, stacklevel=4)  # the caller, beyond `keys_restored`

@@ -9,7 +9,8 @@ from typing import Any
 
 from quorum.display.formats import parse_iso
 from quorum.reports.luck.significance import Significance
-from quorum.reports.measures.sweep_outcomes import HOW_RANKED, SweepOutcome, ranked, sweep_caveats
+from quorum.reports.measures.caveat import Caveat, CaveatSentence
+from quorum.reports.measures.sweep_outcomes import HOW_RANKED, SweepOutcome, ranked, sweep_caveat_records
 from quorum.reports.pages.choice import NO_RESULT, read_choice
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.compare import compare as compare_runs
@@ -100,13 +101,22 @@ class Sweep(Displayed):
         caveats: Sentences on failures, on runs that stopped trading early, and on settings that changed nothing.
     """
 
-    def __init__(self, folder: Path, outcomes: Sequence[SweepOutcome], significance: Significance = NO_RESULT) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        outcomes: Sequence[SweepOutcome],
+        significance: Significance = NO_RESULT,
+        of_frames: Sequence[Caveat] | None = None,
+    ) -> None:
         self.significance = significance
         self._outcomes = outcomes
         self.folder = folder.absolute()
         columns = {**outcome_columns(outcomes), "stopped_at": (TIME, lambda x: x.stopped and parse_iso(x.stopped.at))}
         self.results = Table.of(columns, [*ranked(outcomes), *(outcome for outcome in outcomes if outcome.failure)])
-        self.caveats = tuple(_caveats(outcomes))
+        caveats = list(_caveats(outcomes))
+        if of_frames is not None:
+            caveats = [each.for_frames() for each in (*of_frames, *caveats)]
+        self.caveats = tuple(map(CaveatSentence.of, caveats))
 
     @property
     def best(self) -> dict[str, Any]:
@@ -131,9 +141,11 @@ class Sweep(Displayed):
         return self.significance.sentence, *self.significance.caveats, HOW_RANKED, *self.caveats, self.results
 
 
-def _caveats(outcomes: Sequence[SweepOutcome]) -> Iterator[str]:
+def _caveats(outcomes: Sequence[SweepOutcome]) -> Iterator[Caveat]:
     for failure, count in Counter(one.failure for one in outcomes if one.failure).items():
-        yield f"{count} of {len(outcomes)} settings failed: {failure}"
+        finding = "{count} of {rows} settings failed: {why}"
+        yield Caveat.of("rows_failed", finding, count=count, rows=len(outcomes), why=failure.removesuffix("."))
     if idle := sum(not one.failure and not one.traded_to_the_end for one in outcomes):
-        yield f"{idle} of {len(outcomes)} settings stopped trading early, or never traded."
-    yield from sweep_caveats(outcomes)
+        finding = "{count} of {rows} settings stopped trading early, or never traded"
+        yield Caveat.of("rows_idle", finding, count=idle, rows=len(outcomes))
+    yield from sweep_caveat_records(outcomes)

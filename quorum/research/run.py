@@ -19,6 +19,7 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.connectors.files.parquet import read_parquet
 from quorum.ledger.money import add, multiply
 from quorum.market.frame import Ints
+from quorum.reports.measures.caveat import CaveatSentence
 from quorum.reports.measures.metrics import METRICS
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.attribution import ProfitGroup, attribute
@@ -81,7 +82,8 @@ class Run(Displayed):
             itself wherever a path is expected.
         book: All settings that the run traded with.
         summary: The contents of `summary.json`.
-        caveats: Sentences on what could make the result misleading. Read them before you quote a figure.
+        caveats: Sentences on what could make the result misleading. Read them before you quote a figure. Each also has
+            a `code`, `values` and a `remedy`.
 
     Raises:
         ArchiveError: The folder has no finished run.
@@ -95,7 +97,7 @@ class Run(Displayed):
             finished = Finished.read(opened.enter_context(open_source(fspath(folder), book)).folder.absolute())
             finalize(self, opened.pop_all().close)
         self.folder, self.book, self.summary = finished
-        self.caveats = finished.caveats
+        self.caveats = tuple(map(CaveatSentence.of, self.summary.all_caveats))
 
     @cached_property
     def metrics(self) -> Metrics:

@@ -28,6 +28,7 @@ from quorum.replay.backtest import Backtest, Data
 from quorum.replay.run import run_facts
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.answer_coverage import AnswerCoverage
+from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.voter_earnings import with_kept_earnings
@@ -70,7 +71,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
     missed_series: dict[str, int] = {}
     doubted_columns: list[str] = []
     warm_up: WarmUp | None = None
-    frame_caveats: list[str] | None = None
+    frame_caveats: list[Caveat | str] | None = None
     refused: dict[str, int] = {}
     has_session: bool = False
     unused: dict[str, list[str]] = {}

@@ -17,6 +17,7 @@ from msgspec import inspect
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
+from quorum.reports.measures.caveat import CONFIRMABLE, with_allowed
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, Reset
 from quorum.schemas.book.code import Code
@@ -47,6 +48,8 @@ SECTIONS = (
 )
 MAX_LISTED_INSTRUMENTS = 20
 PARAMETER = "strategy.with."
+ALLOW = "allow."
+"""With a code, a switch for that entry of `replay.allow`. A form has no field for a list."""
 BUILT_IN_RULES = {
     "ema_cross": "Long while the fast moving average is above the slow one, else short.",
     "none": "No rule: only the models' vote counts.",
@@ -151,6 +154,8 @@ def _settings(book: Book) -> Iterator[SettingOption]:
                 about = field_doc(type(getattr(shown, section)), field.name, docs)
                 yield SettingOption(path, _KINDS[type(only)], value, about, len(types) > 1, choices)
     yield SettingOption("cash", "number", values["cash"], docs["Book.cash"])
+    for code, meaning in CONFIRMABLE.items():
+        yield SettingOption(ALLOW + code, "boolean", code in book.replay.allow, f"Override a refusal. {meaning}")
     for n, each in enumerate(book.instruments if len(book.instruments) <= MAX_LISTED_INSTRUMENTS else ()):
         about = f"Allow short positions in {each.id}. Borrowing is free until you set `venue.borrow_pct`."
         yield SettingOption(f"instruments.{n}.shortable", "boolean", each.shortable, about)
@@ -266,7 +271,11 @@ def changed_book(book: Book, change: WhatIfChange, rule_file: Code | None = None
 
 def _with_settings(data: dict[str, Any], settings: Mapping[str, Scalar | None]) -> dict[str, Any]:
     """Return a book's file with new values. `rag` is a switch. A breaker's null response or reset is its default."""
-    data = with_values(data, {path: value for path, value in settings.items() if path != "rag"})
+    switches = {path.removeprefix(ALLOW): value for path, value in settings.items() if path.startswith(ALLOW)}
+    values = {path: value for path, value in settings.items() if path != "rag" and not path.startswith(ALLOW)}
+    data = with_values(data, values)
+    data["replay"]["allow"] = [code for code in data["replay"]["allow"] if switches.get(code, True) is True]
+    data = with_allowed(data, [code for code, is_on in switches.items() if is_on is True])
     if "rag" in settings:
         if not isinstance(settings["rag"], bool | None):
             raise BookError(f"rag: {settings['rag']!r} is neither true nor false")

@@ -19,16 +19,18 @@ from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.display.formats import moment
 from quorum.ledger.money import CENT, exact, quantize, subtract
-from quorum.replay.difference.changes import WhatIfChange, changed_book
+from quorum.replay.difference.changes import ALLOW, WhatIfChange, changed_book
 from quorum.replay.difference.comparison import RunComparison, compare_runs
 from quorum.replay.settings import BacktestOptions, Sources
 from quorum.replay.warm_up import Past
+from quorum.reports.measures.caveat import CONFIRMABLE
+from quorum.reports.measures.stored_caveats import frame_caveats
 from quorum.reports.pages.compare import Finished, input_digests
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.log import JOURNAL
 from quorum.storage.replay_inputs import Replayed, WarmUp, local_places
-from quorum.storage.rundir import RunDir
+from quorum.storage.rundir import SUMMARY, RunDir
 from quorum.strategies.host.loading import is_function
 
 FROM_LIVE = "`quorum replay LAKE --book NAME --set …` backtests a session's lake with and without a change"
@@ -50,8 +52,14 @@ def replay_changed(original: Path, change: WhatIfChange, out: Path) -> RunCompar
     from quorum.replay.run import RunningReplay  # noqa: PLC0415 - a server needs it only in a child process
 
     run = Finished.read(original)
-    RunningReplay(changed_book(run.book, change), same_inputs(run, out)).run(lambda _: None)
+    RunningReplay(changed_book(run.book, confirming(run, change)), same_inputs(run, out)).run(lambda _: None)
     return compare_runs(original, out)
+
+
+def confirming(run: Finished, change: WhatIfChange) -> WhatIfChange:
+    """Return a change that also confirms what a run was stored with. An earlier release may never have asked."""
+    codes = {ALLOW + each.code: True for each in run.summary.all_caveats if each.code in CONFIRMABLE}
+    return msgspec.structs.replace(change, settings=codes | change.settings)
 
 
 def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> BacktestOptions:
@@ -63,8 +71,17 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Backt
     log = run.summary.log
     if out.resolve() in (run.folder.resolve(), sources.verdicts):
         raise ArchiveError(f"{out}: the what-if would replace a run that it reads; choose another folder with --out")
+    try:
+        of_frames = frame_caveats(run.summary.run)
+    except msgspec.ValidationError as error:
+        raise ArchiveError(f"{run.folder / SUMMARY}: not a valid summary: {error}") from None
     return BacktestOptions(
-        **msgspec.structs.asdict(sources), out=out, report=False, log=log, repeats_verdicts=log == "full"
+        **msgspec.structs.asdict(sources),
+        out=out,
+        report=False,
+        log=log,
+        repeats_verdicts=log == "full",
+        frame_caveats=of_frames,
     )
 
 

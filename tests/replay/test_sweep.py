@@ -83,7 +83,7 @@ def test_reports_whether_each_run_traded_to_the_end(data: dict[str, Any]) -> Non
 def test_reports_settings_without_effect_and_the_reason(data: dict[str, Any]) -> None:
     varied = {"risk.order_pct": [5, 20], "venue.maker_bps": [0, 9], "features.rsi": [14], "text.max_chars": [400, 401]}
     outcomes = sweep(data, settings_of(varied), SOURCES, workers=1)
-    assert list(without_effect(outcomes)) == [
+    assert list(map(str, without_effect(outcomes))) == [
         "venue.maker_bps changed nothing: no order rested at the venue, so every fill paid the taker fee.",
         "text.max_chars changed nothing: all its values gave the same figures.",
     ]

@@ -8,18 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from quorum.reports.measures.routine import FREE_SHORTS, most_important
+from quorum.reports.measures.caveat import Caveat
+from quorum.reports.measures.caveat_order import most_important
 from quorum.reports.pages.tear_sheet import read_tear_sheet
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, write_book
 
 
-def test_a_grave_caveat_is_never_folded_away_and_a_routine_one_always_is() -> None:
-    grave = [f"Run {n}: its result is too good." for n in range(4)]
-    plain = ["One.", "Two.", "Three."]
+def test_a_grave_caveat_is_never_folded_away() -> None:
+    grave = [Caveat("look_ahead", f"Run {n}") for n in range(4)]
+    plain = [Caveat("hole", name) for name in ("One", "Two", "Three")]
     assert most_important([*plain, *grave]) == (grave, plain)
     assert most_important([*plain, grave[0]]) == ([grave[0], *plain[:2]], plain[2:])
-    assert most_important([FREE_SHORTS, plain[0]]) == (plain[:1], [FREE_SHORTS])
 
 
 @pytest.mark.slow

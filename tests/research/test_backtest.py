@@ -320,7 +320,10 @@ def test_failed_and_idle_settings_are_reported_and_never_the_best() -> None:
         Path(), [SweepOutcome(setting={"x": 1}, failure="broke"), SweepOutcome(setting={"x": "a"}, end_equity=9)]
     )
     assert swept.results.select(["x", "end_equity"]).to_pydict() == {"x": ["a", "1"], "end_equity": [9, None]}
-    assert swept.caveats == ("1 of 2 settings failed: broke", "1 of 2 settings stopped trading early, or never traded.")
+    assert swept.caveats == (
+        "1 of 2 settings failed: broke.",
+        "1 of 2 settings stopped trading early, or never traded.",
+    )
     with pytest.raises(quorum.QuorumError, match="none is the best"):
         dict(swept.best)
 

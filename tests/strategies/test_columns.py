@@ -186,18 +186,17 @@ def test_weights_that_look_like_signals_are_noted(a: float, b: float, doubted: b
     assert run.doubted_columns() == ["weights"] * doubted
 
 
-def test_one_warning_puts_routine_caveats_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_warning_has_all_caveats(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     bars = pa.table({"date": np.busday_offset("2024-01-04", np.arange(60), "forward"), "close": [100.0] + [104.0] * 59})
     rule = columns(lambda close: {"short_entries": close == 100, "stop": close + 10}, frame="numpy")
     with pytest.warns(CaveatWarning) as caught:
         run = backtest(bars=bars, rule=rule)
-    ((stop, closes, levels, routine),) = (str(each.message).splitlines() for each in caught)
+    ((stop, closes, levels, *_),) = (str(each.message).splitlines() for each in caught)
     assert stop.startswith("The function's `stop` changed during trades")
     assert 'execution={"at": "same_close"}' in closes
     assert "stops and limits saw no price" in levels
-    assert routine.startswith("Routine: no fee for borrowing;")
-    assert "paid nothing for borrowing" in run.caveats[-1]
+    assert str(caught[0].message).splitlines() == list(run.caveats)
     assert "caveats about the columns" in " ".join(quorum("audit", run.folder).out.split())
 
 

@@ -10,7 +10,19 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from quorum.cli.live_connection import cluster
-from quorum.cli.options import Archive, AsJson, Cassette, End, LakeBook, Overrides, Start, Verdicts, Yes, refuse_options
+from quorum.cli.options import (
+    Allow,
+    Archive,
+    AsJson,
+    Cassette,
+    End,
+    LakeBook,
+    Overrides,
+    Start,
+    Verdicts,
+    Yes,
+    refuse_options,
+)
 from quorum.cli.printing import print_json, say
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
@@ -51,6 +63,7 @@ def replay(
         ),
     ],
     overrides: Overrides = None,
+    allow: Allow = None,
     archive: Archive = None,
     start: Start = None,
     end: End = None,
@@ -102,15 +115,25 @@ def replay(
     from quorum.connectors.store.protocol import S3_PREFIX
 
     if row:
-        refuse_options(ctx, "a row of a sweep", *_OF_A_BOOK, "overrides", "without", "added", "rule", "name")
+        refuse_options(ctx, "a row of a sweep", *_OF_A_BOOK, "overrides", "allow", "without", "added", "rule", "name")
         _replay_row(Path(source), row, archive, out, as_json, force=force)
         return
     if (book := Path(source)).is_dir() or source.startswith(S3_PREFIX):
         from quorum.cli.backtest.whatif import open_original, what_if
 
         refuse_options(ctx, "a run, which is repeated as it was made", *_OF_A_BOOK)
-        with open_original(source, name, archive) as original:
-            what_if(original, overrides or [], without or [], added or [], rule, out, as_json, force=force)
+        with open_original(source, name, archive, allow or []) as original:
+            what_if(
+                original,
+                overrides or [],
+                without or [],
+                added or [],
+                rule,
+                out,
+                as_json,
+                force=force,
+                allow=allow or [],
+            )
         return
     refuse_options(ctx, "the file of a book", "name")
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
@@ -119,10 +142,11 @@ def replay(
 
         from quorum.cli.backtest.replay_summary import run_replay
         from quorum.replay.settings import BacktestOptions
-        from quorum.storage.book.files import cassette_of, load_book, run_folder
+        from quorum.reports.measures.caveat import with_allowed
+        from quorum.storage.book.files import build_book, cassette_of, read_settings, run_folder
 
         span = parse_span(start, end)
-        read = load_book(book, overrides, archive)
+        read = build_book(with_allowed(read_settings(book, overrides, archive), allow), book)
         folder = out or run_folder(read, book, overrides)
         pace = parse_speed(speed)
         own = None if cassette or verdicts or engine != "local" else cassette_of(read, book)

@@ -85,13 +85,12 @@ def _print_summary(book: Book, summary: Summary | Unlogged, folder: Path) -> Non
         if summary.pessimistic_return_pct is not None:
             say(f"return with pessimistic fills: {figure(summary.pessimistic_return_pct)} %")
         say(*(": ".join(row) for row in _cost_rows(costs_of(summary))))
-        remarks = remarks_of(summary)
     else:
         result = result_of(Measured.read(RunDir(folder, is_trusted=True), book, summary))
         print_table(("", "this book", "buy and hold"), (*_rows(result, summary), *_cost_rows(result.costs)))
         emphasize(result.luck.sentence)
         say(*filter(None, [result.luck.note]))
-        remarks = result.remarks
+    remarks = remarks_of(summary, "terminal")
     print_caveats(remarks.caveats)
     say(*remarks.other_caveats, *remarks.assumptions)
     timing = summary.timing

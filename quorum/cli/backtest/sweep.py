@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.options import Archive, Cassette, End, Overrides, Start, Verdicts, refuse_options
+from quorum.cli.options import Allow, Archive, Cassette, End, Overrides, Start, Verdicts, refuse_options
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
@@ -43,6 +43,7 @@ def sweep(
     ],
     vary: Annotated[list[str] | None, _VARY] = None,
     overrides: Overrides = None,
+    allow: Allow = None,
     archive: Archive = None,
     start: Start = None,
     end: End = None,
@@ -78,6 +79,7 @@ def sweep(
     """
     with gc_paused(is_lasting=True):
         from quorum.replay.settings import Sources
+        from quorum.reports.measures.caveat import with_allowed
         from quorum.research.experiments.sweep import settings_of
         from quorum.research.experiments.sweep_runner import PAGE, Sweeper, local_pool
         from quorum.storage.book.files import build_book, read_settings, written_settings
@@ -89,10 +91,11 @@ def sweep(
         from quorum.cli.backtest.matrix import run_matrix
 
         refuse_options(ctx, "a matrix, whose file sets it", "vary", "archive", "start", "end", "verdicts", "cassette")
+        refuse_options(ctx, "a matrix; set replay.allow in its books", "allow")
         run_matrix(file, overrides, out, workers, ray, estimate)
         return
     refuse_options(ctx, "a book, only to a matrix", "estimate")
-    data = read_settings(file, overrides, archive)
+    data = with_allowed(read_settings(file, overrides, archive), allow)
     if not vary:
         raise BookError(f"{file}: say what to vary, as in --vary risk.order_pct=1:20:1")
     varied = variations(vary)

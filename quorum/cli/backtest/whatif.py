@@ -16,9 +16,9 @@ from quorum.cli.backtest.replay_summary import completed
 from quorum.cli.printing import print_json, say
 from quorum.connectors.files.consent import admit
 from quorum.connectors.store.protocol import place_of
-from quorum.replay.difference.changes import WhatIfChange, changed_book, without_voters
+from quorum.replay.difference.changes import ALLOW, WhatIfChange, changed_book, without_voters
 from quorum.replay.difference.comparison import PAGE, compare_runs
-from quorum.replay.difference.whatif import answers_of, same_inputs
+from quorum.replay.difference.whatif import answers_of, confirming, same_inputs
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.compare import Finished
 from quorum.runtime.garbage_collection import gc_paused
@@ -43,7 +43,7 @@ class Original(NamedTuple):
 
 
 @contextmanager
-def open_original(source: str, book: str, archive: str | None) -> Iterator[Original]:
+def open_original(source: str, book: str, archive: str | None, allow: list[str]) -> Iterator[Original]:
     """Yield the baseline of a what-if: the run in `source` or, for a lake, a temporary backtest of its live session.
 
     A live session is not used directly, because its real fills would hide the effect of the change. `book` chooses
@@ -61,7 +61,8 @@ def open_original(source: str, book: str, archive: str | None) -> Iterator[Origi
         settings = book_of(newest.settings)
         place = place_of(archive or source)
         require_checked(settings, folder)
-        settings = changed_book(settings, WhatIfChange())  # the lake may be a stranger's
+        change = WhatIfChange(settings={ALLOW + code: True for code in allow})
+        settings = changed_book(settings, change)  # the lake may be a stranger's
         check_code(settings)
         with TemporaryDirectory(prefix="quorum-backtest-") as scratch:
             inputs = BacktestOptions(
@@ -91,12 +92,13 @@ def what_if(
     as_json: bool,
     *,
     force: bool,
+    allow: list[str],
 ) -> None:
     """Repeat a run with a change, and print it beside the original. The new run is kept only if `out` is given."""
     run, label, archive = of
     original = Finished.read(run)
     require_checked(original.book, run)
-    book = _book(original.book, settings, without, added, rule)
+    book = _book(original, [*settings, *(f"{ALLOW}{code}=true" for code in allow)], without, added, rule)
     with gc_paused(), TemporaryDirectory(prefix="quorum-what-if-") as scratch:
         inputs = same_inputs(original, out or Path(scratch), archive)
         if not force:
@@ -116,16 +118,15 @@ def what_if(
         )
 
 
-def _book(book: Book, settings: list[str], without: list[str], added: list[str], rule: str | None) -> Book:
-
-    book, voters = without_voters(book, without)
+def _book(run: Finished, settings: list[str], without: list[str], added: list[str], rule: str | None) -> Book:
+    book, voters = without_voters(run.book, without)
     file = None
     if rule and rule.endswith(".py"):
         file = named_code(Path(rule))
         admit({Path(rule): file})
     change = WhatIfChange(settings=assignments(settings), models=voters + added, rule=None if file else rule)
     try:
-        changed = changed_book(book, change, file)
+        changed = changed_book(book, confirming(run, change), file)
         check_code(changed)
     except UntrustedError as error:
         if error.code == book.strategy.rule:

@@ -56,7 +56,7 @@ def record(
         raise BookError(f"{book}: names no cassette; add --cassette DIR, or set replay.cassette")
     span = ArchiveSpan(archive_of(read, book, archive), *period_of(read, parse_span(start, end)))
     source = open_archive(span.archive, read, span.start_ns, span.end_ns)
-    tell(*(f"warning: {each}" for each in (*of_text_keys(read, source), *of_web_search(read).values())))
+    tell(*(f"warning: {each}" for each in (*of_text_keys(read, source), *of_web_search(read))))
     if estimate:
         with gc_paused(), replay_progress() as on_progress:
             found = estimated(read, span, cassette, on_progress, source)

@@ -7,6 +7,7 @@ from decimal import Decimal
 
 import msgspec
 
+from quorum.reports.measures.caveat import Caveat
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.parts import FigurePart, ValuePart
 from quorum.schemas.events.verdicts import NOTHING, PromptPart, TextPart, VerdictRequested
@@ -65,15 +66,24 @@ def _is_input(part: PromptPart) -> bool:
     )
 
 
-def lacks_in_words(book: Book, model: str, lacking: Mapping[str, int], questions: int) -> Iterator[str]:
+def lacks_in_words(book: Book, model: str, lacking: Mapping[str, int], questions: int) -> Iterator[Caveat]:
     """Yield warnings on how many of a model's prompts had no data or no news."""
     if count := lacking.get("inputs"):
-        yield (
-            f"{count:,} of {questions:,} questions to {model!r} show no {' or '.join(book.models[model].inputs)}, so it"
-            f" votes on the last price alone; add that data, or change models.{model}.inputs."
+        yield Caveat.of(
+            "no_inputs",
+            "{count:,} of {questions:,} questions to {model!r} show no {inputs}, so it votes on the last price alone",
+            f"add that data, or change models.{model}.inputs",
+            count=count,
+            questions=questions,
+            model=model,
+            inputs=" or ".join(book.models[model].inputs),
         )
     if count := lacking.get("news"):
-        yield (
-            f"{count:,} of {questions:,} questions to {model!r} show no news; check that the downloaded news covers"
-            " the period."
+        yield Caveat.of(
+            "no_news",
+            "{count:,} of {questions:,} questions to {model!r} show no news",
+            "check that the downloaded news covers the period",
+            count=count,
+            questions=questions,
+            model=model,
         )

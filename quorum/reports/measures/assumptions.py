@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from quorum.display.formats import number
+from quorum.reports.measures.caveat import Caveat, Remedy
 from quorum.reports.measures.curves import Curve
 from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.schemas.book.book import Book, Instrument
@@ -27,35 +28,54 @@ _WHY_UNUSED = {
 }
 
 
-def notes(book: Book, unused: Unused) -> Iterator[str]:
-    """Yield a sentence on the instrument settings that a run only assumed, and one on each kind of unused data."""
+def notes(book: Book, unused: Unused) -> Iterator[Caveat]:
+    """Yield a note on the instrument settings that a run only assumed, and one on each kind of unused data."""
     alike: dict[str, list[str]] = {}
     for each in book.instruments:
         if each.traded and (words := [text for name, text in _in_words(each, book).items() if name in each.assumed]):
             alike.setdefault(", ".join(words), []).append(each.id)
     if groups := [f"for {_named(ids)}: {words}" for words, ids in alike.items()]:
         more = "; book.json lists more" * (len(groups) > MAX_GROUPS)
-        yield f"Assumed {'; '.join(groups[:MAX_GROUPS])}{more}. `quorum import --define` corrects that."
+        remedy = Remedy(
+            "Correct that with `quorum import --define`",
+            for_frames='Correct that with `instruments=[{"id": ..., "lot_size": ...}]` and the like',
+        )
+        yield Caveat.of("assumed", "Assumed {settings}" + more, remedy, settings="; ".join(groups[:MAX_GROUPS]))
     for kind, reason in _WHY_UNUSED.items():
         if kind in unused:
-            yield f"The imported {kind} of {_named(unused[kind])} were not used, because {reason}."
+            finding = "The imported {kind} of {instruments} were not used, because " + reason
+            yield Caveat.of("unused", finding, kind=kind, instruments=_named(unused[kind]))
 
 
-def caveats(book: Book, unused: Unused) -> Iterator[str]:
+def caveats(book: Book, unused: Unused) -> Iterator[Caveat]:
     """Yield warnings on imported funding rates that a run did not pay, and on instruments of unknown currency."""
     if "funding" in unused:
-        yield f"{_named(unused['funding'])}: the imported funding rates were not paid; set `kind: perpetual`."
+        yield Caveat.of(
+            "unused_funding",
+            "{instruments}: the imported funding rates were not paid",
+            Remedy("set {setting}", "instruments.kind", "perpetual"),
+            instruments=_named(unused["funding"]),
+        )
     if "funding without prices" in unused:
-        yield (
-            f"The funding rates of {_named(unused['funding without prices'])} were not paid, because no prices have"
-            " that name; import them with the traded one's as --instrument."
+        yield Caveat.of(
+            "unused_funding",
+            "The funding rates of {instruments} were not paid, because no prices have that name",
+            "import them with the traded one's as --instrument",
+            instruments=_named(unused["funding without prices"]),
         )
     traded = [each for each in book.instruments if each.traded]
     unknown = [each.id for each in traded if "currency" in each.assumed and not each.quoted_in]
     if unknown and any(each.quoted_in not in ("", "USD") for each in book.instruments):
-        yield (
-            f"{_named(unknown)}: the currency is unknown, so the prices counted as {book.currency}; state it with"
-            " `quorum import --define currency=CODE`."
+        yield Caveat.of(
+            "unknown_currency",
+            "{instruments}: the currency is unknown, so the prices counted as {currency}",
+            Remedy(
+                "state it with `quorum import --define currency=CODE`",
+                "instruments.currency",
+                for_frames="set {setting}",
+            ),
+            instruments=_named(unknown),
+            currency=book.currency,
         )
 
 

@@ -1,4 +1,4 @@
-"""What to know before quoting a run's figures, as sentences for the console, the summary and the report.
+"""What to know before quoting a run's figures, as records; see `caveat`.
 
 They say why a book will not trade or did not, who made its decisions, and what distorts its result.
 """
@@ -17,6 +17,7 @@ from quorum.connectors.voters.lexicons import TextVoter
 from quorum.display import formats
 from quorum.reports.explain.describe import setting_of
 from quorum.reports.measures.answer_coverage import AnswerCoverage, in_words, lacks_in_words
+from quorum.reports.measures.caveat import Caveat, Remedy
 from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks
 from quorum.reports.measures.trading_days import TradingDays
@@ -41,20 +42,24 @@ _HELD_FOR = {
     "no_price_move": "for claiming a move that prices do not show",
     "uncorroborated": "for lack of a second source",
 }
+_FIRST = " (first in {instrument} on {day})"
+"""Follows a count in a finding. `_first` returns its values."""
 
 
 def of_trading(
     book: Book, watch: TradingWatch, orders: int, questions: QuestionRecord | None, span: tuple[int, int]
-) -> Iterator[str]:
+) -> Iterator[Caveat]:
     """Yield why a run traded nothing, stopped early, or did not follow its rule. `span` is in ns."""
     start, end = span
     stop = watch.stop(start, end)
     at = watch.stopped_at(start, end)
     if not watch.has_traded:
-        yield why_untraded(book, watch, orders, questions, span)
+        why, remedy = _why_untraded(book, watch, orders, questions, span)
+        yield Caveat.of("no_trade", "No trade was made: {why}", remedy, why=why)
     elif stop is not None and at is not None:
-        idle = f" It was idle for the last {_span(end - at)} of {_span(end - start)}." if at < end else ""
-        yield f"The book stopped trading at {stop.at[:16].replace('T', ' ')} UTC: {stop.why}.{idle}"
+        idle = f". It was idle for the last {_span(end - at)} of {_span(end - start)}" if at < end else ""
+        when = stop.at[:16].replace("T", " ")
+        yield Caveat.of("stopped", "The book stopped trading at {at} UTC: {why}" + idle, at=when, why=stop.why)
     yield from watch.forced_closes(book.currency)
     yield from watch.unfunded(book, end).values()
     if not isinstance(book.strategy.rule, str):
@@ -64,14 +69,24 @@ def of_trading(
     yield from _of_portfolio(watch)
     yield from _of_execution(book)
     yield from watch.surprises.caveats(book)
-    yield from _of_trained(book, start)
-    yield from of_web_search(book).values()
+    yield from of_trained(book, start)
+    yield from of_web_search(book)
     if book.strategy.rule == "external":
-        yield "The targets are those that another program has recorded, so they could not react to this run's fills."
+        yield Caveat(
+            "external_targets",
+            "The targets are those that another program has recorded, so they could not react to this run's fills",
+        )
     if book.lessons.avoid:
-        yield "If lessons.avoid was learned from trades of this period, the result is too good; judge it on later data."
+        yield Caveat.of(
+            "lessons",
+            "If lessons.avoid was learned from trades of this period, the result is too good",
+            "judge it on later data",
+        )
     if book.accounts:
-        yield "The limits under `accounts` are not simulated. Live, the executor rejects every entry beyond them."
+        yield Caveat(
+            "account_limits",
+            "The limits under `accounts` are not simulated. Live, the executor rejects every entry beyond them",
+        )
 
 
 def of_fractions(book: Book) -> Iterator[str]:
@@ -128,57 +143,74 @@ def _first_text_keys(archive: Archive) -> set[str]:
     return {text.key for text in islice(archive.all_texts(), SAMPLED_TEXTS)}
 
 
-def _of_portfolio(watch: TradingWatch) -> Iterator[str]:
+def _of_portfolio(watch: TradingWatch) -> Iterator[Caveat]:
     """Yield where a run differs from the weights of its portfolio."""
     for limit, count in sorted(watch.scaled.items()):
-        yield f"Times that {setting_of(limit)} scaled the portfolio or its purchases down: {count:,}."
-    if watch.scaled["max_net_exposure_pct"]:
-        yield "A hedge counts only once it has filled, so each side grows by at most that limit per bar."
+        finding = "Times that {limit} scaled the portfolio or its purchases down: {count:,}"
+        if limit == "max_net_exposure_pct":
+            finding += ". A hedge counts only once it has filled, so each side grows by at most that limit per bar"
+        yield Caveat.of("scaled_weights", finding, limit=setting_of(limit), count=count)
     if watch.waited:
-        yield (
-            f"Rebalances whose purchases waited for the sales that pay for them: {watch.waited:,}. They follow at the"
-            " same open if the sales fill there. If your account may buy first, raise risk.max_exposure_pct."
+        yield Caveat.of(
+            "waited_for_sales",
+            "Rebalances whose purchases waited for the sales that pay for them: {count:,}. They follow at the same open"
+            " if the sales fill there",
+            Remedy("If your account may buy first, raise {setting}", "risk.max_exposure_pct"),
+            count=watch.waited,
         )
     if watch.unheld:
-        yield (
-            f"Weights that had no position at the next rebalance: {watch.unheld:,}. They were less than a lot, refused,"
-            " voted down, not filled yet or not listed; see weights.csv and `quorum why --at`."
+        yield Caveat.of(
+            "unheld_weights",
+            "Weights that had no position at the next rebalance: {count:,}. They were less than a lot, refused, voted"
+            " down, not filled yet or not listed",
+            "see weights.csv and `quorum why --at`",
+            count=watch.unheld,
         )
 
 
-def _of_execution(book: Book) -> Iterator[str]:
+def _of_execution(book: Book) -> Iterator[Caveat]:
     """Yield what the simulation of the book's execution style assumes."""
     if book.execution.at == "same_close":
-        yield (
+        yield Caveat.of(
+            "same_close",
             "This result is optimistic: market orders were filled at the very close that gave their signal, whatever"
-            " its volume. Nobody can trade there; remove execution.at to trade at the next open."
+            " its volume. Nobody can trade there",
+            Remedy("remove {setting} to trade at the next open", "execution.at"),
         )
     if book.execution.rests:
-        yield (
+        yield Caveat(
+            "queue",
             "Limit entries were last in the queue: they filled only when the price went through them."
-            " On bars, an order fills only if it rests through a bar's close, and the spread is unknown."
+            " On bars, an order fills only if it rests through a bar's close, and the spread is unknown",
         )
     if any(each.roll_to for each in book.instruments):
-        yield (
+        yield Caveat(
+            "roll",
             "A roll enters the next contract once its exit has filled. On bars, it is out of the market for one bar,"
-            " and a rule's resting orders miss the next one too."
+            " and a rule's resting orders miss the next one too",
         )
     if book.execution.route:
-        yield "Routing compared last prices and fees, not spreads, and assumed enough cash at every venue."
+        yield Caveat(
+            "routing", "Routing compared last prices and fees, not spreads, and assumed enough cash at every venue"
+        )
 
 
-def _of_trained(book: Book, start: int) -> Iterator[str]:
-    """Yield a warning for each voter that was trained on data from after the run's start."""
+def of_trained(book: Book, start: int) -> Iterator[Caveat]:
+    """Yield a refusal for each voter that was trained on data from after the run's start."""
     for name in book.asked:
         weights = book.models[name].weights
         if weights and weights.trained and start <= weights.trained.data_until:
-            yield (
-                f"The model {name!r} was trained on data until {formats.moment(weights.trained.data_until)} UTC, so"
-                " this run looks ahead and its result is too good; judge the model on later data."
+            yield Caveat.of(
+                "look_ahead",
+                "The model {model!r} was trained on data until {until} UTC, so this run looks ahead and its result is"
+                " too good",
+                "start after that time",
+                model=name,
+                until=formats.moment(weights.trained.data_until),
             )
 
 
-def of_cutoffs(book: Book, asked: Iterable[str], start: int) -> Iterator[str]:
+def of_cutoffs(book: Book, asked: Iterable[str], start: int) -> Iterator[Caveat]:
     """Yield a caveat if language models among those `asked` may have been trained on days from `start` (ns) on."""
     first_day = formats.moment(start)[:10]
     names = []
@@ -188,126 +220,180 @@ def of_cutoffs(book: Book, asked: Iterable[str], start: int) -> Iterator[str]:
         if is_language_model and (not model.cutoff or model.cutoff >= first_day):
             names.append(f"{name}: {model.cutoff or 'not stated'}")
     if names:
-        yield (
-            f"A model may remember the days up to its training cut-off ({', '.join(names)}), which looks like skill;"
-            " state models.NAME.cutoff and begin after it, or test it with `quorum arena --cutoff`."
+        yield Caveat.of(
+            "cutoff",
+            "A model may remember the days up to its training cut-off ({cutoffs}), which looks like skill",
+            "state models.NAME.cutoff and begin after it, or test it with `quorum arena --cutoff`",
+            cutoffs=", ".join(names),
         )
 
 
-def of_web_search(book: Book) -> dict[str, str]:
-    """Return a warning for each model that searches the web and so could see the future, keyed by a short label."""
-    return {
-        f"web search of {name}": f"The model {name!r} searches the web, so in a backtest it can read what happened"
-        f" next, and the budget may miss the fees for searches; change models.{name}.{setting}."
-        for name, setting in web_searches(book).items()
-    }
+def of_web_search(book: Book) -> Iterator[Caveat]:
+    """Yield a warning for each model that searches the web, and so could see the future."""
+    for name, setting in web_searches(book).items():
+        yield Caveat.of(
+            "web_search",
+            "The model {model!r} searches the web, so in a backtest it can read what happened next, and the budget may"
+            " miss the fees for searches",
+            f"change models.{name}.{setting}",
+            model=name,
+        )
 
 
-def of_versions(covered: Mapping[str, AnswerCoverage]) -> Iterator[str]:
+def of_versions(covered: Mapping[str, AnswerCoverage]) -> Iterator[Caveat]:
     """Yield a caveat for each voter whose provider has answered with more than one model."""
     for name, count in covered.items():
         if len(count.versions) > 1:
-            votes = ", ".join(f"{number:,} from {version}" for version, number in sorted(count.versions.items()))
-            yield (
-                f"The model behind {name!r} has changed (votes: {votes}). Accuracy, weights and a training cut-off"
-                f" belong to one model; name one version in models.{name}.model_id."
+            yield Caveat.of(
+                "model_changed",
+                "The model behind {model!r} has changed (votes: {votes}). Accuracy, weights and a training cut-off"
+                " belong to one model",
+                f"name one version in models.{name}.model_id",
+                model=name,
+                votes=", ".join(f"{number:,} from {version}" for version, number in sorted(count.versions.items())),
             )
 
 
-def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[str]:
+def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[Caveat]:
     """Yield where a rule may not have done what its author expects."""
     if watch.vetoed:
-        yield (
-            f"Entries that a vote canceled after they were sent: {watch.vetoed:,}. In an open market, a real market"
-            " order fills before the models answer; check that their latency is realistic."
+        yield Caveat.of(
+            "late_veto",
+            "Entries that a vote canceled after they were sent: {count:,}. In an open market, a real market order fills"
+            " before the models answer",
+            "check that their latency is realistic",
+            count=watch.vetoed,
         )
     if watch.stop_waits:
-        yield f"{watch.stop_waits}."
+        yield Caveat("stop_waits", watch.stop_waits)
     if watch.answered_at - start > WARM_UP_SHARE * (end - start):
-        yield (
-            f"The strategy warmed up until {utc_minute(watch.answered_at)}, for"
-            f" {(watch.answered_at - start) / (end - start):.0%} of the run. That time counts in all figures, buy and"
-            " hold included; a later start leaves it out."
+        yield Caveat.of(
+            "warm_up",
+            "The strategy warmed up until {until}, for {share:.0%} of the run. That time counts in all figures, buy and"
+            " hold included",
+            "a later start leaves it out",
+            until=utc_minute(watch.answered_at),
+            share=(watch.answered_at - start) / (end - start),
         )
 
 
-def _of_unfilled(book: Book, watch: TradingWatch) -> Iterator[str]:
+def _of_unfilled(book: Book, watch: TradingWatch) -> Iterator[Caveat]:
     """Yield where the market did not fill a run's entries."""
     if watch.expired:
-        yield (
-            f"Entries that expired: {watch.expired:,}{_first(*watch.first['expired'])}, of which"
-            f" {watch.expired_in_part:,} left a smaller position than the rule wanted; see"
-            " venue.max_volume_pct and risk.max_price_age_s."
+        yield Caveat.of(
+            "expired_entries",
+            "Entries that expired: {count:,}" + _FIRST + ", of which {in_part:,} left a smaller position than the rule"
+            " wanted",
+            "see venue.max_volume_pct and risk.max_price_age_s",
+            count=watch.expired,
+            in_part=watch.expired_in_part,
+            **_first(*watch.first["expired"]),
         )
     if watch.unfinished:
-        first = _first(*watch.first["unfinished"])
-        yield f"Entries that had filled only in part when they were canceled: {watch.unfinished:,}{first}."
+        yield Caveat.of(
+            "partial_entries",
+            "Entries that had filled only in part when they were canceled: {count:,}" + _FIRST,
+            count=watch.unfinished,
+            **_first(*watch.first["unfinished"]),
+        )
     has_parts = watch.expired_in_part or watch.unfinished
     if has_parts and book.venue.max_volume_pct is not None and any(x.has_volume for x in book.instruments):
-        yield (
-            f"The book fills at most {book.venue.max_volume_pct:g} % of a bar's volume. If the data counts ticks"
-            " instead of units, as MetaTrader's does, positions are far too small; give the instrument `volume: ticks`."
+        yield Caveat.of(
+            "volume_cap",
+            "The book fills at most {max_volume_pct:g} % of a bar's volume. If the data counts ticks instead of units,"
+            " as MetaTrader's does, positions are far too small",
+            Remedy("set {setting}", "instruments.volume", "ticks"),
+            max_volume_pct=book.venue.max_volume_pct,
         )
 
 
-def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
+def _of_entries(book: Book, watch: TradingWatch) -> Iterator[Caveat]:
     """Yield where a run's entries differ from what its rule asked for."""
     yield from _of_unfilled(book, watch)
     if watch.not_shorted:
-        yield (
-            f"Short positions that the rule wanted and the book did not take: {watch.not_shorted:,}"
-            f"{_first(*watch.first['not_shorted'])}. To allow them, set `shortable: true` in `instruments`."
+        yield Caveat.of(
+            "not_shorted",
+            "Short positions that the rule wanted and the book did not take: {count:,}" + _FIRST,
+            "To allow them, set `shortable: true` in `instruments`",
+            count=watch.not_shorted,
+            **_first(*watch.first["not_shorted"]),
         )
     for limit, count in sorted(watch.capped.items()):
-        first = _first(*watch.first[f"cut by {limit}"])
-        yield f"Entries that {setting_of(limit) or limit} kept smaller than the rule wanted: {count:,}{first}."
+        yield Caveat.of(
+            "capped_entries",
+            "Entries that {limit} kept smaller than the rule wanted: {count:,}" + _FIRST,
+            limit=setting_of(limit) or limit,
+            count=count,
+            **_first(*watch.first[f"cut by {limit}"]),
+        )
     if watch.cut_at_fill:
-        yield (
-            f"Entries that were cut at their fill, because the price had risen: {watch.cut_at_fill:,}"
-            f"{_first(*watch.first['cut_at_fill'])}. For whole fills, leave room under risk.max_position_pct, a"
-            " contract's `leverage` and the other limits."
+        yield Caveat.of(
+            "cut_at_fill",
+            "Entries that were cut at their fill, because the price had risen: {count:,}" + _FIRST,
+            "For whole fills, leave room under risk.max_position_pct, a contract's `leverage` and the other limits",
+            count=watch.cut_at_fill,
+            **_first(*watch.first["cut_at_fill"]),
         )
     if watch.lacked_cash:
-        yield (
-            f"Purchases that left their position over {1 - CUT_BELOW:.0%} smaller than wanted, for lack of cash:"
-            f" {watch.lacked_cash:,}{_first(*watch.first['lacked_cash'])}. A book borrows only if its signals or"
-            " weights add up to more than 1."
+        yield Caveat.of(
+            "lacked_cash",
+            "Purchases that left their position over {share:.0%} smaller than wanted, for lack of cash: {count:,}"
+            + _FIRST
+            + ". A book borrows only if its signals or weights add up to more than 1",
+            share=float(1 - CUT_BELOW),
+            count=watch.lacked_cash,
+            **_first(*watch.first["lacked_cash"]),
         )
     if watch.missed:
-        yield (
-            f"Entries canceled for free because the price had passed their stop or take-profit: {watch.missed:,}"
-            f"{_first(*watch.first['missed'])}. A market entry then waits for a new signal. An engine or a venue that"
-            " fills it and closes it at once has one more trade, with its costs and any loss."
+        yield Caveat.of(
+            "missed_entries",
+            "Entries canceled for free because the price had passed their stop or take-profit: {count:,}" + _FIRST + "."
+            " A market entry then waits for a new signal. An engine or a venue that fills it and closes it at once has"
+            " one more trade, with its costs and any loss",
+            count=watch.missed,
+            **_first(*watch.first["missed"]),
         )
     if watch.crowded_out:
-        yield (
-            f"Entries that risk.max_exposure_pct kept smaller than the rule wanted: {watch.crowded_out:,}"
-            f"{_first(*watch.first['cut by max_exposure_pct'])}. A position counts against it until its exit has"
-            " filled, and simultaneous entries share the room."
+        yield Caveat.of(
+            "capped_entries",
+            "Entries that {limit} kept smaller than the rule wanted: {count:,}" + _FIRST + ". A position counts against"
+            " it until its exit has filled, and simultaneous entries share the room",
+            limit="risk.max_exposure_pct",
+            count=watch.crowded_out,
+            **_first(*watch.first["cut by max_exposure_pct"]),
         )
     for reason, count in watch.denied.items() if watch.has_traded else ():
-        first = _first(*watch.first[f"refused because {reason}"])
-        yield f"Entries and wider stops that risk refused because {reason}: {count:,}{first}."
+        yield Caveat.of(
+            "refused_entries",
+            "Entries and wider stops that risk refused because {reason}: {count:,}" + _FIRST,
+            reason=reason,
+            count=count,
+            **_first(*watch.first[f"refused because {reason}"]),
+        )
     if (model := model_of(book)) and model.files:
-        yield (
-            f"This result means something only if each prediction of {', '.join(map(str, model.files))} was learned"
-            " from earlier data. A replay cannot check that."
+        yield Caveat.of(
+            "predictions",
+            "This result means something only if each prediction of {files} was learned from earlier data. A replay"
+            " cannot check that",
+            files=", ".join(map(str, model.files)),
         )
 
 
-def cold_start(book: Book, start: int, facts: Mapping[str, Any]) -> Iterator[str]:
+def cold_start(book: Book, start: int, facts: Mapping[str, Any]) -> Iterator[Caveat]:
     """Yield a warning if the built-in indicators had not warmed up at the chosen start.
 
     Strategy files are checked elsewhere.
     """
     if isinstance(book.strategy.rule, str) and not facts.get("warm_up", {}).get("is_enough", True):
-        yield (
-            f"The archive has too few bars before {formats.moment(start)} UTC, so the averages were still warming up;"
-            " start later, or import earlier data."
+        yield Caveat.of(
+            "cold_start",
+            "The archive has too few bars before {start} UTC, so the averages were still warming up",
+            Remedy("start later, or import earlier data", for_frames="start later, or pass earlier bars"),
+            start=formats.moment(start),
         )
 
 
-def of_series(book: Book, ended: Mapping[str, int]) -> Iterator[str]:
+def of_series(book: Book, ended: Mapping[str, int]) -> Iterator[Caveat]:
     """Yield a warning for each series that ends long before the prices, given the time of its last value in ns."""
     rule = book.strategy.rule
     follower = "" if isinstance(rule, str) else built_in_name(rule)
@@ -315,54 +401,66 @@ def of_series(book: Book, ended: Mapping[str, int]) -> Iterator[str]:
 
     # The series of these two rules are Quorum's own form of what the user has passed as `signal` or `weights`.
     if ended and follower == FOLLOWERS["signal"]:
-        yield f"The signal ends on {last_day}, before the bars do. Its last value was held to the end."
+        finding = "The signal ends on {day}, before the bars do. Its last value was held to the end"
+        yield Caveat.of("series_ended", finding, day=last_day)
     elif ended and follower == FOLLOWERS["weights"]:
-        yield f"The weights end on {last_day}, long before the bars do. The last ones were held to the end."
+        finding = "The weights end on {day}, long before the bars do. The last ones were held to the end"
+        yield Caveat.of("series_ended", finding, day=last_day)
     else:
         for name, at in ended.items():
-            yield (
-                f"The series {name!r} ends at {formats.moment(at)} UTC, and the book traded on its last value from then"
-                " on; import the rest, or end the run there."
+            yield Caveat.of(
+                "series_ended",
+                "The series {series!r} ends at {at} UTC, and the book traded on its last value from then on",
+                Remedy("import the rest, or end the run there", for_frames="pass the rest, or end the run there"),
+                series=name,
+                at=formats.moment(at),
             )
 
 
-def of_missed_rebalances(missed: Mapping[str, int]) -> Iterator[str]:
+def of_missed_rebalances(missed: Mapping[str, int]) -> Iterator[Caveat]:
     """Yield a warning for each external series whose new value became known just too late for a rebalance.
 
     `missed` has the time of the first such rebalance, in ns, by the name of the series.
     """
     for name, at in missed.items():
-        yield (
-            f"The series {name!r} just missed a rebalance, first that of {formats.moment(at)} UTC: its value became"
-            " known after the close, so the older one was traded. If it is out by the close, give it that `known_at`,"
-            " or pass it to quorum.backtest as `weights`."
+        yield Caveat.of(
+            "series_late",
+            "The series {series!r} just missed a rebalance, first that of {at} UTC: its value became known after the"
+            " close, so the older one was traded",
+            "If it is out by the close, give it that `known_at`, or pass it to quorum.backtest as `weights`",
+            series=name,
+            at=formats.moment(at),
         )
 
 
-def of_columns(doubted: Sequence[str]) -> dict[str, str]:
-    """Return warnings about the output of a `@columns` strategy, keyed by a short label.
+def of_columns(doubted: Sequence[str]) -> Iterator[Caveat]:
+    """Yield warnings about the output of a `@columns` strategy.
 
     In `doubted`, "history" means that it needs more bars than a live book keeps, and "weights" that its weights look
     like signals. Other entries name columns of stop or take-profit levels that changed during a trade.
     """
-    if "history" in doubted:
-        return of_columns([each for each in doubted if each != "history"]) | {
-            "long history": "The function's answers depend on more than the 5,000 bars that a live book keeps by"
-            " default, so it would trade differently there. Set `history=` in `@columns`."
-        }
     if "weights" in doubted:
-        return {
-            "signals as weights": "The function's table has only -1, 0 and 1, like signals, but counts as weights: 1 is"
-            " all of the equity, and every row rebalances. To share the equity and trade only changes, pass the table"
-            " as `signal=`."
-        }
-    if doubted:
-        return {
-            "fixed levels": f"The function's {' and '.join(f'`{name}`' for name in doubted)} changed during trades, but"
-            " only the value in an entry's row counts. To trail a stop, return its price as `trail_price`; if a level"
-            " is meant to stay, write `.where(entries)` after it."
-        }
-    return {}
+        yield Caveat.of(
+            "signals_as_weights",
+            "The function's table has only -1, 0 and 1, like signals, but counts as weights: 1 is all of the equity,"
+            " and every row rebalances",
+            "To share the equity and trade only changes, pass the table as `signal=`",
+        )
+    elif levels := [f"`{name}`" for name in doubted if name != "history"]:
+        yield Caveat.of(
+            "fixed_levels",
+            "The function's {columns} changed during trades, but only the value in an entry's row counts",
+            "To trail a stop, return its price as `trail_price`; if a level is meant to stay, write `.where(entries)`"
+            " after it",
+            columns=" and ".join(levels),
+        )
+    if "history" in doubted:
+        yield Caveat.of(
+            "long_history",
+            "The function's answers depend on more than the 5,000 bars that a live book keeps by default, so it would"
+            " trade differently there",
+            "Set `history=` in `@columns`",
+        )
 
 
 _OBSTACLES = {
@@ -372,75 +470,105 @@ _OBSTACLES = {
 }
 
 
-def of_exchange(facts: Mapping[str, Any], orders: int) -> Iterator[str]:
+def of_exchange(facts: Mapping[str, Any], orders: int) -> Iterator[Caveat]:
     """Yield a warning wherever the simulated exchange lacked market data, or a market's rules kept orders waiting."""
 
-    def first(kind: str) -> str:
+    def first(kind: str) -> dict[str, str]:
         at, name = min((own[kind], name) for name, own in facts["first_at"].items() if kind in own)
         return _first(name, at)
 
+    no_volume = Remedy("If its volumes are missing, set {setting}", "instruments.volume", "none")
     for obstacle, reason in _OBSTACLES.items():
         if count := sum(own.get(obstacle, 0) for own in facts.get("waits", {}).values()):
-            advice = " If its volumes are missing, give the instrument `volume: none`." * (obstacle == "suspension")
-            yield f"Orders that had to wait {reason}: {count:,}{first(obstacle)}.{advice}"
+            yield Caveat.of(
+                "orders_waited",
+                "Orders that had to wait {reason}: {count:,}" + _FIRST,
+                no_volume if obstacle == "suspension" else "",
+                reason=reason,
+                count=count,
+                **first(obstacle),
+            )
     if guessed := facts.get("guessed_trails"):
-        yield (
-            f"Bars that were wider than a trailing stop's distance: {guessed:,}. There the result rests on a guess at"
-            " the path inside the bar; in all other bars it does not. Use shorter bars, or `exits.follow: closes`."
+        yield Caveat.of(
+            "guessed_trails",
+            "Bars that were wider than a trailing stop's distance: {count:,}. There the result rests on a guess at the"
+            " path inside the bar; in all other bars it does not",
+            Remedy("Use shorter bars, or set {setting}", "exits.follow", "closes"),
+            count=guessed,
         )
     if (outsized := facts.get("outsized", 0)) > OUTSIZED_SHARE * orders:
-        yield (
-            f"Fills of more than a tenth of their bar's volume: {outsized:,}{first('outsized')}. Such orders would move"
-            " the price; set venue.max_volume_pct to fill them in parts. If the volume is an amount of money, give the"
-            " instrument `volume: notional`."
+        yield Caveat.of(
+            "large_fills",
+            "Fills of more than a tenth of their bar's volume: {count:,}" + _FIRST + ". Such orders would move the"
+            " price",
+            Remedy("set {setting} to fill them in parts", "venue.max_volume_pct"),
+            count=outsized,
+            **first("outsized"),
         )
     if avoided := facts.get("avoided_loss"):
-        yield (
+        yield Caveat.of(
+            "avoided_loss",
             "Some resting entries ended inside a bar that reached their price, and did not fill. If the price came"
-            f" first, they would have lost {formats.number(avoided)} by those bars' closes; use finer data."
+            " first, they would have lost {loss} by those bars' closes",
+            "use finer data",
+            loss=formats.number(avoided),
         )
     for name, at in facts.get("liquidated_without", {}).items():
-        yield (
-            f"The liquidation at {formats.moment(at)} UTC counts {name} at an older price, because it has no bar then."
-            " If its market was open, the account may have survived; import that bar."
+        yield Caveat.of(
+            "stale_liquidation",
+            "The liquidation at {at} UTC counts {instrument} at an older price, because it has no bar then. If its"
+            " market was open, the account may have survived",
+            Remedy("import that bar", for_frames="add that bar"),
+            at=formats.moment(at),
+            instrument=name,
         )
 
 
-def of_held_texts(texts: TextRecord | None) -> Iterator[str]:
+def of_held_texts(texts: TextRecord | None) -> Iterator[Caveat]:
     """Yield how many news items and tweets the filters kept from the models, and why."""
     if texts and (held := sum(texts.flagged.values())):
-        reasons = ", ".join(f"{count:,} {_HELD_FOR[reason]}" for reason, count in sorted(texts.flagged.items()))
-        yield (
-            f"{held:,} {'text was' if held == 1 else 'texts were'} held back from the voters ({reasons}),"
-            f" and {texts.vetted:,} passed; `quorum control pending ./RUN` lists what is held"
+        subject = "1 text was" if held == 1 else "{held:,} texts were"
+        yield Caveat.of(
+            "held_texts",
+            subject + " held back from the voters ({reasons}), and {passed:,} passed",
+            "`quorum control pending ./RUN` lists what is held",
+            held=held,
+            reasons=", ".join(f"{count:,} {_HELD_FOR[reason]}" for reason, count in sorted(texts.flagged.items())),
+            passed=texts.vetted,
         )
 
 
-def of_lake(facts: Mapping[str, object]) -> Iterator[str]:
+def of_lake(facts: Mapping[str, object]) -> Iterator[Caveat]:
     """Yield whether a run on a lake is the recorded live session or a backtest on its data, and which records were
     skipped.
     """
     if facts.get("has_session"):
-        yield (
+        yield Caveat.of(
+            "lake_has_session",
             "The lake contains this book's live session, which read its inputs as they arrived and by its own clock, so"
-            " some decisions differ; `quorum compare LAKE --archive LAKE` shows which, and why."
+            " some decisions differ",
+            "`quorum compare LAKE --archive LAKE` shows which, and why",
         )
     origin = facts.get("session")
     if isinstance(origin, str):
-        yield origin
+        yield Caveat("live_session", origin.removesuffix("."))
     counts = facts.get("refused")
     if isinstance(counts, dict):
-        listed = ", ".join(f"{count:,} {reason.replace('_', ' ')}" for reason, count in counts.items())
-        yield f"Lake records left out because the live system refuses them: {listed}."
+        yield Caveat.of(
+            "lake_records",
+            "Lake records left out because the live system refuses them: {reasons}",
+            reasons=", ".join(f"{count:,} {reason.replace('_', ' ')}" for reason, count in counts.items()),
+        )
 
 
-def final_debt(equity: float, currency: str) -> Iterator[str]:
+def final_debt(equity: float, currency: str) -> Iterator[Caveat]:
     """Yield what the account owes at the end, if anything."""
     if equity < 0:
-        yield f"The account owes {-equity:,.2f} {currency}: its equity ended below zero; {NO_MARGIN_CALL}."
+        finding = "The account owes {owed:,.2f} {currency}: its equity ended below zero; " + NO_MARGIN_CALL
+        yield Caveat.of("debt", finding, owed=-equity, currency=currency)
 
 
-def debt_caveats(marks: Marks, days: TradingDays, currency: str, *, has_margin: bool = False) -> Iterator[str]:
+def debt_caveats(marks: Marks, days: TradingDays, currency: str, *, has_margin: bool = False) -> Iterator[Caveat]:
     """Yield what the account owes at the end, or owed during the run. Contracts on margin are no loan."""
     lowest = int(marks.equity.argmin())
     least = int(marks.cash.argmin())
@@ -450,102 +578,101 @@ def debt_caveats(marks: Marks, days: TradingDays, currency: str, *, has_margin: 
         yield from final_debt(float(marks.equity[-1]), currency)
     elif owed > 0:
         day = formats.day(days.date_of(marks.times, lowest) * NS_PER_DAY)
-        yield f"The account owed {owed:,.2f} {currency} on {day}: its equity was below zero; {NO_MARGIN_CALL}."
+        finding = "The account owed {owed:,.2f} {currency} on {day}: its equity was below zero; " + NO_MARGIN_CALL
+        yield Caveat.of("debt", finding, owed=owed, currency=currency, day=day)
     elif not has_margin and lent > CREDIT_SHARE * marks.equity[0]:
         day = formats.day(days.date_of(marks.times, least) * NS_PER_DAY)
-        yield f"The account owed its broker {lent:,.2f} {currency} on {day}, and paid no interest on it."
+        finding = "The account owed its broker {owed:,.2f} {currency} on {day}, and paid no interest on it"
+        yield Caveat.of("free_loan", finding, owed=lent, currency=currency, day=day)
 
 
-def _first(instrument: str, at: int) -> str:
-    """Return where and when something first happened, to follow its count. Midnight belongs to the day that it ends."""
-    return f" (first in {instrument} on {formats.day(at - 1)})"
+def _first(instrument: str, at: int) -> dict[str, str]:
+    """Return the values of `_FIRST`. Midnight belongs to the day that it ends."""
+    return {"instrument": instrument, "day": formats.day(at - 1)}
 
 
 def _span(ns: int) -> str:
     return formats.span(ns).replace(formats.NARROW, " ")
 
 
-NO_TRADE = "No trade was made: "
-
-
-def why_untraded(
+def _why_untraded(
     book: Book, watch: TradingWatch, orders: int, questions: QuestionRecord | None, span: tuple[int, int]
-) -> str:
-    """Return why a run filled nothing. `questions` is None if the log does not contain them; `span` is in ns."""
+) -> tuple[str, str]:
+    """Return why a run filled nothing, and the remedy. `questions` is None if the log does not contain them."""
     start, end = span
     approved = [at for each in watch.holdings.values() for at in each.approved_at]
     if approved and end - min(approved) < book.features.bar_s * NS_PER_S:
-        return f"{NO_TRADE}the data ended before the first order could fill; replay a longer span."
+        return "the data ended before the first order could fill", "replay a longer span"
     if orders and not isinstance(book.strategy.rule, str):
-        return f"{NO_TRADE}none of {orders:,} orders was filled; check the rule's limit and stop, and the volume."
+        return f"none of {orders:,} orders was filled", "check the rule's limit and stop, and the volume"
     if orders:
         return (
-            f"{NO_TRADE}none of {orders:,} orders was filled; no bar had the volume for one lot within"
-            " venue.max_volume_pct, the market was suspended or locked, or the data ended first."
-        )
+            f"none of {orders:,} orders was filled; no bar had the volume for one lot within venue.max_volume_pct, the"
+            " market was suspended or locked, or the data ended first"
+        ), ""
     if watch.refused:
-        return f"{NO_TRADE}{watch.refusals()}{_remedy(limit for _, limit in watch.refused)}."
-    return f"{NO_TRADE}{_why_unasked(book, questions, end - start)}."
+        return watch.refusals(), _remedy(limit for _, limit in watch.refused)
+    return _why_unasked(book, questions, end - start)
 
 
 def _remedy(limits: Iterable[str]) -> str:
     """Return which settings to change, given the limits that refused entries."""
     places = [place for limit in limits for place in ("cash" * (limit == "lot_size"), setting_of(limit)) if place]
-    return f"; change {' or '.join(dict.fromkeys(places))}" if places else ""
+    return f"change {' or '.join(dict.fromkeys(places))}" if places else ""
 
 
-def _why_unasked(book: Book, questions: QuestionRecord | None, span_ns: int) -> str:
-    """Return why the strategy never proposed a position."""
+def _why_unasked(book: Book, questions: QuestionRecord | None, span_ns: int) -> tuple[str, str]:
+    """Return why the strategy never proposed a position, and the remedy."""
     features = book.features
     strategy = book.strategy
     bars = span_ns // (features.bar_s * NS_PER_S)
     if strategy.rule == "ema_cross" and bars < features.ema_slow:
         return (
-            f"the run spans only {bars:,} bars, but the slow average needs {features.ema_slow:,};"
-            " replay a longer span or lower features.ema_slow"
+            f"the run spans only {bars:,} bars, but the slow average needs {features.ema_slow:,}",
+            "replay a longer span or lower features.ema_slow",
         )
     if strategy.mode == "advisory":
         hint = "features" if isinstance(strategy.rule, str) else "its warm-up (`quorum strategy check BOOK.yaml`)"
         setting = "cash, which must pay for a whole lot," if book.has_portfolio else "instruments.shortable"
-        return f"the rule never signaled a position that the book may take; check {setting} and {hint}"
+        return "the rule never signaled a position that the book may take", f"check {setting} and {hint}"
     if questions is None:
-        return "the strategy never proposed a position; replay with the full log to see the votes"
+        return "the strategy never proposed a position", "replay with the full log to see the votes"
     return _why_unfollowed(book, questions)
 
 
-def _why_unfollowed(book: Book, questions: QuestionRecord) -> str:
-    """Return why no vote led to a position."""
+def _why_unfollowed(book: Book, questions: QuestionRecord) -> tuple[str, str]:
+    """Return why no vote led to a position, and the remedy."""
     strategy = book.strategy
     buys, sells = (questions.consensus.get(action, 0) for action in ("BUY", "SELL"))
     if not buys and not sells:
         return _why_no_signal(book, questions)
     if not buys and not any(instrument.shortable for instrument in book.instruments if instrument.traded):
-        return f"all {sells:,} signals were SELL, but instruments.shortable is false"
+        return f"all {sells:,} signals were SELL, but instruments.shortable is false", ""
     if strategy.rule == "none" or strategy.mode == "override":
         return (
-            f"{buys:,} votes were BUY and {sells:,} SELL, but none led to an entry; check instruments.shortable, and"
-            " see `quorum why --at`"
+            f"{buys:,} votes were BUY and {sells:,} SELL, but none led to an entry",
+            "check instruments.shortable, and see `quorum why --at`",
         )
     return (
-        f"{buys + sells:,} votes were BUY or SELL, but the rule agreed with none before it expired;"
-        " raise strategy.bias_ttl_min, or set strategy.rule to none"
+        f"{buys + sells:,} votes were BUY or SELL, but the rule agreed with none before it expired",
+        "raise strategy.bias_ttl_min, or set strategy.rule to none",
     )
 
 
-def _why_no_signal(book: Book, questions: QuestionRecord) -> str:
+def _why_no_signal(book: Book, questions: QuestionRecord) -> tuple[str, str]:
     if "weights" in questions.consensus:
-        return "no instrument got a weight from a majority that pays for a lot; see weights.csv, or raise cash"
+        return "no instrument got a weight from a majority that pays for a lot", "see weights.csv, or raise cash"
     ended = sum(questions.none.values())
     if not ended and not questions.consensus and not questions.screened:
-        return "the models were never asked; check analysts.every_min"
+        return "the models were never asked", "check analysts.every_min"
     held = questions.consensus.get("HOLD", 0) + questions.screened
     if held > ended:
-        return f"{held:,} of {held + ended:,} questions ended in HOLD; check consensus.min_confidence"
+        return f"{held:,} of {held + ended:,} questions ended in HOLD", "check consensus.min_confidence"
     silent = why_silent(book, questions)
     remedy = "lower consensus.agree or ask other models"
     if "no text to read" in silent:
         remedy = "import tweets or news for text.keys, or ask models that read prices"
-    return f"{ended:,} questions ended without a signal{f' because {silent}' if silent else ''}; {remedy}"
+    return f"{ended:,} questions ended without a signal{f' because {silent}' if silent else ''}", remedy
 
 
 def why_silent(book: Book, questions: QuestionRecord) -> str:
@@ -600,45 +727,50 @@ def decided_by(book: Book, questions: QuestionRecord | None) -> str:
 
 def of_failures(
     book: Book, questions: QuestionRecord | None, models: Mapping[str, ModelRecord] | None, facts: Mapping[str, object]
-) -> Iterator[str]:
+) -> Iterator[Caveat]:
     """Yield a caveat for each model that failed, was late, changed or lacked data, and one if the fallback decided."""
     covered = msgspec.convert(facts.get("coverage") or {}, dict[str, AnswerCoverage])
     counts = _counts(models, covered)
     late = {name: count for name, count in covered.items() if count.late}
     failing = {name: count for name, count in counts.items() if count.failed}
     for name, count in failing.items():
-        reasons = ", ".join(f"{number:,} {in_words(reason)}" for reason, number in sorted(count.failed.items()))
-        detail = f" The first failure: {count.first_failure.rstrip('.')}." if count.first_failure else ""
-        failed = sum(count.failed.values())
-        yield f"The model {name!r} failed {failed:,} of {count.requests:,} questions ({reasons}).{detail}"
+        detail = ". The first failure: {first_failure}" if count.first_failure else ""
+        yield Caveat.of(
+            "model_failed",
+            "The model {model!r} failed {count:,} of {questions:,} questions ({reasons})" + detail,
+            model=name,
+            count=sum(count.failed.values()),
+            questions=count.requests,
+            reasons=", ".join(f"{number:,} {in_words(reason)}" for reason, number in sorted(count.failed.items())),
+            first_failure=count.first_failure.rstrip("."),
+        )
     for name, count in late.items():
-        yield f"The model {name!r} answered {count.late:,} of {count.requests:,} questions after their deadline."
+        finding = "The model {model!r} answered {count:,} of {questions:,} questions after their deadline"
+        yield Caveat.of("model_late", finding, model=name, count=count.late, questions=count.requests)
     yield from of_versions(covered)
     for name, count in covered.items():
         yield from lacks_in_words(book, name, count.lacking, count.requests)
     fallback = book.consensus.fallback
     if questions is not None and questions.fallbacks:
-        decided = sum(questions.consensus.values())
-        yield (
-            f"The fallback {fallback!r} decided {questions.fallbacks:,} of {decided:,} votes alone, because other"
-            " voters failed or were late. That part of the result is not theirs."
+        yield Caveat.of(
+            "fallback",
+            "The fallback {model!r} decided {count:,} of {votes:,} votes alone, because other voters failed or were"
+            " late. That part of the result is not theirs",
+            model=fallback,
+            count=questions.fallbacks,
+            votes=sum(questions.consensus.values()),
         )
     elif questions is None and fallback and (failing | late).keys() - {fallback}:
-        yield f"The fallback {fallback!r} decided alone where that left no quorum; the full log counts how often."
+        finding = "The fallback {model!r} decided alone where that left no quorum"
+        yield Caveat.of("fallback", finding, "the full log counts how often", model=fallback)
 
 
-def of_fallback(book: Book) -> dict[str, str]:
-    """Return a warning that a book's fallback voter may have decided alone, for results that do not count how often.
-
-    Its key is "fallback". The dict is empty if the book has no fallback or no external model.
-    """
+def of_fallback(book: Book) -> Iterator[Caveat]:
+    """Yield that a book's fallback voter may have decided alone, for results that do not count how often."""
     fallback = book.consensus.fallback
-    if not fallback or not any(book.models[name].is_outside for name in book.analysts.models):
-        return {}
-    return {
-        "fallback": f"The fallback {fallback!r} decides alone where other voters fail or are late. Only `quorum replay`"
-        " counts how often."
-    }
+    if fallback and any(book.models[name].is_outside for name in book.analysts.models):
+        finding = "The fallback {model!r} decides alone where other voters fail or are late"
+        yield Caveat.of("fallback", finding, "Only `quorum replay` counts how often", model=fallback)
 
 
 def _counts(

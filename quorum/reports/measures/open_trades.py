@@ -7,6 +7,7 @@ from math import fsum
 from typing import NamedTuple
 
 from quorum.display import formats
+from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.schemas.book.book import Book
 from quorum.storage.rundir import Prices
@@ -20,7 +21,7 @@ SHARE_OF_CASH = 0.01
 class OpenTrades(NamedTuple):
     """A sentence on a run's open trades, if any: a caveat if the measures of trades mislead, or else a note."""
 
-    caveats: tuple[str, ...] = ()
+    caveats: tuple[Caveat, ...] = ()
     notes: tuple[str, ...] = ()
 
     @classmethod
@@ -37,14 +38,15 @@ class OpenTrades(NamedTuple):
         which = f"One trade is still open ({named})"
         if len(trips) > 1:
             which = f"{len(trips):,} trades are still open (the largest result: {named})"
-        sentence = (
+        finding = (
             f"{which}, with {profit} so far. That counts in the return, but not in the win rate or the other measures"
-            " of trades."
+            " of trades"
         )
+        caveat = Caveat("open_trades", finding, {"count": len(trips), "profit": fsum(pnls.values())})
 
         # Without a closed trade, there is no win rate that could mislead.
         at_stake = fsum(map(abs, pnls.values()))
         least = max(SHARE_OF_CLOSED * fsum(map(abs, closed)), SHARE_OF_CASH * float(book.cash))
         if closed and at_stake >= least:
-            return cls(caveats=(sentence,))
-        return cls(notes=(sentence,))
+            return cls(caveats=(caveat,))
+        return cls(notes=(str(caveat),))

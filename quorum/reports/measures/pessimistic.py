@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from quorum.display.formats import number
+from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.metrics import PESSIMISTIC
 from quorum.schemas.book.book import Book
 
@@ -19,12 +20,15 @@ def pessimistic_return_pct(book: Book, end_equity: float, extra_cost: float) -> 
     return round(((end_equity - extra_cost) / float(book.cash) - 1) * 100, 6) if extra_cost else None
 
 
-def pessimistic_caveat(total_pct: float, pessimistic_pct: float | None, whose: str = "the") -> Iterator[str]:
+def pessimistic_caveat(total_pct: float, pessimistic_pct: float | None, whose: str = "the") -> Iterator[Caveat]:
     """Yield a caveat if much of a return depends on fill prices that the bars do not show. `whose` names the run."""
     if pessimistic_pct is None or total_pct - pessimistic_pct <= max(DOUBTFUL_SHARE * abs(total_pct), DOUBTFUL_PCT):
         return
-    beyond = " A loss can exceed 100 % here, because the trades keep their sizes." * (pessimistic_pct < TOTAL_LOSS_PCT)
-    yield (
+    remedy = "repeat the backtest on shorter bars"
+    if pessimistic_pct < TOTAL_LOSS_PCT:
+        remedy += ". A loss can exceed 100 % here, because the trades keep their sizes"
+    finding = (
         f"{PESSIMISTIC.label}, {whose} return is {number(pessimistic_pct)} % instead of {number(total_pct)} %. The bars"
-        f" do not show at what price these orders would have filled; repeat the backtest on shorter bars.{beyond}"
+        " do not show at what price these orders would have filled"
     )
+    yield Caveat.of("pessimistic", finding, remedy, pessimistic_pct=pessimistic_pct, total_pct=round(total_pct, 6))

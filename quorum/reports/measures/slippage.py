@@ -7,6 +7,7 @@ from decimal import Decimal
 
 from quorum.display import formats
 from quorum.ledger.money import ZERO, exact
+from quorum.reports.measures.caveat import Caveat
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 
@@ -48,13 +49,17 @@ class Slippage:
         """The mean slippage, weighted by notional; 0 without fills."""
         return float(self.paid / self.notional * BPS) if self.notional else 0.0
 
-    def caveats(self) -> Iterator[str]:
+    def caveats(self) -> Iterator[Caveat]:
         """Yield a warning if rounding to tick sizes made the slippage differ notably from `venue.slippage_bps`."""
         if abs(self.rounding) * BPS > NOTABLE_ROUNDING_BPS * self.notional:
             has_spot = any(each.kind == "spot" and each.tick_size for each in self._book.instruments)
-            advice = " If the prices are adjusted for splits or dividends, remove tick_size." if has_spot else ""
-            yield (
-                f"Fills paid {formats.number(self.bps)} bps of slippage, although venue.slippage_bps is"
-                f" {self._book.venue.slippage_bps:g}: rounding them to tick_size cost"
-                f" {formats.number(float(self.rounding))} {self._book.currency}.{advice}"
+            yield Caveat.of(
+                "tick_rounding",
+                "Fills paid {paid_bps} bps of slippage, although venue.slippage_bps is {stated_bps:g}: rounding them to"
+                " tick_size cost {cost} {currency}",
+                "If the prices are adjusted for splits or dividends, remove tick_size" if has_spot else "",
+                paid_bps=formats.number(self.bps),
+                stated_bps=self._book.venue.slippage_bps,
+                cost=formats.number(float(self.rounding)),
+                currency=self._book.currency,
             )

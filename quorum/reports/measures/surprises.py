@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from math import inf, sqrt
 
+from quorum.reports.measures.caveat import Caveat
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.zones import DAY_S
@@ -31,16 +32,21 @@ class Surprises:
         if entry.stop_price:
             self._nearest_stop_pct = min(self._nearest_stop_pct, 100 * abs(float(entry.stop_price) / price - 1))
 
-    def caveats(self, book: Book) -> Iterator[str]:
+    def caveats(self, book: Book) -> Iterator[Caveat]:
         """Yield a warning for each likely mistake: costs or stops in the wrong unit."""
         costs = {name: getattr(book.venue, name) for name in ("taker_bps", "maker_bps", "slippage_bps", "spread_bps")}
         if tiny := [f"venue.{name} is {bps:g}" for name, bps in costs.items() if 0 < bps <= TINY_BPS]:
-            yield f"{' and '.join(tiny)}, which is next to nothing. The unit is basis points: for 0.1 %, write 10."
+            remedy = "The unit is basis points: for 0.1 %, write 10"
+            yield Caveat.of("odd_units", "{costs}, which is next to nothing", remedy, costs=" and ".join(tiny))
         for name, widest_pct in self._widest_pct.items():
             if widest_pct < NEAR_PCT * sqrt(book.features.bar_s / DAY_S):
-                yield (
-                    f"Every {name} began within {widest_pct:.2g} % of its entry. The unit of stop_pct, trail_pct and"
-                    " take_profit_pct is percent: for 3 %, write 3."
+                yield Caveat.of(
+                    "odd_units",
+                    "Every {level} began within {widest_pct:.2g} % of its entry",
+                    "The unit of stop_pct, trail_pct and take_profit_pct is percent: for 3 %, write 3",
+                    level=name,
+                    widest_pct=widest_pct,
                 )
         if FAR_PCT < self._nearest_stop_pct < inf:
-            yield f"Every stop began over {FAR_PCT:g} % from its entry. `stop` is a price: for 3 %, write stop_pct=3."
+            remedy = "`stop` is a price: for 3 %, write stop_pct=3"
+            yield Caveat.of("odd_units", "Every stop began over {pct:g} % from its entry", remedy, pct=FAR_PCT)

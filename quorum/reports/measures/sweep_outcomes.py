@@ -10,6 +10,7 @@ import msgspec
 import numpy as np
 
 from quorum.reports.handlers import handlers_of
+from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.pessimistic import pessimistic_caveat
 from quorum.reports.measures.trading_watch import Stop
 from quorum.schemas.base import Event
@@ -85,10 +86,8 @@ class SweepOutcome(msgspec.Struct, frozen=True, kw_only=True):
     """When and why trading stopped; None if the book could trade to the end or never traded."""
     unused: dict[str, str] = {}
     """Settings that had no effect on the run, by path, with the reason."""
-    unfunded: tuple[str, ...] = ()
-    """Perpetuals that were held at a funding time without a rate."""
-    unmodeled: dict[str, str] = {}
-    """Caveats on what the run does not model or count, by kind."""
+    caveats: tuple[Caveat, ...] = ()
+    """What the run does not model or count."""
     trades: int = 0
     """Number of closed round trips."""
     ends_open: bool = False
@@ -156,8 +155,8 @@ def _are_alike(outcomes: Sequence[SweepOutcome]) -> bool:
     )
 
 
-def without_effect(outcomes: Sequence[SweepOutcome]) -> Iterator[str]:
-    """Yield a sentence for each parameter whose values all gave the same figures, with the reason if it is known."""
+def without_effect(outcomes: Sequence[SweepOutcome]) -> Iterator[Caveat]:
+    """Yield a caveat for each parameter whose values all gave the same figures, with the reason if it is known."""
     done = [outcome for outcome in outcomes if not outcome.failure]
     for place in done[0].setting if done else ():
         groups: dict[tuple[object, ...], list[SweepOutcome]] = {}
@@ -167,21 +166,26 @@ def without_effect(outcomes: Sequence[SweepOutcome]) -> Iterator[str]:
         if len(groups) < len(done) and all(map(_are_alike, groups.values())):
             reasons = {outcome.unused.get(place, "") for outcome in done if outcome.is_proved}
             why = reasons.pop() if len(reasons) == 1 else ""
-            yield f"{place} changed nothing: {why or 'all its values gave the same figures'}."
+            why = why or "all its values gave the same figures"
+            yield Caveat.of("no_effect", "{setting} changed nothing: {why}", setting=place, why=why)
 
 
-def sweep_caveats(outcomes: Sequence[SweepOutcome]) -> Iterator[str]:
+def sweep_caveat_records(outcomes: Sequence[SweepOutcome]) -> Iterator[Caveat]:
     """Yield what to know before quoting a sweep. A caveat that several runs have is worded as for the best."""
-    for best in ranked(outcomes)[:1]:
+    rows = ranked(outcomes)
+    for best in rows[:1]:
         total_pct = best.metrics.get("total_return_pct") or 0.0
         yield from pessimistic_caveat(total_pct, best.pessimistic_return_pct, "the best run's")
     yield from without_effect(outcomes)
-    yield from {kind: text for one in ranked(outcomes)[::-1] for kind, text in one.unmodeled.items()}.values()
-    for name in sorted({name for outcome in outcomes for name in outcome.unfunded}):
-        yield (
-            f"{name} was held at funding times without a rate, and paid nothing then; see"
-            " `quorum data download funding`."
-        )
+    seen = set[str]()
+    for row in rows:
+        yield from (each for each in row.caveats if each.code not in seen)
+        seen.update(each.code for each in row.caveats)
+
+
+def sweep_caveats(outcomes: Sequence[SweepOutcome]) -> Iterator[str]:
+    """Yield the sentences of `sweep_caveat_records`."""
+    return map(str, sweep_caveat_records(outcomes))
 
 
 _Level = float | Literal["price", "other"]

@@ -21,6 +21,7 @@ from quorum.display.formats import iso, moment
 from quorum.ledger.money import subtract
 from quorum.reports.explain.reasons import because
 from quorum.reports.handlers import handlers_of
+from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.surprises import Surprises
 from quorum.reports.projection import Projection
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
@@ -449,15 +450,20 @@ class TradingWatch:
         counts = {name: met[name] for name in ("dividends", "splits", "delistings")}
         return ActionsOfRun(dividends_received=float(self._dividends), **counts) if met else msgspec.UNSET
 
-    def forced_closes(self, currency: str) -> Iterator[str]:
-        """Yield a sentence for each position that the venue closed."""
+    def forced_closes(self, currency: str) -> Iterator[Caveat]:
+        """Yield a caveat for each position that the venue closed."""
         for event in self._forced:
-            yield (
-                f"The venue closed {event.instrument} by {forced_by(event.order)} at {moment(event.observed_at)} UTC,"
-                f" with a result of {event.realised_pnl - event.fee:,.2f} {currency}."
+            yield Caveat.of(
+                "forced_close",
+                "The venue closed {instrument} by {reason} at {at} UTC, with a result of {result:,.2f} {currency}",
+                instrument=event.instrument,
+                reason=forced_by(event.order),
+                at=moment(event.observed_at),
+                result=float(event.realised_pnl - event.fee),
+                currency=currency,
             )
 
-    def unfunded(self, book: Book, end: int) -> dict[str, str]:
+    def unfunded(self, book: Book, end: int) -> dict[str, Caveat]:
         """Return a warning, by instrument, for each perpetual that was held at a funding time with no funding rate.
 
         `end` is the end of the run, in ns.
@@ -468,10 +474,15 @@ class TradingWatch:
             turns = [*self.holdings[name].turns, end]
             held = [time for times in map(_funding_times, turns[::2], turns[1::2]) for time in times]
             if free := [time for time in held if time not in funded]:
-                found[name] = (
-                    f"{name} had no funding rate at {len(free):,} of the {len(held):,} funding times at which it was"
-                    f" held, first at {moment(free[0] * FUNDING_NS)} UTC, and paid nothing then; add rates with"
-                    " `quorum data download funding` or `quorum import funding`."
+                found[name] = Caveat.of(
+                    "no_funding",
+                    "{instrument} had no funding rate at {count:,} of the {held:,} funding times at which it was held,"
+                    " first at {at} UTC, and paid nothing then",
+                    "add rates with `quorum data download funding` or `quorum import funding`",
+                    instrument=name,
+                    count=len(free),
+                    held=len(held),
+                    at=moment(free[0] * FUNDING_NS),
                 )
         return found
 

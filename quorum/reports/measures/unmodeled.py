@@ -1,7 +1,7 @@
 """Finds what a run's markets do that a replay does not model, and says so for each instrument.
 
-A replay takes a daily bar to last from
-midnight to midnight. Most of that is right for crypto, so most checks apply only to markets that close.
+Without a calendar, a replay takes a daily bar to last from midnight to midnight. That is right for crypto, so most
+checks apply only to markets that close.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from quorum.ledger.rates import MAX_RATE_AGE_NS, Rates
 from quorum.market.bars import LATE_BAR_S
 from quorum.market.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_hours, weekday_of
 from quorum.market.frame import Floats, Ints
+from quorum.reports.measures.caveat import Caveat, Remedy
 from quorum.reports.measures.curves import total_return
-from quorum.reports.measures.routine import FREE_SHORTS
 from quorum.reports.measures.trading_watch import PositionHistory, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
@@ -117,8 +117,8 @@ class _Market(NamedTuple):
 
 def unmodeled(
     book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted
-) -> dict[str, str]:
-    """Return a warning, by kind, for each feature of a run's markets that the backtest does not model."""
+) -> Iterator[Caveat]:
+    """Yield a caveat for each feature of a run's markets that the backtest does not model."""
     markets = _markets(book, watch, prices, noted)
     found: dict[str, dict[str, str]] = {}
     for market in markets:
@@ -126,22 +126,24 @@ def unmodeled(
             found.setdefault(kind, {})[market.instrument.id] = detail
     for kind, name, detail in _of_currencies(book, watch, prices, markets[0].end) if markets else ():
         found.setdefault(kind, {})[name] = detail
-    return {kind: f"{_listed(found[kind])}: {text}." for kind, text in _CONSEQUENCES.items() if kind in found}
+    for code, (consequence, remedy) in _CONSEQUENCES.items():
+        if code in found:
+            yield Caveat(code, f"{_listed(found[code])}: {consequence}", {"instruments": found[code]}, remedy)
 
 
 def assumed_payments(
     book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted
-) -> Iterator[str]:
+) -> Iterator[Caveat]:
     """Yield notes on the dividends and interest that a run took to be zero, and may have been right to."""
     markets = [each for each in _markets(book, watch, prices, noted) if len(each.at)]
     if stocks := {each.instrument.id: "" for each in markets if each.lacks_dividends and "raw" not in each.noted}:
-        yield (
-            f"Assumed for {_listed(stocks)}: the prices include any dividends. If they do not, import the corporate"
-            " actions."
-        )
+        finding = "Assumed for {instruments}: the prices include any dividends"
+        remedy = Remedy(f"If they do not, {_ACTIONS.text}", for_frames=f"If they do not, {_ACTIONS.for_frames}")
+        yield Caveat.of("assumed", finding, remedy, instruments=_listed(stocks))
     pairs = [each.instrument.id for each in markets if each.is_held_long and each.kind == "forex"]
     if not book.venue.interest and (free := {name: "" for name in pairs if not book.venue.at(name).has_swaps}):
-        yield f"Assumed for {_listed(free)}: no overnight swap. To pay or earn one, set venue.swap_long_pct."
+        remedy = Remedy("To pay or earn one, set {setting}", "venue.swap_long_pct")
+        yield Caveat.of("assumed", "Assumed for {instruments}: no overnight swap", remedy, instruments=_listed(free))
 
 
 def _markets(book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted) -> list[_Market]:
@@ -163,89 +165,147 @@ def _markets(book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, F
     return markets
 
 
+class _Consequence(NamedTuple):
+    """What a finding did to a run, and what to do about it."""
+
+    text: str
+    remedy: Remedy | None = None
+
+
+_CALENDAR = Remedy("set {setting}", "instruments.calendar")
+_ACTIONS = Remedy(
+    "import the corporate actions", for_frames="pass adjusted prices, or bars with the column `Adj Close`"
+)
+_CHECK = Remedy("check the data")
 _CONSEQUENCES = {
-    "ahead": (
+    "inside_daily_bar": _Consequence(
         "orders inside a daily bar filled at its close, although the market may have closed before them, so this run"
-        " can look ahead; give the instrument its `calendar`"
+        " can look ahead",
+        _CALENDAR,
     ),
-    "after": (
+    "inside_last_bar": _Consequence(
         "orders inside the last bar of a session filled at its close, although the market may have closed before them,"
-        " so this run can look ahead; give the instrument its `calendar`"
+        " so this run can look ahead",
+        _CALENDAR,
     ),
-    "late": "a delay made orders miss the open of a daily bar, and fill at its close; use no latency, or intraday bars",
-    "offset": (
+    "missed_open": _Consequence(
+        "a delay made orders miss the open of a daily bar, and fill at its close",
+        Remedy("use no latency, or intraday bars"),
+    ),
+    "offset_bars": _Consequence(
         "the bars close on other days than those of another instrument, which cuts each return in two and makes"
-        " volatility and Sharpe ratio wrong; import bars with the same dates"
+        " volatility and Sharpe ratio wrong",
+        Remedy("import bars with the same dates", for_frames="pass bars with the same dates"),
     ),
-    "split": (
-        "the price jumps as in a split, which counted as a real move; if it was a split, import the corporate actions"
+    "possible_split": _Consequence(
+        "the price jumps as in a split, which counted as a real move",
+        Remedy(f"if it was a split, {_ACTIONS.text}", for_frames=f"if it was a split, {_ACTIONS.for_frames}"),
     ),
-    "jump": "the price jumps, although its splits are accounted for, which counted as a real move; check the data",
-    "closes": (
-        "the bars have only a close, so orders filled at the next close instead of the next open; to fill at the"
-        " signal's own close, as bt and vectorbt do, set execution.at to `same_close`"
+    "jump": _Consequence(
+        "the price jumps, although its splits are accounted for, which counted as a real move", _CHECK
     ),
-    "blind levels": "the bars have only a close, so stops and limits saw no price in between",
-    "dividends": (
-        "the imported file's adjusted close does not tell its dividends and splits, so none was booked from it; import"
-        " the corporate actions"
+    "only_closes": _Consequence(
+        "the bars have only a close, so orders filled at the next close instead of the next open",
+        Remedy("to fill at the signal's own close, as bt and vectorbt do, set {setting}", "execution.at", "same_close"),
     ),
-    "included": "corporate actions were left out, because the prices seem to include them already",
-    "restated": (
-        "dividends were divided by later splits, for which the prices seem adjusted; if the list's amounts are adjusted"
-        " too, remove those splits from it"
+    "blind_levels": _Consequence("the bars have only a close, so stops and limits saw no price in between"),
+    "unclear_adjustment": _Consequence(
+        "the adjusted close does not tell its dividends and splits, so none was booked from it",
+        Remedy(_ACTIONS.text, for_frames="pass adjusted prices"),
     ),
-    "unchecked": (
-        "the prices cannot show whether they are adjusted for a split, so they were taken as traded; if they are"
-        " adjusted, remove the split and state dividends per share of those prices"
+    "actions_included": _Consequence(
+        "corporate actions were left out, because the prices seem to include them already"
     ),
-    "disputed": "the imported files disagree on corporate actions; that of the prices counted, or else the first",
-    "doubtful": (
-        "the imported file's price or adjusted close contradicts its dividend, which was paid as stated unless either"
-        " shows none; correct the file"
+    "dividends_restated": _Consequence(
+        "dividends were divided by later splits, for which the prices seem adjusted",
+        Remedy("if the list's amounts are adjusted too, remove those splits from it"),
     ),
-    "ex-rights": (
-        "the imported file's previous close is not the close of the bar before, as after a rights issue or missing"
-        " rows, and the difference counted as a gain or a loss; check those days"
+    "split_unchecked": _Consequence(
+        "the prices cannot show whether they are adjusted for a split, so they were taken as traded",
+        Remedy("if they are adjusted, remove the split and state dividends per share of those prices"),
     ),
-    "unapplied": "a corporate action could not be applied; alerts.jsonl says why",
-    "assumed": (
-        "the prices end, so it was taken as delisted, at its last price; if holders got less, import the delisting with"
-        " its price"
+    "actions_disputed": _Consequence(
+        "the imported files disagree on corporate actions; that of the prices counted, or else the first"
     ),
-    "carry": "the prices are as they were traded, and no dividends were paid; import the corporate actions",
-    "negative": "prices below zero were dropped, so neither the strategy nor a stop saw them",
-    "below": "prices were below zero, where positions are valued and closed, but none is opened and no stop follows",
-    "below spot": "prices were below zero, at which positions are valued and closed; check the data",
-    "stuck": (
+    "dividend_doubtful": _Consequence(
+        "the price or the adjusted close contradicts its dividend, which was paid as stated unless either shows none",
+        Remedy("correct the file", for_frames="correct the bars"),
+    ),
+    "ex_rights": _Consequence(
+        "the stated previous close is not the close of the bar before, as after a rights issue or missing rows, and"
+        " the difference counted as a gain or a loss",
+        Remedy("check those days"),
+    ),
+    "action_unapplied": _Consequence("a corporate action could not be applied", Remedy("alerts.jsonl says why")),
+    "assumed_delisting": _Consequence(
+        "the prices end, so it was taken as delisted, at its last price",
+        Remedy(
+            "if holders got less, import the delisting with its price",
+            for_frames="if holders got less, end its bars with that price",
+        ),
+    ),
+    "no_dividends": _Consequence("the prices are as they were traded, and no dividends were paid", _ACTIONS),
+    "dropped_prices": _Consequence("prices below zero were dropped, so neither the strategy nor a stop saw them"),
+    "negative_future": _Consequence(
+        "prices were below zero, where positions are valued and closed, but none is opened and no stop follows"
+    ),
+    "negative_spot": _Consequence("prices were below zero, at which positions are valued and closed", _CHECK),
+    "stuck_exit": _Consequence(
         "an exit was still not filled when the run ended, so the position counts at a price at which it could not be"
-        " closed; see the volume and venue.max_volume_pct"
+        " closed",
+        Remedy("see the volume and {setting}", "venue.max_volume_pct"),
     ),
-    "ended": (
+    "prices_ended": _Consequence(
         "the prices end before the run does, without a delisting; a position keeps its last price and its share of the"
         " limits, and a rule that compares instruments goes on seeing that price"
     ),
-    "hole": "a position was held through a long time without prices, in which it could not be valued or closed",
-    "borrowed": (f"{FREE_SHORTS}; the amount is what {BORROW_RATE:.0%} a year would cost; set venue.borrow_pct"),
-    "rate": "the exchange rate is missing, so entries were refused and amounts kept the last rate; import its prices",
-    "loan": (
+    "hole": _Consequence(
+        "a position was held through a long time without prices, in which it could not be valued or closed"
+    ),
+    "free_short": _Consequence(
+        f"short positions paid nothing for borrowing; the amount is what {BORROW_RATE:.0%} a year would cost",
+        Remedy("set {setting}", "venue.borrow_pct"),
+    ),
+    "no_exchange_rate": _Consequence(
+        "the exchange rate is missing, so entries were refused and amounts kept the last rate",
+        Remedy("import its prices", for_frames="add it to `bars`"),
+    ),
+    "free_foreign_loan": _Consequence(
         "positions were paid with a loan in their own currency, which cost no interest, so exchange rates acted on"
-        " their gains only; set venue.interest or swaps"
+        " their gains only",
+        Remedy("set {setting} or swaps", "venue.interest"),
     ),
-    "unpriced": (
+    "unpriced_members": _Consequence(
         "members of the universe had no prices, so they could not be chosen; if they are the ones that failed, the"
-        " result has survivorship bias; import their prices"
+        " result has survivorship bias",
+        Remedy("import their prices", for_frames="add them to `bars`"),
     ),
-    "untraded": "never traded, although buy and hold has an equal share of the cash in it",
-    "expired": "entries expired while the market was closed; give the instrument its `calendar`",
-    "early": "a position stayed open over an early close; set a `calendar` and strategy.flat_before_close_min",
-    "outside": (
-        "prices outside the calendar's sessions reached the rule, but no order, unless their bar lies partly in one;"
-        " if the market was open, correct `calendars` or the time zone of the import"
+    "untraded": _Consequence("never traded, although buy and hold has an equal share of the cash in it"),
+    "expired_while_closed": _Consequence("entries expired while the market was closed", _CALENDAR),
+    "early_close": _Consequence(
+        "a position stayed open over an early close",
+        Remedy("set a `calendar` and {setting}", "strategy.flat_before_close_min"),
     ),
-    "overnight": "a position stayed open over a close; raise strategy.flat_before_close_min or venue.max_volume_pct",
-    "days": "days and weeks were cut at midnight UTC, inside a session; give the instrument its `calendar`",
+    "outside_sessions": _Consequence(
+        "prices outside the calendar's sessions reached the rule, but no order, unless their bar lies partly in one",
+        Remedy("if the market was open, correct `calendars` or the time zone of the prices"),
+    ),
+    "not_flat": _Consequence(
+        "a position stayed open over a close",
+        Remedy("raise {setting} or venue.max_volume_pct", "strategy.flat_before_close_min"),
+    ),
+    "utc_days": _Consequence("days and weeks were cut at midnight UTC, inside a session", _CALENDAR),
 }
+_NOTED_AS = {
+    "included": "actions_included",
+    "restated": "dividends_restated",
+    "unchecked": "split_unchecked",
+    "disputed": "actions_disputed",
+    "doubtful": "dividend_doubtful",
+    "ex-rights": "ex_rights",
+    "assumed": "assumed_delisting",
+}
+"""The codes of what an archive notes about corporate actions."""
 
 
 def _listed(details: Mapping[str, str]) -> str:
@@ -284,7 +344,7 @@ def _of_currencies(
     for name in (book.instruments[k].id for k in rates.converted_by):
         at = np.concatenate(([start], prices.get(name, _NO_PRICES)[0], [end]))
         if pauses := at[:-1][np.diff(at) > longest].tolist():
-            yield "rate", name, f"after {_days(pauses)}"
+            yield "no_exchange_rate", name, f"after {_days(pauses)}"
     for k, currency in rates.foreign.items():
         name = book.instruments[k].id
         if (
@@ -294,7 +354,7 @@ def _of_currencies(
         ):
             continue
         if book.instruments[k].kind == "spot" and any(each.cost > 0 for each in watch.holdings[name].held):
-            yield "loan", name, currency
+            yield "free_foreign_loan", name, currency
 
 
 def _of_membership(market: _Market) -> Iterator[tuple[str, str]]:
@@ -305,7 +365,7 @@ def _of_membership(market: _Market) -> Iterator[tuple[str, str]]:
         until = min(left, market.end, since + LONGEST_CLOSE_NS + market.step_ns)
         own, others = (((since < at) & (at <= until)).any() for at in (market.at, market.most_at))
         if others and not own:
-            yield "unpriced", f"from {_days([since + 1])}"
+            yield "unpriced_members", f"from {_days([since + 1])}"
 
 
 def _why_untraded(market: _Market) -> str:
@@ -324,15 +384,18 @@ def _why_untraded(market: _Market) -> str:
 
 def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
     """Yield what the imports have noted, and where prices are missing."""
-    for kind, name in (("dividends", "dividends"), ("negative", "negative prices")):
-        if times := [each for each in market.noted.get(name, ()) if market.at[0] < each or kind == "negative"]:
-            yield kind, _days(times)
+    if unclear := [each for each in market.noted.get("dividends", ()) if market.at[0] < each]:
+        yield "unclear_adjustment", _days(unclear)
+    if dropped := market.noted.get("negative prices"):
+        yield "dropped_prices", _days(dropped)
     yield from _of_closes(market)
     if below := market.at[market.prices < 0].tolist():
-        yield "below spot" if market.instrument.kind == "spot" else "below", _days(below)
-    for kind in ("included", "restated", "unchecked", "disputed", "doubtful", "ex-rights", "assumed", "unapplied"):
-        if times := market.holdings.unapplied_at if kind == "unapplied" else market.noted.get(kind, []):
-            yield kind, _days([at + 1 for at in times])
+        yield "negative_spot" if market.instrument.kind == "spot" else "negative_future", _days(below)
+    for name, code in _NOTED_AS.items():
+        if times := market.noted.get(name):
+            yield code, _days([at + 1 for at in times])
+    if times := market.holdings.unapplied_at:
+        yield "action_unapplied", _days([at + 1 for at in times])
     is_listed = all(each.action != "delisting" for each in market.actions)
     pauses = np.diff(market.at)
     last = int(market.at[-1])
@@ -340,9 +403,9 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
     usual = max(2 * market.step_ns, min(int(pauses.max(initial=0)), LONGEST_CLOSE_NS // 2))
     is_open = holdings.was_held(last + NS_PER_MIN)  # the last bar's fills may come a little after it
     if is_listed and market.end - last > usual and (is_open or not market.instrument.expiry):
-        yield "ended", _days([last]) + ", with a position open" * is_open
+        yield "prices_ended", _days([last]) + ", with a position open" * is_open
     if holdings.exit_at and np.count_nonzero(market.at > holdings.exit_at) > 1:
-        yield "stuck", f"since {_days([holdings.exit_at])}"
+        yield "stuck_exit", f"since {_days([holdings.exit_at])}"
     if held := [each for each in _holes(market) if holdings.was_held(each)]:
         yield "hole", f"after {_days(held)}"
 
@@ -353,9 +416,9 @@ def _of_closes(market: _Market) -> Iterator[tuple[str, str]]:
         return
     when = "" if "only closes" in market.noted else _days(market.noted["some closes"])
     if market.book.execution.at != "same_close":
-        yield "closes", when
+        yield "only_closes", when
     if market.holdings.has_levels:
-        yield "blind levels", when
+        yield "blind_levels", when
 
 
 def _holes(market: _Market) -> list[int]:
@@ -378,7 +441,7 @@ def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
         shared = market.at[(market.most_at[0] < market.at) & (market.at < market.most_at[-1])]
         is_in_step = np.isin((shared - 1) // NS_PER_DAY, (market.most_at - 1) // NS_PER_DAY)
         if 2 * np.count_nonzero(is_in_step) < len(shared):
-            yield "offset", ""
+            yield "offset_bars", ""
     if market.calendar:
         return
     arrived = np.asarray(market.holdings.approved_at.whole()) + market.book.venue.latency_ms * NS_PER_MS
@@ -386,9 +449,9 @@ def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
     following = market.at.searchsorted(arrived, "right")
     into = arrived - np.maximum(market.at[following] - market.bar_ns, market.at[np.maximum(following - 1, 0)])
     if closes and (ahead := arrived[into > HOUR_NS].tolist()):
-        yield "ahead", _days(ahead)
+        yield "inside_daily_bar", _days(ahead)
     if late := arrived[(into >= NS_PER_MIN) & (into <= HOUR_NS)].tolist():
-        yield "late", _days(late)
+        yield "missed_open", _days(late)
 
 
 def _of_borrowing(market: _Market) -> Iterator[tuple[str, str]]:
@@ -402,7 +465,7 @@ def _of_borrowing(market: _Market) -> Iterator[tuple[str, str]]:
     share = NOTABLE_SHARE / len(market.book.instruments)  # many small fees add up
     is_notable = fee >= share * float(market.book.cash) and market.kind != "forex"
     if is_notable and not (fees.borrow_pct or fees.swap_short_pct):
-        yield "borrowed", f"{fee:,.2f} {market.instrument.quoted_in or market.book.currency}"
+        yield "free_short", f"{fee:,.2f} {market.instrument.quoted_in or market.book.currency}"
 
 
 def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
@@ -410,7 +473,7 @@ def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
     if closes or market.bar_ns > NS_PER_DAY:  # weeks and months do not show whether a market closes
         yield from _of_splits(market, closes=closes)
     if "raw" in market.noted and market.lacks_dividends:
-        yield "carry", ""
+        yield "no_dividends", ""
 
 
 def _of_splits(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
@@ -435,7 +498,7 @@ def _of_splits(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
         jumps = [each for each in jumps if each not in explained or action.action != "delisting"]
     by_day = {(each - 1) // NS_PER_DAY: each for each in sorted(jumps + gaps)}
     if by_day:
-        yield "jump" if are_known else "split", _days(list(by_day.values()))
+        yield "jump" if are_known else "possible_split", _days(list(by_day.values()))
 
 
 @lru_cache(1)
@@ -452,11 +515,11 @@ def _of_calendar(market: _Market, calendar: Calendar) -> Iterator[tuple[str, str
         repeated = market.at[1:][np.isclose(market.prices[1:], market.prices[:-1], rtol=1e-9, atol=0)]
         outside = np.setdiff1d(outside, repeated).tolist()
     if outside:
-        yield "outside", _days(outside)
+        yield "outside_sessions", _days(outside)
     if market.book.strategy.flat_before_close_min:
         ends = calendar.day_closes[(market.at[0] < calendar.day_closes) & (calendar.day_closes < market.at[-1])]
         if held := [each for each in ends.tolist() if market.holdings.was_held(each + LATE_BAR_S * NS_PER_S)]:
-            yield "overnight", _days(held)
+            yield "not_flat", _days(held)
 
 
 def _of_sessions(market: _Market) -> Iterator[tuple[str, str]]:
@@ -467,18 +530,18 @@ def _of_sessions(market: _Market) -> Iterator[tuple[str, str]]:
     expired = np.array([each for each in market.holdings.expired_at if at[0] < each < at[-1]], np.int64)
     following = at.searchsorted(expired)
     if closed := expired[at[following] - at[following - 1] > 1.5 * market.step_ns].tolist():
-        yield "expired", _days(closed)
+        yield "expired_while_closed", _days(closed)
     if market.has_long_bars:
         return
     if hours is None and (after := _in_last_bars(market)):
-        yield "after", _days(after)
+        yield "inside_last_bar", _days(after)
     early = hours.day_closes[hours.day_closes - hours.day_opens < hours.usual_day].tolist() if hours else []
     if held := [each for each in early if each < market.end and market.holdings.was_held(each)]:
-        yield "early", _days(held)
+        yield "early_close", _days(held)
     if market.bar_ns >= NS_PER_DAY or (not isinstance(rule, str) and _DAYS_OR_WEEKS.search(rule.source)):
         days = np.unique((at - 1) // NS_PER_DAY)[:7].tolist()
         if any(hours.closes_at(day * NS_PER_DAY) if hours else weekday_of(day) == SUNDAY for day in days):
-            yield "days", ""
+            yield "utc_days", ""
 
 
 def _in_last_bars(market: _Market) -> list[int]:

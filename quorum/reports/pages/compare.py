@@ -66,7 +66,7 @@ class Finished(NamedTuple):
     @property
     def caveats(self) -> tuple[str, ...]:
         """What to know before quoting a figure."""
-        return self.summary.caveats
+        return tuple(map(str, self.summary.all_caveats))
 
 
 class MetricPair(msgspec.Struct, frozen=True):

@@ -10,16 +10,17 @@ import msgspec
 from quorum.display.formats import iso, parse_iso
 from quorum.market.frame import Floats
 from quorum.reports.measures import assumptions, caveats
+from quorum.reports.measures.caveat import Caveat, Reader, marked
+from quorum.reports.measures.caveat_order import most_important
 from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks, Priced, curve_of
 from quorum.reports.measures.exposure import PositionChanges
-from quorum.reports.measures.frame_terms import caveat_for_frames, note_for_frames
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, PESSIMISTIC, measure
 from quorum.reports.measures.open_trades import OpenTrades
 from quorum.reports.measures.pessimistic import pessimistic_caveat, pessimistic_return_pct
-from quorum.reports.measures.routine import by_importance, most_important
 from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.measures.stored_caveats import as_record, frame_caveats
 from quorum.reports.measures.tally import Tally
 from quorum.reports.measures.trades import Bookings, Fill, RoundTripBuilder
 from quorum.reports.measures.trading_days import TradingDays
@@ -35,7 +36,7 @@ from quorum.storage.rundir import Prices, RunDir
 from quorum.storage.trial_log import LoggedTrial, trial_of
 
 Values = dict[str, float | None]
-PARTIAL = "Partial: the run was interrupted."
+PARTIAL = Caveat("partial", "Partial: the run was interrupted")
 NO_EVENT = "the run read no events, so there is nothing to report"
 
 
@@ -69,7 +70,9 @@ class Ended(msgspec.Struct, kw_only=True):
     decided_by: str = ""
     """Who made the decisions, in one sentence; empty if the book asks no models."""
     caveats: tuple[str, ...] = ()
-    """What to know before quoting a figure, the most important first. The terminal, Python and the pages show these."""
+    """What to know before quoting a figure, the most important first."""
+    caveat_records: tuple[Caveat, ...] = ()
+    """The same with their codes, values and remedies. Read `all_caveats`, because earlier releases stored none."""
     notes: tuple[str, ...] = ()
     """What was only assumed about the instruments, and which of their imported data was not used."""
     stopped: Stop | None = None
@@ -80,6 +83,11 @@ class Ended(msgspec.Struct, kw_only=True):
     """Left out if the book trades only spot."""
     corporate_actions: ActionsOfRun | msgspec.UnsetType = msgspec.UNSET
     """Left out if none met a position."""
+
+    @property
+    def all_caveats(self) -> tuple[Caveat, ...]:
+        """The caveats as records, whichever release has stored the run."""
+        return self.caveat_records or tuple(map(as_record, self.caveats))
 
 
 class Unlogged(Ended, kw_only=True):
@@ -230,21 +238,21 @@ def _ended(
     orders: int,
     votes: Decisions | None,
     facts: dict[str, Any],
-    first_caveats: Iterable[str],
+    first_caveats: Iterable[Caveat],
 ) -> dict[str, Any]:
     """Return the fields of a summary that need no log. `votes` is None unless the log has them."""
     start, end = span
     questions, models = (votes.questions, votes.models) if votes else (None, None)
     pessimistic_pct = pessimistic_return_pct(book, equity, facts.get("fill_doubt") or 0.0)
     noted = facts.get("unmodeled", {})
-    found = by_importance(
+    found: Iterable[Caveat] = (
         *[PARTIAL] * bool(facts.get("interrupted")),
         *pessimistic_caveat(100 * (equity / float(book.cash) - 1), pessimistic_pct),
-        *facts.get("frame_caveats", ()),
+        *(frame_caveats(facts) or ()),
         *first_caveats,
-        *caveats.of_columns(facts.get("doubted_columns", ())).values(),
+        *caveats.of_columns(facts.get("doubted_columns", ())),
         *caveats.of_trading(book, watch, orders, questions, span),
-        *unmodeled(book, watch, prices, noted).values(),
+        *unmodeled(book, watch, prices, noted),
         *assumptions.caveats(book, facts.get("unused", {})),
         *caveats.of_failures(book, questions, models, facts),
         *caveats.of_cutoffs(book, facts.get("coverage") or (), start),
@@ -255,14 +263,19 @@ def _ended(
         *caveats.of_missed_rebalances(facts.get("missed_series", {})),
         *caveats.of_exchange(facts, orders),
     )
-    notes = (*assumptions.notes(book, facts.get("unused", {})), *assumed_payments(book, watch, prices, noted))
+    notes: Iterable[Caveat] = (
+        *assumptions.notes(book, facts.get("unused", {})),
+        *assumed_payments(book, watch, prices, noted),
+    )
 
     # Someone who has passed frames has imported nothing, and changes settings with keywords.
+    reader: Reader = "terminal"
     if "frame_caveats" in facts:
-        found = tuple(map(caveat_for_frames, found))
-        notes = tuple(map(note_for_frames, notes))
+        reader = "python"
+        found = map(Caveat.for_frames, found)
+        notes = map(Caveat.for_frames, notes)
 
-    first, others = most_important(found)
+    first, others = most_important(marked(book, found))
     return {
         "book": book.name,
         "currency": book.currency,
@@ -276,8 +289,9 @@ def _ended(
         "end_equity": equity,
         "pessimistic_return_pct": pessimistic_pct,
         "decided_by": caveats.decided_by(book, questions),
-        "caveats": (*first, *others),
-        "notes": notes,
+        "caveats": tuple(each.sentence(reader) for each in (*first, *others)),
+        "caveat_records": (*first, *others),
+        "notes": tuple(each.sentence(reader) for each in notes),
         "stopped": watch.stop(start, end),
         "overnight": watch.overnight or msgspec.UNSET,
         "corporate_actions": watch.corporate_actions(),

@@ -17,9 +17,10 @@ from quorum.display.formats import measured, moment, number, parse_iso, percent,
 from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.significance import Finding
 from quorum.reports.measures.answer_coverage import AnswerCoverage
+from quorum.reports.measures.caveat import Reader
+from quorum.reports.measures.caveat_order import most_important
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, SHOWN_METRICS, Metric
-from quorum.reports.measures.routine import most_important
 from quorum.reports.measures.trades import PositionChange
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.chart import Equity, HeldWeights, WeightHistory, sampled_equity
@@ -289,9 +290,9 @@ def _luck(run: Measured) -> Luck:
     return Luck(significance.finding, significance.sentence, LATER_TRIALS * (significance.finding in ("skill", "luck")))
 
 
-def remarks_of(summary: Summary | Unlogged) -> Remarks:
+def remarks_of(summary: Summary | Unlogged, reader: Reader = "page") -> Remarks:
     """Return a run's caveats, the most important apart from the rest, and its assumptions."""
-    first, others = most_important(summary.caveats)
+    first, others = ([each.sentence(reader) for each in part] for part in most_important(summary.all_caveats))
     return Remarks(first, others, [each for each in (summary.decided_by, *summary.notes, *_facts(summary)) if each])
 
 

@@ -230,7 +230,7 @@ class Contest:
         yield from self._on_cutoffs(results)
         firsts = {name: samples[0] for name, samples in results.items()}
         for text in sweep_caveats(list(firsts.values())):
-            whose = [name for name, each in firsts.items() if text in each.unmodeled.values()]
+            whose = [name for name, each in firsts.items() if text in map(str, each.caveats)]
             yield f"{', '.join(whose)}: {text}" if 0 < len(whose) < len(firsts) else text
 
     def _on_cutoffs(self, results: Results) -> Iterator[str]:

@@ -22,6 +22,7 @@ from quorum.display.console import ProgressBar
 from quorum.replay.cassette.find_questions import ArchiveSpan, asked_outside
 from quorum.replay.process_pool import DIED, Pool
 from quorum.replay.settings import Sources
+from quorum.reports.measures.caveat import refuse_unconfirmed
 from quorum.reports.measures.sweep_outcomes import SCREENING_TOLERANCE, SweepOutcome
 from quorum.research.experiments import worker
 from quorum.research.experiments.plan import Configuration, ExperimentPlan, PlannedRun, drawn
@@ -228,9 +229,14 @@ class Runner:
         return failure(missing) if missing else None
 
     def _note(self, rows: Sequence[PlannedRun], outcome: SweepOutcome | None, *, is_new: bool = False) -> None:
-        """Keep the outcome of some rows. None means that its process has died."""
+        """Keep the outcome of some rows. None means that its process has died.
+
+        Raises RefusedRunError if its figures are probably wrong. A ranking without that row would mislead too.
+        """
         if outcome is None:
             outcome = failure(f"{DIED}, or it took longer than timeout_s" if self.plan.matrix.timeout_s else DIED)
+        if not outcome.failure:
+            refuse_unconfirmed(self.books[rows[0]], outcome.caveats)
 
         # Only its own returns take room. The days and the market's returns are mostly those of the outcome before.
         names = "days", "utc_days", "market", "cash"

@@ -31,7 +31,8 @@ from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.process_pool import Result, Task, run_in_order
 from quorum.replay.settings import Progress, Reached, Sources
 from quorum.replay.warm_up import Past
-from quorum.reports.measures.caveats import of_columns, of_fallback, of_web_search
+from quorum.reports.measures.caveat import marked
+from quorum.reports.measures.caveats import of_columns, of_fallback, of_trained, of_web_search
 from quorum.reports.measures.curves import buy_and_hold, total_return
 from quorum.reports.measures.equity_marks import Marking, curve_of
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
@@ -213,7 +214,14 @@ class SharedData:
         days = _Days(book, trading_days, times, total_return(prices, watch.actions))
         changes = [event for event in log.accounts if type(event) is PositionChanged]
         closed_at, ends_open = log.round_trips()
-        caveats = of_columns(run.doubted_columns()) | unmodeled(book, watch, prices, self._noted)
+        caveats = (
+            *of_columns(run.doubted_columns()),
+            *unmodeled(book, watch, prices, self._noted),
+            *watch.unfunded(book, end).values(),
+            *of_trained(book, start),
+            *of_fallback(book),
+            *of_web_search(book),
+        )
         return replace(
             days.outcome(book, equity, log.counts[OrderFilled], watch.stopped_at(start, end)),
             setting=setting,
@@ -225,8 +233,7 @@ class SharedData:
             pessimistic_return_pct=pessimistic_return_pct(book, float(equity[-1]), run.exchange.doubt),
             stopped=watch.stop(start, end),
             unused=log.settings.unused(book),
-            unfunded=tuple(watch.unfunded(book, end)),
-            unmodeled=caveats | of_fallback(book) | of_web_search(book),
+            caveats=tuple(marked(book, caveats)),
             warmed=run.warmed,
         )
 

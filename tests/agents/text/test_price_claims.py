@@ -134,5 +134,5 @@ def test_no_bar_can_refute_a_claim_made_while_the_market_is_closed(day: int, tim
 
 def test_the_result_says_how_many_texts_were_held() -> None:
     assert not list(of_held_texts(TextRecord(vetted=9, discarded={"duplicate": 1})))
-    [line] = of_held_texts(TextRecord(vetted=9, flagged={"injection": 2}))
+    [line] = map(str, of_held_texts(TextRecord(vetted=9, flagged={"injection": 2})))
     assert line.startswith("2 texts were held back from the voters (2 for instructing a model), and 9 passed")

@@ -75,7 +75,7 @@ def test_a_run_that_begins_in_the_training_period_says_so(tmp_path: Path, start:
     settings = read_settings(EXAMPLES / "btc.yaml")
     settings["models"]["trend"] = {"kind": "local", "weights": str(path)}
     book = build_book(settings, EXAMPLES / "btc.yaml")
-    caveats = " ".join(of_trading(book, TradingWatch(), 0, None, (start, AT + 10)))
+    caveats = " ".join(map(str, of_trading(book, TradingWatch(), 0, None, (start, AT + 10))))
     assert ("'trend' was trained on data until 2024-01-01 00:00" in caveats) == is_warned
 
 

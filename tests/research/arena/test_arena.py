@@ -15,6 +15,7 @@ import pytest
 import yaml
 
 from quorum.reports.explain.causes import chain_of
+from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.timeline.run_loader import read_timeline
 from quorum.research.arena.contest import Contest
@@ -182,8 +183,8 @@ def test_names_of_models(option: str, name: str, model_id: str, endpoint: str | 
 
 def test_a_caveat_names_its_entrant_unless_all_share_it() -> None:
     contest = Contest(field_of(Path("b.yaml"), ArenaOptions((), (), 1, "", (), None, None, None)), {}, 30)
-    caveats = {"trend": {"a": "Shared."}, "coin": {"a": "Shared.", "b": "Its own."}}
-    results = {name: [SweepOutcome(setting={}, unmodeled=each)] for name, each in caveats.items()}
+    caveats = {"trend": (Caveat("a", "Shared"),), "coin": (Caveat("a", "Shared"), Caveat("b", "Its own"))}
+    results = {name: [SweepOutcome(setting={}, caveats=each)] for name, each in caveats.items()}
     assert {"Shared.", "coin: Its own."} <= set(contest._caveats(results))
 
 

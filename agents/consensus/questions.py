@@ -18,6 +18,7 @@ from quorum.agents.consensus.asking import ask
 from quorum.agents.consensus.documents import search
 from quorum.agents.consensus.parts import parts_of
 from quorum.agents.consensus.prompt import digest_of, instruction_of
+from quorum.agents.consensus.requested import as_requested
 from quorum.agents.consensus.schedule import next_question
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.corporate_actions import is_delisted
@@ -271,7 +272,7 @@ def ask_on_request(desk: Desk, event: AnalysisRequested) -> None:
         desk.refuse(f"no model is asked about {event.instrument}: it is not traded, or has no price")
         return
     if desk.book.analysts.when == "request":
-        _ask(desk, [instrument.lead], "request")
+        _ask(desk, [instrument.lead], "request", event if event.account else None)
         return
 
     key = PORTFOLIO if desk.book.votes_on_weights else event.instrument
@@ -297,7 +298,7 @@ def _is_voted_on(desk: Desk, instrument: InstrumentState) -> bool:
     return spec.traded and instrument.market.price > 0.0 and spec.is_member(desk.now) and not is_delisted(instrument)
 
 
-def _ask(desk: Desk, due: list[InstrumentState], trigger: Trigger) -> None:
+def _ask(desk: Desk, due: list[InstrumentState], trigger: Trigger, request: AnalysisRequested | None = None) -> None:
     """Ask about each instrument that is due, or once about the portfolio. Votes on a portfolio never overlap."""
     state = desk.voting.questions
 
@@ -309,7 +310,7 @@ def _ask(desk: Desk, due: list[InstrumentState], trigger: Trigger) -> None:
 
     if not desk.book.votes_on_weights:
         for instrument in due:
-            _ask_about_one(desk, instrument, trigger)
+            _ask_about_one(desk, instrument, trigger, request)
     elif due and desk.now >= state.answerable_until:
         state.answerable_until = desk.now + _deadline_ns(desk)
         state.news_asked_at = dict.fromkeys(desk.instruments, desk.now)
@@ -326,10 +327,15 @@ def _note_asked(desk: Desk, draft: QuestionAsked) -> None:
             mark_read(desk, part.instrument)
 
 
-def _ask_about_one(desk: Desk, instrument: InstrumentState, trigger: Trigger) -> None:
+def _ask_about_one(
+    desk: Desk, instrument: InstrumentState, trigger: Trigger, request: AnalysisRequested | None
+) -> None:
     """Ask about one instrument, unless an entry would be refused anyway for lack of similar past trades."""
     key = instrument.name
-    draft = _draft(desk, key, parts_of(desk, instrument), trigger)
+    parts: Sequence[PromptPart] = parts_of(desk, instrument)
+    if request:
+        parts = [*as_requested(desk, instrument, parts, request)]
+    draft = _draft(desk, key, parts, trigger)
     _note_asked(desk, draft)
 
     if desk.book.spares_questions and is_unfamiliar(desk, instrument):

@@ -8,7 +8,7 @@ from enum import IntEnum
 from itertools import compress
 
 from quorum.agents.desk import Desk, InstrumentState
-from quorum.agents.ingestion.text_window import concerned, is_foreign, unread_min
+from quorum.agents.ingestion.text_window import LATE_S, concerned, is_foreign, unread_min
 from quorum.agents.state.ingestion import Bookmark, SeenText
 from quorum.agents.text.gist import Gist, gist_of
 from quorum.agents.text.routine import is_routine
@@ -95,7 +95,7 @@ def _part_of(desk: Desk, story: Story, bookmark: Bookmark) -> TextPart:
         retellings=len(others),
         last_headline=others[-1].headline if others and others[-1].headline != first.headline else "",
         is_old=first.number <= bookmark.number,
-        delay_s=first.delay_s,
+        delay_s=first.delay_s if first.delay_s > LATE_S else 0,
     )
 
 

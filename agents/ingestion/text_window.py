@@ -27,6 +27,7 @@ FILING_LENGTHS = 5
 """A filing may be this many times as long as another text, because its figures fill several paragraphs."""
 MOST_COPIES = 32
 LATE_S = 3_600
+"""A shorter delay is left out of a text's age, so that a replay finds the answers of a live book."""
 
 
 def _named(desk: Desk) -> dict[str, dict[str, int]]:
@@ -81,8 +82,9 @@ def keep_wording(desk: Desk, event: Event, source: str, text: str) -> None:
     most_chars = desk.book.text.max_chars * (FILING_LENGTHS if seen.is_filing else 1)
     seen.text = cleaned(title if repeats_title else text)[:most_chars]
 
-    delay_s = (event.observed_at - event.occurred_at) // NS_PER_S
-    seen.delay_s = delay_s if delay_s > LATE_S else 0
+    # Only a person's request is told a short delay.
+    delay_s = max(event.observed_at - event.occurred_at, 0) // NS_PER_S
+    seen.delay_s = delay_s if delay_s > LATE_S or desk.book.analysts.when == "request" else 0
     _mark_unread(desk, seen)
     texts.append(seen)
 

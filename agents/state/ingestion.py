@@ -159,7 +159,7 @@ class SeenText(msgspec.Struct, kw_only=True):
     story: int = 0
     """Once it is vetted: the `number` of the first text with the same story."""
     delay_s: int = 0
-    """How long after its publication it arrived, if that was long."""
+    """How long after its publication it arrived. Unless the book asks on request, only a long delay counts."""
     copied_by: tuple[str, ...] = ()
     """Other sources that have carried it word for word. Their copies were discarded."""
 

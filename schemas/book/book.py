@@ -20,6 +20,7 @@ from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.costs import Fees, Interest
 from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.book.holdings import Holdings
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
 from quorum.schemas.book.lessons import LessonSettings, RagSettings
@@ -401,6 +402,7 @@ class Book(Section, frozen=True, kw_only=True):
     accounts: dict[str, AccountSettings] = {}
     """Accounts at exchanges or brokers, by venue. The venue is the part of an instrument's id after the `@`. If empty,
     the book trades on paper."""
+    holdings: Holdings = Holdings()
 
     @property
     def has_real_money(self) -> bool:

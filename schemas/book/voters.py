@@ -67,8 +67,8 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     """Sampling temperature, where 0 gives the most repeatable answers. With null, no temperature is sent, because many
     models reject the parameter."""
     max_reply_tokens: Annotated[int, within(64, 16_384)] | None = None
-    """Maximum length of a reply, in tokens, including reasoning tokens. With null, the limit starts at 1,024, and rises
-    to 16,384 if a hosted model spends all 1,024 on reasoning."""
+    """Maximum length of a reply, in tokens, including reasoning tokens. With null, the limit starts at 1,024, or higher
+    for a model that is known to think. It rises to 16,384 if a hosted model spends all of it on reasoning."""
     reasoning_effort: Literal["none", "minimal", "low", "medium", "high", "xhigh", "max"] | None = None
     """For kinds `openai`, `openai-responses` and `gemini`: how long a reasoning model thinks. Null leaves that to the
     provider."""

@@ -6,6 +6,7 @@ from typing import Annotated
 
 from quorum.schemas.base import Event, Record, market_id
 from quorum.schemas.events.decisions import Target
+from quorum.schemas.events.parts import AccountPart
 from quorum.schemas.fields import (
     BARS,
     FEW,
@@ -47,6 +48,11 @@ class AnalysisRequested(Command, frozen=True, kw_only=True):
 
     instrument: Name
     """Id of the instrument, as `SYMBOL@venue`."""
+    account: AccountPart | None = None
+    """In a book that asks only on request: the account of the person who asks. The question then shows it instead of
+    the book's own, and says whether the session is running."""
+    last_asked_at: TimeOrZero = 0
+    """With `account`: when that person last asked about the instrument; 0 if never."""
 
 
 class BookPaused(Command, frozen=True, kw_only=True):

@@ -55,6 +55,10 @@ class TermsPart(CitingPart, frozen=True, kw_only=True, tag="terms"):
     """Minutes until the market opens; 0 while it is open."""
     zone: Label = ""
     """Time zone in which the question's date is shown; empty if `analysts.mask` hides the date."""
+    last_asked_at: TimeOrZero = 0
+    """Time of the last question about the instrument, if questions follow no schedule."""
+    last_close: float | None = None
+    """Close of the last finished bar, if the price in the question is a later one."""
 
 
 class CandlesPart(CitingPart, frozen=True, kw_only=True, tag="candles"):

@@ -140,7 +140,8 @@ class TextPart(CitingPart, frozen=True, kw_only=True, tag="text"):
     is_old: bool = False
     """Whether the story was already known at the previous question about the instrument."""
     delay_s: Count = 0
-    """How long after its publication the text reached the book, if that was over an hour. It adds to the age shown."""
+    """How long after its publication the text reached the book. It adds to the age shown. Up to an hour counts as 0,
+    except in a question of `quorum ask`."""
 
 
 class OpinionPart(Record, frozen=True, kw_only=True, tag_field="part", tag="opinion"):

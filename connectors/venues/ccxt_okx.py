@@ -24,6 +24,7 @@ _ATTACHED = {"attachAlgoClOrdId": "$stop_id", "slTriggerPx": "$stop", "slOrdPx":
 _AMENDED = _MARKET | {"algoClOrdId": "$id", "newSz": "$quantity", "newSlTriggerPx": "$trigger", "newSlOrdPx": "-1"}
 _STOPS = _MARKET | {"ordType": "conditional"}
 _HISTORY = _MARKET | {"instType": "$category", "begin": "$since"}
+_FUNDING = _HISTORY | {"type": "8", "end": "$until"}  # without an end, the first page has the oldest bills
 _BILLS = "data", ("after", "billId", PAGE)
 
 
@@ -51,7 +52,7 @@ class OkxVenue(TableVenue):
         "open": ExchangeRequest("privateGetTradeOrdersPending", _MARKET, "data", ("after", "ordId", PAGE)),
         "open stops": ExchangeRequest("privateGetTradeOrdersAlgoPending", _STOPS, "data", ("after", "algoId", PAGE)),
         "trades": ExchangeRequest("privateGetTradeFillsHistory", _HISTORY, *_BILLS),
-        "funding": ExchangeRequest("privateGetAccountBillsArchive", _HISTORY | {"type": "8"}, *_BILLS),
+        "funding": ExchangeRequest("privateGetAccountBillsArchive", _FUNDING, *_BILLS),
         "quote": ExchangeRequest("publicGetMarketTicker", _MARKET, "data"),
         "balances": ExchangeRequest("privateGetAccountBalance", {}, "data.0.details"),
         "positions": ExchangeRequest("privateGetAccountPositions", {"instType": "$category"}, "data"),

@@ -254,8 +254,10 @@ class TableVenue(CcxtVenue):
 
     def _since(self, call: str, instrument: str, since_ms: int) -> Iterator[Row]:
         first_ms = max(since_ms, self._now_ms() - HISTORY_MS)
-        for start in range(first_ms, max(first_ms, self._now_ms()) + 1, self.SPAN_MS - SLACK_MS):
-            yield from self._rows(call, instrument, since=start, after=self.exchange.iso8601(start - 1))
+        last_ms = max(first_ms, self._now_ms())
+        for start in range(first_ms, last_ms + 1, self.SPAN_MS - SLACK_MS):
+            after = self.exchange.iso8601(start - 1)
+            yield from self._rows(call, instrument, since=start, after=after, until=last_ms + SLACK_MS)
 
     def _read(self, call: str, instrument: str, read: Callable[[str, Row], T], **more: object) -> Iterator[T]:
         return self._each(self._rows(call, instrument, None, **more), instrument, read)

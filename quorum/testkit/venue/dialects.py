@@ -273,6 +273,8 @@ class Okx(OneMarket):
     ) | {"rate_limit": ResponseError(429, {"code": "50011"})}
     ALGO = 10**6
     """Added to a stop's number until it triggers."""
+    BILLS = 100
+    """Bills per page."""
 
     def authenticate(self, request: HttpRequest) -> None:
         key, at, signature = (request.headers[f"ok-access-{name}"] for name in ("key", "timestamp", "sign"))
@@ -351,7 +353,13 @@ class Okx(OneMarket):
         return [dict(details=[dict(ccy=code, cashBal=total, ordFrozen=used) for code, total, used in self.balances()])]
 
     def bills(self, p: Row) -> list[Row]:
-        return [dict(billId=id, balChg="0", posBalChg=-paid, ts=at) for id, paid, at in self.payments(p["begin"])]
+        """Return a page, newest first. Without an upper bound, it is the page nearest to `begin`."""
+        rows = [
+            dict(billId=id, balChg="0", posBalChg=-paid, ts=at)
+            for id, paid, at in reversed(self.payments(p["begin"]))
+            if at <= int(p.get("end", at)) and ("after" not in p or int(id) < int(p["after"]))
+        ]
+        return rows[: self.BILLS] if "end" in p or "after" in p else rows[-self.BILLS :]
 
     def place(self, id: str, p: Row) -> int:
         self.market(p["instId"])

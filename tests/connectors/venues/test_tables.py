@@ -136,6 +136,16 @@ def test_leverage_is_set_and_a_short_is_negative(name: str) -> None:
                 rig.venue.prepare(replace(rig.venue.instruments[0], margin_mode="cross"))
 
 
+@pytest.mark.parametrize("name", ["bybit", "okx", "hyperliquid"])
+def test_every_funding_payment_of_a_long_pause_is_read(name: str) -> None:
+    with RIGS[name]() as rig:
+        rig.place(rig.order())
+        for _ in range(120):
+            rig.wait(3600)
+            rig.engine.pay_funding(rig.instrument, Decimal("0.0001"))
+        assert [each.at for each in rig.venue.funding(rig.instrument, 0)] == [each.at for each in rig.engine.payments]
+
+
 def test_an_order_that_bybit_is_still_processing_is_not_refused() -> None:
     with RIGS["bybit-spot"]() as rig:
         rig.venue.markets()

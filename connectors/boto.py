@@ -15,7 +15,8 @@ def new_session(region: str | None = None) -> Session:
     session = get_session()
     if file := WITHHELD.get("AWS_SHARED_CREDENTIALS_FILE"):  # before the profiles are read
         session.set_config_variable("credentials_file", file)
-    made = Session(botocore_session=session, region_name=region)
+    # AWS's other SDKs and its command line read AWS_REGION first, but boto3 reads only AWS_DEFAULT_REGION.
+    made = Session(botocore_session=session, region_name=region or VARIABLES.get("AWS_REGION") or None)
     _find_withheld_keys(session)
     return made
 

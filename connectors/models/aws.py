@@ -58,7 +58,7 @@ def client(
         return session.client(service, endpoint_url=endpoint or None, config=config)
     except (BotoCoreError, ValueError) as error:  # ValueError: the endpoint is not a valid address
         unset = type(error).__name__ == "NoRegionError"
-        where = "AWS_DEFAULT_REGION" if region is None else "`region`, or AWS_DEFAULT_REGION"
+        where = "AWS_REGION" if region is None else "`region`, or AWS_REGION"
         advice = f"set {where}" if unset else f"correct the AWS settings ({type(error).__name__})"
         raise BookError(f"{name} cannot be called: {advice}") from None
 

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 
+from quorum.connectors.boto import new_session
 from quorum.connectors.store import s3
 from quorum.connectors.store.opening import apply_policy, open_store
 from quorum.connectors.store.policy import NO_ENCRYPTION, NO_TIERING, Policy, load_policy
@@ -327,6 +328,14 @@ def test_a_missing_bucket_is_named_in_the_error(s3_lake: str) -> None:
 
 
 @pytest.mark.slow
+def test_aws_region_overrules_the_default_region_but_not_a_stated_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_DEFAULT_REGION", "us-west-2")
+    monkeypatch.delenv("AWS_REGION", raising=False)
+    assert new_session().region_name == "us-west-2"
+    monkeypatch.setenv("AWS_REGION", "eu-central-1")
+    assert (new_session().region_name, new_session("eu-west-1").region_name) == ("eu-central-1", "eu-west-1")
+
+
 def test_missing_credentials_are_reported(s3_lake: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")

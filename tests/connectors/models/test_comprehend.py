@@ -123,7 +123,7 @@ def test_a_refused_connection_costs_nothing(monkeypatch: pytest.MonkeyPatch) -> 
     [
         (["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"], "set AWS_ACCESS_KEY_ID"),
         (["AWS_SECRET_ACCESS_KEY"], "PartialCredentialsError"),
-        (["AWS_DEFAULT_REGION"], "set AWS_DEFAULT_REGION"),
+        (["AWS_DEFAULT_REGION"], "set AWS_REGION"),
     ],
 )
 def test_missing_aws_settings_are_named_before_any_call(

@@ -77,7 +77,7 @@ def test_rejects_an_invalid_key_or_endpoint_without_revealing_secrets(other: dic
         ("openai", ["OPENAI_API_KEY"], "OPENAI_API_KEY"),
         ("anthropic", ["ANTHROPIC_API_KEY"], "ANTHROPIC_API_KEY"),
         ("bedrock", ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"], "AWS_ACCESS_KEY_ID"),
-        ("bedrock", ["AWS_DEFAULT_REGION"], "AWS_DEFAULT_REGION"),
+        ("bedrock", ["AWS_DEFAULT_REGION"], "AWS_REGION"),
     ],
 )
 def test_a_missing_key_or_region_is_a_one_line_error_that_names_the_model(

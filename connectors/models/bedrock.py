@@ -1,4 +1,7 @@
-"""Amazon Bedrock's Converse API. The answer is the input of one tool, and every call uses the book's guardrail."""
+"""Amazon Bedrock's Converse API. Every call uses the book's guardrail.
+
+The answer is the input of one tool or, from a model that refuses tools, JSON in its text.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +10,10 @@ import re
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.connectors.keys import AWS, origin_of, require_bound
-from quorum.connectors.models.answers import TOOL, TOOL_TEXT, answer_schema
+from quorum.connectors.models.answers import FORM, TOOL, TOOL_TEXT, answer_schema
 from quorum.connectors.models.aws import client, invoke
 from quorum.connectors.models.chat import Chat, Function, Message, OfferedTool
 from quorum.connectors.models.dialect import Dialect, Wording
@@ -75,8 +79,8 @@ class Converse:
         """
         self._converse = _client(settings, longest_s).converse
         sampling: dict[str, Any] = {} if settings.temperature is None else {"temperature": settings.temperature}
-        choice = {"tool_choice": {"type": "tool" if supports_forced_tool_call(settings.model_id) else "auto"}}
-        self._dialect = Dialect(settings.model_id, Wording(sampling | choice, "maxTokens", has_system_role=False))
+        choice = {"tool_choice": {"type": _first_choice(settings.model_id)}}
+        self._dialect = Dialect(settings.model_id, Wording(sampling | choice, "maxTokens"))
         self._settings: dict[str, Any] = {"modelId": settings.model_id}
         if extra := extra_body_of(settings):
             self._settings["additionalModelRequestFields"] = extra
@@ -91,13 +95,15 @@ class Converse:
         system, user, symbols = corrected(rendered, correction)
         form = {name: answer_schema(symbols)[name] for name in _FIELDS}
         tool = OfferedTool(Function(TOOL, TOOL_TEXT, form))
-        model = self._settings["modelId"]
-        chat = Chat(model=model, messages=[Message("system", system), Message("user", user)], tools=[tool])
         with self._dialect.attempt() as wording:
-            if wording.fields["tool_choice"]["type"] == "tool":
-                chat.tool_choice = tool
-            elif any(name in model for name in _ANY):
-                chat.tool_choice = "required"
+            choice = wording.fields.get("tool_choice")
+            if not choice and not symbols:  # a question about weights describes its own form
+                system = f"{system}\n\n{FORM}"
+            chat = Chat(model=self._settings["modelId"], messages=[Message("system", system), Message("user", user)])
+            if choice:
+                chat.tools = [tool]
+            if choice and choice["type"] != "auto":
+                chat.tool_choice = tool if choice["type"] == "tool" else "required"
             return self._reply(self._send(chat, wording, within_s, reply_tokens))
 
     def chat(self, chat: Chat, within_s: float, reply_tokens: int) -> Reply:
@@ -106,7 +112,11 @@ class Converse:
             return self._reply(self._send(chat, wording, within_s, reply_tokens), in_chat=True)
 
     def _send(self, chat: Chat, wording: Wording, within_s: float, reply_tokens: int) -> _Converse:
-        request: dict[str, Any] = {"system": [{"text": chat.system}] if chat.system else []}
+        request: dict[str, Any] = {}
+        if chat.system and wording.has_system_role:
+            request["system"] = [{"text": chat.system}]
+        elif chat.system:
+            chat = replace(chat, messages=[Message("user", chat.system), *chat.messages])
         request["messages"] = chat.turns(
             lambda text: {"text": text},
             lambda call: {"toolUse": {"toolUseId": call.id, "name": call.function.name, "input": call.function.input}},
@@ -139,6 +149,13 @@ class Converse:
             cached=[tokens_of(response.usage, f"cache{name}InputTokens") for name in ("Read", "Write")],
             in_chat=in_chat,
         )
+
+
+def _first_choice(model_id: str) -> str:
+    """Return the strictest `toolChoice` that a model is known to take."""
+    if supports_forced_tool_call(model_id):
+        return "tool"
+    return "any" if any(name in model_id for name in _ANY) else "auto"
 
 
 def _client(settings: ModelSettings, longest_s: float) -> Any:  # noqa: ANN401 - boto3 has no types

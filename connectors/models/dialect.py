@@ -33,6 +33,8 @@ _TOO_MANY = re.compile(r"too (large|long|many|high)|at most|exceed|context|range
 _FORMAT = re.compile(r"response.?format|schema|json.?(object|mode)|structured output|grammar")
 _KEYWORD = re.compile(r"\benum\b|max_?length|max_?items|invalid schema|grammar")
 _THINKS_ONLY_IN_STREAMS = re.compile(r"enable.thinking.*(false|stream)")
+_NO_TOOLS = re.compile(r"doesn't support (tool use|the toolconfig)")
+"""How Bedrock refuses tools, as for DeepSeek R1 and Titan Text."""
 _SYSTEM_ROLE = re.compile(
     r"\bsystem\b.{0,3}(role|message|prompt)|role.*\bsystem\b|developer instruction|must alternate"
 )
@@ -100,10 +102,8 @@ def reworded(sent: Wording, complaint: str) -> Wording | None:
         return sent._replace(fields=settings)
     if "response_format" in fields and _FORMAT.search(complaint):
         return sent._replace(fields=_with_plainer_format(sent, complaint), plainer_format=None)
-    if fields.get("tool_choice", {}).get("type") == "tool" and "tool_choice" in complaint:
-        return sent._replace(
-            fields=fields | {"tool_choice": _without(fields["tool_choice"], "name") | {"type": "auto"}}
-        )
+    if "tool_choice" in fields and (offer := _with_plainer_tool(fields, complaint)) != fields:
+        return sent._replace(fields=offer)
     return sent._replace(has_system_role=False) if sent.has_system_role and _SYSTEM_ROLE.search(complaint) else None
 
 
@@ -117,6 +117,14 @@ def _with_other_settings(fields: dict[str, Any], complaint: str) -> dict[str, An
         if name in fields and re.search(rf"\b({mention})\b", complaint):
             return _without(fields, name)
     return fields | {"enable_thinking": False} if _THINKS_ONLY_IN_STREAMS.search(complaint) else fields
+
+
+def _with_plainer_tool(fields: dict[str, Any], complaint: str) -> dict[str, Any]:
+    """Return the fields with the tool offered instead of forced, or with no tool for a model that has none."""
+    choice = fields["tool_choice"]
+    if choice["type"] != "auto" and re.search("tool_?choice", complaint):
+        return fields | {"tool_choice": _without(choice, "name") | {"type": "auto"}}
+    return _without(fields, "tool_choice") if _NO_TOOLS.search(complaint) else fields
 
 
 def _with_plainer_format(sent: Wording, complaint: str) -> dict[str, Any]:

@@ -404,6 +404,30 @@ def test_bedrock_s_dialect_is_learned_too(server: Server) -> None:
     assert (list(changed["inferenceConfig"]), changed["toolConfig"]["toolChoice"]) == (["maxTokens"], {"auto": {}})
 
 
+NO_TOOLS = made({"message": "This model doesn't support tool use."}, 400)
+NO_SYSTEM = made({"message": "This model doesn't support system messages."}, 400)
+
+
+@pytest.mark.parametrize("refusals", [[NO_TOOLS], [NO_TOOLS, NO_SYSTEM], [NO_SYSTEM, NO_TOOLS]])
+def test_a_bedrock_model_without_tools_votes_in_text(refusals: list[Response], server: Server) -> None:
+    server.plays([*refusals, BEDROCK.votes(text=GOOD)])
+    desk = Desk(settings_of(BEDROCK, server))
+    assert (votes(desk), votes(desk), len(server.requests)) == (True, True, len(refusals) + 2)
+    sent = server.requests[-1].body
+    assert ("toolConfig" in sent, "system" in sent) == (False, NO_SYSTEM not in refusals)
+    assert json.dumps(FORM)[1:-1] in json.dumps(sent)
+
+
+@pytest.mark.parametrize(
+    ("model", "choice"), [("amazon.nova-lite-v1:0", "tool"), ("mistral.mistral-large-2402-v1:0", "any")]
+)
+def test_a_bedrock_model_that_cannot_be_forced_is_offered_the_tool(model: str, choice: str, server: Server) -> None:
+    refusal = made({"message": f"This model doesn't support the toolConfig.toolChoice.{choice} field."}, 400)
+    server.plays([refusal, BEDROCK.votes(GOOD)])
+    assert votes(Desk(settings_of(BEDROCK, server, model_id=model)))
+    assert [each.body["toolConfig"]["toolChoice"].popitem()[0] for each in server.requests] == [choice, "auto"]
+
+
 @pytest.mark.parametrize(("limit", "sent"), [(None, [1024, 16_384]), (1024, [1024])])
 def test_the_automatic_limit_makes_room_for_a_thinking_budget(
     limit: int | None, sent: list[int], server: Server

@@ -156,6 +156,8 @@ class TelegramBot:
         match error:
             case InvalidToken():
                 text = f"Telegram does not know the token in {self._variable}; ask @BotFather for it"
+            case Conflict() if "webhook" in error.message.lower():
+                text = "a webhook takes this bot's messages; remove it with Telegram's deleteWebhook, or use a new bot"
             case Conflict():
                 text = "another program reads this bot's messages; give each book's process a bot of its own"
             case RetryAfter():

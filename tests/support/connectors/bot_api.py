@@ -42,6 +42,7 @@ class _Handler(BaseHTTPRequestHandler):
             body = {"ok": True, "result": self.server.answer(method, fields)}
         else:  # it quotes the token, as a proxy's error page would
             body = {"ok": False, "error_code": status, "description": f"cannot POST {self.path}"}
+            body |= {"description": f"Conflict: {self.server.conflict}"} if status == 409 else {}
             body |= {"parameters": {"retry_after": 7}} if status == 429 else {}
         with suppress(ConnectionError):
             self.send_response(status)
@@ -65,6 +66,7 @@ class BotApi(ThreadingHTTPServer):
         self.updates: list[Json] = []
         self.sent: list[Json] = []
         self.statuses: dict[str, int] = {}
+        self.conflict = "terminated by other getUpdates request"
         self.tunnels: list[str] = []
         self._ids = count(1)
         self._changed = threading.Condition()

@@ -255,6 +255,12 @@ def test_the_reply_warns_if_a_vote_may_reopen_the_position() -> None:
 # Telegram's failures
 
 
+def test_a_webhook_that_takes_the_messages_is_named(phone: Phone, api: BotApi) -> None:
+    api.statuses = {"getupdates": 409}
+    api.conflict = "can't use getUpdates method while webhook is active"
+    assert (phone.say("/pause"), "deleteWebhook" in phone.listener.failure) == ("", True)
+
+
 def test_commands_and_replies_continue_after_an_outage(phone: Phone, api: BotApi) -> None:
     api.statuses = {"getupdates": 409}
     assert (phone.say("/pause"), phone.listener.failure[:21]) == ("", "another program reads")

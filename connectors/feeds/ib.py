@@ -8,33 +8,32 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from importlib.util import find_spec
 from pkgutil import resolve_name
 from typing import Any
 
 from quorum.connectors.extras import not_installed
 from quorum.connectors.feeds.bar_feed import BarPublisher
-from quorum.connectors.feeds.ccxt_exchange import Traits, as_feed_error, interval_ns_of, together
+from quorum.connectors.feeds.ccxt_exchange import Traits, as_feed_error, together
 from quorum.connectors.feeds.corporate_actions import ActionGate
 from quorum.connectors.feeds.exchange import Job, Quotes
+from quorum.connectors.feeds.ib_bars import BAR_SIZES, NO_DATA, ContractBars, ms_of
 from quorum.connectors.feeds.market_events import bar_of
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink
 from quorum.connectors.feeds.settings import IbFeed
-from quorum.connectors.feeds.watchdog import InstrumentWatch, Watchdog
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
+from quorum.connectors.feeds.watchdog import InstrumentWatch, Watchdog, try_request
+from quorum.connectors.ib_contracts import priced_contract
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed
 
-BAR_SIZES = {"1m": "1 min", "5m": "5 mins", "15m": "15 mins", "30m": "30 mins", "1h": "1 hour"}
-DATA_FARM_CODES = range(2100, 2170)
+DATA_FARM_CODES = range(2100, 2200)
 """Codes of IB's messages about its own connections, which are not errors."""
 UNSUBSCRIBED_CODES = (1101, 10182)
 """Codes after which TWS stays connected, but sends no more of the data that was subscribed to."""
-MIN_SPAN_S = 120
-"""Shortest span of history that IB accepts, in seconds."""
+QUOTE_CHECK_S = 120
+"""Seconds between two looks at the bars of a contract whose quotes are silent."""
 CONNECT_S = 10.0
-TIME_REQUEST_S = 2.0
 US_EXCHANGES = "SMART", "NYSE", "NASDAQ", "ISLAND", "ARCA", "AMEX", "BATS", "IEX"
 STALE_S = 60.0
 """Silence after which a stream can be found dead, unless `stale_s` is set."""
@@ -56,7 +55,6 @@ class InteractiveBrokers:
         self._api: Any = ib_async
         self._name = name
         self._settings = settings
-        self._interval_ns = interval_ns_of(settings.interval)
         self._watchdog = Watchdog(settings.publish, settings.stale_s or STALE_S)
         self.streams = [(EVENT_TYPES[what], key) for key in settings.contracts for what in settings.publish]
         tickers, self._unfollowed = _yahoo_tickers(settings)
@@ -94,6 +92,10 @@ class InteractiveBrokers:
         for key, contract in zip(contracts, known, strict=True):
             if contract is None:
                 raise FeedError(f"IB finds no contract, or several, for {key}; check `contracts`")
+            if contract.secType == "CFD":
+                details, *_ = await ib.reqContractDetailsAsync(contract)
+                contracts[key] = priced_contract(details)
+        ib.RaiseRequestErrors = True  # or a failed request would look like a time without trades
         return contracts
 
     async def _fail_on_disconnect(self, disconnected: asyncio.Event) -> None:
@@ -101,7 +103,7 @@ class InteractiveBrokers:
         raise FeedError("the connection to TWS was lost")
 
     def _report_error(self, sink: Sink, code: int, text: str) -> None:
-        if code not in DATA_FARM_CODES:
+        if code not in DATA_FARM_CODES and NO_DATA not in text:
             sink.refuse(f"{self._name}: IB reports error {code}", text)
 
     def _jobs(self, ib: Any, contracts: dict[str, Any], lost: asyncio.Event, sink: Sink, since: Since) -> Iterator[Job]:  # noqa: ANN401
@@ -111,7 +113,7 @@ class InteractiveBrokers:
         for key, contract in contracts.items():
             watch = self._watchdog.watch(sink, key)
             if "bars" in settings.publish:
-                history = ContractBars(ib, contract, self._interval_ns, BAR_SIZES[settings.interval], sink)
+                history = ContractBars(ib, contract, settings.interval, sink)
                 bars = fed[key] = BarPublisher(history, key, key, sink, watch, settings.interval)
                 bars.resume(since.get((BarClosed, key)), int(settings.backfill_s * NS_PER_S))
                 yield bars.watch()
@@ -139,92 +141,27 @@ def _yahoo_tickers(settings: IbFeed) -> tuple[dict[str, str], dict[str, str]]:
     return keys, reasons
 
 
-class ContractBars:
-    """Bars of one contract, through the methods that `BarPublisher` calls on a ccxt exchange."""
-
-    def __init__(self, ib: Any, contract: Any, interval_ns: int, bar_size: str, sink: Sink) -> None:  # noqa: ANN401
-        self._ib = ib
-        self._contract = contract
-        self._sink = sink
-        self._interval_ns = interval_ns
-        self._bar_size = bar_size
-        self.id = "ib"
-        self.has = {"fetchTime": True}
-        self._live: Any = None
-        self._changed = asyncio.Event()
-        self._returned_count = 0
-        """Number of bars of the live list that have been returned and can no longer change."""
-
-    async def watch_ohlcv(self, _symbol: str, _timeframe: str) -> list[list[Any]]:
-        """Wait for a change and return the bars that have changed. The last of them is still open."""
-        if self._live is None:
-            self._live = await self._request(MIN_SPAN_S, live=True)
-            self._live.updateEvent += self._on_update
-            self._changed.set()
-        await self._changed.wait()
-        self._changed.clear()
-        fresh = [_candle(bar) for bar in self._live[self._returned_count :]]
-        self._returned_count = max(0, len(self._live) - 1)
-        return fresh
-
-    def _on_update(self, _bars: Any, _is_new: bool) -> None:  # noqa: ANN401, FBT001 - ib_async's own signature
-        self._sink.heartbeat()
-        self._changed.set()
-
-    async def fetch_ohlcv(self, _symbol: str, _timeframe: str, since_ms: int | None, _limit: int) -> list[list[Any]]:
-        """Request the bars from `since_ms` until now."""
-        span_s = self._sink.now() // NS_PER_S - (since_ms or 0) // 1000 + self._interval_ns // NS_PER_S
-        bars = await self._request(max(MIN_SPAN_S, span_s), live=False)
-        return [candle for candle in map(_candle, bars) if candle[0] >= (since_ms or 0)]
-
-    async def fetch_time(self) -> int | None:
-        """Return IB's time in ms, or None if TWS ignores the request, as it does when several come at once."""
-        try:
-            return _ms(await asyncio.wait_for(self._ib.reqCurrentTimeAsync(), TIME_REQUEST_S))
-        except TimeoutError:
-            return None
-
-    async def _request(self, span_s: int, *, live: bool) -> Any:  # noqa: ANN401
-        day_s = NS_PER_DAY // NS_PER_S
-        duration = f"{span_s} S" if span_s <= day_s else f"{-(-span_s // day_s)} D"
-        return await self._ib.reqHistoricalDataAsync(
-            self._contract,
-            endDateTime="",
-            durationStr=duration,
-            barSizeSetting=self._bar_size,
-            whatToShow="TRADES",
-            useRTH=False,
-            formatDate=2,
-            keepUpToDate=live,
-        )
-
-
-def _candle(bar: Any) -> list[Any]:  # noqa: ANN401
-    return [_ms(bar.date), bar.open, bar.high, bar.low, bar.close, max(0.0, float(bar.volume))]
-
-
-def _ms(at: datetime) -> int:
-    return round(at.astimezone(UTC).timestamp() * NS_PER_S) // NS_PER_MS
-
-
 async def _watch_quotes(ib: Any, contract: Any, key: str, sink: Sink, watch: InstrumentWatch) -> None:  # noqa: ANN401
     """Publish a contract's quotes forever. While they are silent, its minute bars show whether it trades."""
     quotes = Quotes({key: key}, sink, {key: watch}, Traits())
     watch.quotes.is_subscribed = True
 
     def on_update(ticker: Any) -> None:  # noqa: ANN401
-        for tick in ticker.tickByTicks:
-            if tick.bidPrice <= 0 or tick.askPrice <= 0:
-                sink.skip("no price on one side")
-            else:
-                top = {"bid": tick.bidPrice, "ask": tick.askPrice, "bidVolume": tick.bidSize, "askVolume": tick.askSize}
-                quotes.process(top | {"symbol": key, "timestamp": _ms(tick.time)})
+        if 0 < ticker.bid <= ticker.ask:  # each side arrives by itself, and is NaN or -1 while it has no price
+            top = {"bid": ticker.bid, "ask": ticker.ask, "bidVolume": ticker.bidSize, "askVolume": ticker.askSize}
+            quotes.process(top | {"symbol": key, "timestamp": ms_of(ticker.time)})
+        else:
+            sink.skip("no price on one side")
 
-    ticker = ib.reqTickByTickData(contract, "BidAsk")
+    async def check_bars() -> None:
+        for candle in await minutes.fetch_ohlcv(key, "1m", sink.now() // NS_PER_MS - QUOTE_CHECK_S * 1000, 0):
+            watch.on_bar(bar_of(candle, key, NS_PER_MIN, sink.now()))
+
+    # Not tick by tick: an account has only five such subscriptions at first, and none for options.
+    ticker = ib.reqMktData(contract)
     ticker.updateEvent += on_update
-    minutes = ContractBars(ib, contract, NS_PER_MIN, BAR_SIZES["1m"], sink)
+    minutes = ContractBars(ib, contract, "1m", sink)
     while True:
-        await asyncio.sleep(MIN_SPAN_S)
+        await asyncio.sleep(QUOTE_CHECK_S)
         if watch.quotes.take_request():
-            for candle in await minutes.fetch_ohlcv(key, "1m", sink.now() // NS_PER_MS - MIN_SPAN_S * 1000, 0):
-                watch.on_bar(bar_of(candle, key, NS_PER_MIN, sink.now()))
+            await try_request(minutes, sink, check_bars, watch.quotes)

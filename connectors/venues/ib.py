@@ -18,6 +18,7 @@ from ib_async import Contract, ExecutionFilter, Order
 from ib_async.util import UNSET_DOUBLE
 from msgspec.structs import replace
 
+from quorum.connectors.ib_contracts import priced_contract
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import PATIENCE_S, Venue, read_trades, reads_strictly
 from quorum.connectors.venues.tws import Messages, Tws
@@ -142,7 +143,7 @@ class IbVenue(Venue):
 
     def quote(self, instrument: str) -> Quote:
         """Return the best bid and ask. Delayed prices do not count."""
-        contract = self._details[instrument].contract
+        contract = priced_contract(self._details[instrument])
         client = self._begin()
         request = client.getReqId()
         client.reqMktData(request, contract, "", snapshot=True, regulatorySnapshot=False, mktDataOptions=[])

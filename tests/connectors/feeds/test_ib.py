@@ -8,11 +8,13 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from math import nan
 from types import SimpleNamespace
 from typing import Any, Self
 from unittest.mock import AsyncMock
 
 import pytest
+from ib_async import Contract, ContractDetails, RequestError
 
 from quorum.connectors.feeds.corporate_actions import Announced, local_date
 from quorum.connectors.feeds.ib import InteractiveBrokers
@@ -24,10 +26,22 @@ from quorum.schemas.errors import FeedError
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from tests.support.connectors.feeds.faulty_venue import START_S, Run, VirtualTime
+from tests.support.connectors.feeds.texts_told import RecordingSink
 from tests.support.contracts.feeds import Listener
 
 ES = "ES/USD@cme"
 MIN_S = 60
+DAY_S = 86_400
+NO_DATA = "Historical Market Data Service error message:HMDS query returned no data"
+SHARE_ID = 265598
+
+
+def span_of(duration: str, bar_size: str) -> int:
+    """Return a duration in seconds, if both editions of IB's table of step sizes allow it with this size of bars."""
+    count, unit = duration.split()
+    span_s = int(count) * {"S": 1, "D": DAY_S}[unit]
+    assert span_s <= DAY_S if bar_size == "1 min" else unit == "D" and span_s <= 7 * DAY_S
+    return span_s
 
 
 class Event:
@@ -60,6 +74,10 @@ class Broker:
     asked: list[dict[str, Any]] = field(default_factory=list)
     refuses: bool = False
     knows: bool = True
+    underlying: str = "IND"
+    """Type of the security on which a CFD is."""
+    failing: set[int] = field(default_factory=set)
+    """Numbers of the requests for bars that fail, from 1."""
 
     def bar(self, minute: int, close: float) -> Any:
         at = datetime.fromtimestamp(minute * MIN_S, UTC)
@@ -68,7 +86,7 @@ class Broker:
     def trade(self, minute: int, close: float) -> None:
         """Trade in a minute: update its bar or start a new one."""
         fresh = self.bar(minute, close)
-        for bars in (self.history, *(client.live for client in self.clients if client.live is not None)):
+        for bars in (self.history, *(client.live for client in self.clients if client.live)):  # as ib_async does
             if bars and bars[-1].date == fresh.date:
                 bars[-1] = fresh
             else:
@@ -77,10 +95,27 @@ class Broker:
             if client.live is not None:
                 client.live.updateEvent.emit(client.live, True)
 
+    def bars(self, contract: Any, asked: dict[str, Any]) -> Bars:
+        """Answer a request for bars. Raises RequestError."""
+        self.asked.append(asked | {"contract": contract})
+        span_s = span_of(asked["durationStr"], asked["barSizeSetting"])
+        end = asked["endDateTime"]
+        bars = [bar for bar in self.history if not end or bar.date < end]
+        is_cfd = contract.secType == "CFD"
+        if is_cfd and (asked["whatToShow"] == "TRADES" or self.underlying == "STK"):
+            raise RequestError(1, 162, "No historical market data")
+        if len(self.asked) in self.failing:
+            raise RequestError(1, 162, "Historical data request pacing violation")
+        if not bars:
+            raise RequestError(1, 162, NO_DATA)
+        return Bars([bar for bar in bars if (bars[-1].date - bar.date).total_seconds() < span_s])
+
     def api(self) -> Any:  # noqa: C901 - fakes a whole module
         broker = self
 
         class IB:
+            RaiseRequestErrors = False
+
             def __init__(self) -> None:
                 self.disconnectedEvent = Event()
                 self.errorEvent = Event()
@@ -96,28 +131,33 @@ class Broker:
             async def qualifyContractsAsync(self, *contracts: Any) -> list[Any]:  # noqa: N802
                 return [contract if broker.knows else None for contract in contracts]
 
+            async def reqContractDetailsAsync(self, contract: Any) -> list[Any]:  # noqa: N802
+                return [ContractDetails(contract, underConId=SHARE_ID, underSecType=broker.underlying)]
+
             async def reqHistoricalDataAsync(self, contract: Any, **asked: Any) -> Bars:  # noqa: N802
-                broker.asked.append(asked)
-                bars = Bars(broker.history)
+                try:
+                    bars = broker.bars(contract, asked)
+                except RequestError as error:
+                    self.errorEvent.emit(error.reqId, error.code, error.message, contract)
+                    if self.RaiseRequestErrors:
+                        raise
+                    bars = Bars([])
                 if asked["keepUpToDate"]:
-                    self.live = bars = Bars(broker.history[-2:])
+                    self.live = bars
                 return bars
 
             async def reqCurrentTimeAsync(self) -> datetime:  # noqa: N802
                 return datetime.now(UTC)
 
-            def reqTickByTickData(self, contract: Any, kind: str) -> Any:  # noqa: N802
-                self.ticker = SimpleNamespace(tickByTicks=[], updateEvent=Event())
+            def reqMktData(self, contract: Any) -> Any:  # noqa: N802
+                self.ticker = SimpleNamespace(updateEvent=Event())
                 return self.ticker
 
             def disconnect(self) -> None:
                 if self in broker.clients:
                     broker.clients.remove(self)
 
-        def contract(*args: Any, **kwargs: Any) -> Any:
-            return SimpleNamespace(args=args, kwargs=kwargs)
-
-        return SimpleNamespace(IB=IB, Contract=contract)
+        return SimpleNamespace(IB=IB, Contract=Contract, RequestError=RequestError)
 
 
 @pytest.fixture
@@ -197,19 +237,62 @@ def test_backfills_bars_missed_while_tws_was_disconnected(broker: Broker) -> Non
     asyncio.run(scenario())
 
 
+@pytest.mark.parametrize("failing", [set(), {2}])
+@pytest.mark.parametrize(("interval", "minutes", "days"), [("1m", 1, 2), ("5m", 5, 8), ("1h", 60, 0), ("1h", 60, 20)])
+def test_a_long_gap_is_filled_whole_by_requests_that_ib_allows(
+    broker: Broker, interval: str, minutes: int, days: int, failing: set[int]
+) -> None:
+    now = START_S // MIN_S // minutes * minutes
+    opens = range(now - days * 1440 - 2 * minutes, now + 1, minutes)
+    broker.history = [broker.bar(minute, 100.0) for minute in opens]
+    broker.failing = failing
+    feed = InteractiveBrokers("es", settings(interval=interval, backfill_s=30 * DAY_S))
+    clock = VirtualTime()
+    sink = RecordingSink(clock.now)
+    clock.run(feed.run(sink, {(BarClosed, ES): Newest(opens[0] * NS_PER_MIN, "")}), 20)
+    assert [bar.occurred_at // NS_PER_MIN for bar in sink.events] == list(opens[1:])
+
+
+def test_a_first_start_publishes_no_old_bars(broker: Broker) -> None:
+    now = START_S // MIN_S // 5 * 5
+    broker.history = [broker.bar(now - minute, 100.0) for minute in range(100, -1, -5)]
+    assert Run(InteractiveBrokers("es", settings(interval="5m")), VirtualTime(), 20).events == []
+
+
+def test_a_subscription_that_found_no_bars_is_repeated(broker: Broker) -> None:
+    Run(InteractiveBrokers("es", settings()), VirtualTime(), 90)
+    assert sum(each["keepUpToDate"] for each in broker.asked) == 2
+
+
+@pytest.mark.parametrize(("underlying", "con_id", "shown"), [("IND", 0, "MIDPOINT"), ("STK", SHARE_ID, "TRADES")])
+def test_a_cfd_has_its_midpoints_or_the_bars_of_its_share(
+    broker: Broker, underlying: str, con_id: int, shown: str
+) -> None:
+    broker.underlying = underlying
+    broker.history = [broker.bar(START_S // MIN_S, 100.0)]
+    feed = InteractiveBrokers("cfd", IbFeed(contracts={"A": IbContract(type="cfd", symbol="X")}))
+    assert len(Run(feed, VirtualTime(), 170).of(BarClosed)) == 1
+    assert {(each["contract"].conId, each["whatToShow"]) for each in broker.asked} == {(con_id, shown)}
+
+
 def test_emits_only_changed_quotes_with_both_sides(broker: Broker) -> None:
     async def scenario() -> None:
         listener = listen(settings(publish=("quotes",)))
         at = datetime.fromtimestamp(NOW * MIN_S + 29, UTC)
 
-        def tick(bid: float, ask: float) -> Any:
-            return SimpleNamespace(time=at, bidPrice=bid, askPrice=ask, bidSize=3.0, askSize=4.0)
-
         async with listener.running() as task:
             await listener.until(lambda: bool(broker.clients and broker.clients[0].ticker), task, "a subscription")
             ticker = broker.clients[0].ticker
-            ticker.tickByTicks = [tick(100.0, 100.25), tick(100.0, 100.25), tick(-1.0, 100.25), tick(100.25, 100.5)]
-            ticker.updateEvent.emit(ticker)
+            for bid, ask in (
+                (nan, 100.25),
+                (100.0, 100.25),
+                (100.0, 100.25),
+                (-1, 100.25),
+                (101, 100),
+                (100.25, 100.5),
+            ):
+                vars(ticker).update(time=at, bid=bid, ask=ask, bidSize=3.0, askSize=4.0)
+                ticker.updateEvent.emit(ticker)
             await listener.until(lambda: len(listener.events) == 2, task, "two quotes")
         quotes = [event for event in listener.events if isinstance(event, QuoteTicked)]
         assert [(quote.bid, quote.ask) for quote in quotes] == [(100.0, 100.25), (100.25, 100.5)]
@@ -223,7 +306,7 @@ def test_ib_errors_are_reported_but_data_farm_notices_are_not(broker: Broker) ->
     async def scenario() -> None:
         listener = listen(settings())
         async with listener.running() as task:
-            await listener.until(lambda: bool(broker.clients), task, "a connection")
+            await listener.until(lambda: bool(broker.asked), task, "a request without data")
             broker.clients[0].errorEvent.emit(-1, 2104, "Market data farm connection is OK", None)
             broker.clients[0].errorEvent.emit(4, 162, "Historical Market Data Service error", None)
         assert [reason.partition(": ")[2] for reason in listener.refused] == ["IB reports error 162"]

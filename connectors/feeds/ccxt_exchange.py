@@ -61,6 +61,8 @@ class Traits(Struct, frozen=True):
     """ccxt's method that returns the newest trades, if its usual one returns aggregated trades."""
     page: int = 1000
     """Maximum number of trades per response."""
+    newest: int = 1000
+    """Maximum number of trades in a request for the newest ones; 0 if the venue lists no past trades."""
     newest_first: bool = False
     """Whether a request for a time span returns its newest trades and needs the span's end."""
     quote_number: str = ""
@@ -72,6 +74,8 @@ class Traits(Struct, frozen=True):
     ns that each response gives for the next request."""
     polls_book: bool = False
     """Whether REST quotes must come from the order book, because no other public endpoint gives their sizes."""
+    needs_book: bool = False
+    """Whether all quotes must come from the order book, because the venue's tickers have other prices."""
     trade_type: str = ""
     """Field of a streamed trade that tells whether it was made in the order book."""
     ticker_sizes: bool = False
@@ -104,6 +108,7 @@ _BINANCE: dict[str, Any] = _TESTED | {
     "gapless": True,
 }
 _SPOT = Traits(**_BINANCE, by_number="publicGetHistoricalTrades", recent="publicGetTrades")
+_OKX = Traits(page=500, newest=500, rates_end="after", contracts=5, gapless=True)
 TRAITS: dict[str, Traits] = {
     "binance": _SPOT,
     "binanceus": _SPOT,
@@ -114,10 +119,11 @@ TRAITS: dict[str, Traits] = {
     "coinbase": Traits(**_TESTED, consecutive=True, newest_first=True, polls_book=True),
     "kraken": Traits(**_TESTED, consecutive=True, history="by_cursor"),
     "bybit": Traits(rates_end="endTime", gapless=True),
+    "hyperliquid": Traits(newest=0, needs_book=True),  # ccxt gives an account's fills, and the prices of a large order
     "ib": Traits(candle_pause_s=10.0),
     "htx": Traits(zoned=("1d",), contracts="vol", limit_hides_past=True),
     "blofin": Traits(contracts=5),
-    **dict.fromkeys(("okx", "myokx", "okxus"), Traits(rates_end="after", contracts=5, gapless=True)),
+    **dict.fromkeys(("okx", "myokx", "okxus"), _OKX),
 }
 
 
@@ -277,6 +283,8 @@ def tap(venue: Any, sink: Sink, on_quote: Callable[[Ticker], None]) -> None:  # 
     """
     connect = venue.client
     known: dict[str, Any] = {}
+    passed_on: dict[str, Ticker] = {}
+    """The quotes of the current message. ccxt may resolve one by itself, and again among those of all symbols."""
 
     def client(url: str) -> Any:  # noqa: ANN401
         made = connect(url)
@@ -288,12 +296,16 @@ def tap(venue: Any, sink: Sink, on_quote: Callable[[Ticker], None]) -> None:  # 
         return made
 
     def resolved(resolve: Callable[..., object], result: object, message_hash: str) -> object:
-        if isinstance(result, dict) and "bid" in result and "ask" in result:
-            on_quote(result)
+        for quote in _quotes_in(result):
+            symbol = quote.get("symbol", "")
+            if quote != passed_on.get(symbol):
+                passed_on[symbol] = dict(quote)  # ccxt may change its own in place
+                on_quote(quote)
         return resolve(result, message_hash)
 
     def handled(handle: Callable[[str | bytes], None], data: str | bytes) -> None:
         sink.heartbeat()
+        passed_on.clear()
         try:
             handle(data)
         except Exception as error:  # noqa: BLE001 - on any exception, ccxt would stop reading
@@ -301,6 +313,14 @@ def tap(venue: Any, sink: Sink, on_quote: Callable[[Ticker], None]) -> None:  # 
             sink.refuse(f"a message cannot be read: {type(error).__name__}", text)
 
     venue.client = client
+
+
+def _quotes_in(result: object) -> list[Ticker]:
+    """Return the quotes in an update of ccxt: a ticker or, as at Bybit, tickers by symbol."""
+    if not isinstance(result, dict):
+        return []
+    tickers = [result] if "bid" in result else result.values()
+    return [each for each in tickers if isinstance(each, dict) and "bid" in each and "ask" in each]
 
 
 async def next_update(update: Awaitable[Any]) -> Any:  # noqa: ANN401

@@ -100,6 +100,8 @@ class CcxtFeed:
         self._watchdog = Watchdog(settings.publish, settings.stale_s)
         venue = make_venue(settings)
         self._traits = traits_of(venue)
+        if "trades" in settings.publish and settings.transport == "rest" and not self._traits.newest:
+            raise FeedError(f"feed {name}: {settings.exchange} only streams its trades; remove `transport: rest`")
         is_lacking = settings.interval in self._traits.zoned or settings.interval not in (venue.timeframes or ())
         self._joins = "bars" in settings.publish and bool(venue.timeframes) and is_lacking
         if self._joins and not timeframe_within(venue, settings.symbols[0], self._interval_ns // NS_PER_S)[0]:
@@ -388,9 +390,9 @@ class Quotes:
 
     def _needs_book(self, venue: Any) -> bool:  # noqa: ANN401
         """Return whether to sample the order book: many tickers lack the sizes, without which no paper order fills."""
-        return self._depth > 1 or (
-            bool(self._every_s) and not self._traits.ticker_sizes and venue.has.get("fetchOrderBook") is not False
-        )
+        if self._depth > 1 or self._traits.needs_book:
+            return True
+        return bool(self._every_s) and not self._traits.ticker_sizes and venue.has.get("fetchOrderBook") is not False
 
     def watch(self, venue: Any) -> list[Job]:  # noqa: ANN401
         """Subscribe through whichever channel the venue has, or raise FeedError. `tap` publishes the quotes."""
@@ -399,13 +401,19 @@ class Quotes:
             watch.quotes.is_subscribed = True
         by_ticker = self._depth == 1 and not (self._needs_book(venue) and venue.has.get("watchOrderBook"))
         if by_ticker and venue.has.get("watchBidsAsks"):
-            return [_watch_forever(venue.watch_bids_asks, symbols)]
+            return [_watch_bids_and_asks(venue, symbols)]
         if by_ticker and venue.has.get("watchTicker"):
             self._follows_trades = True
-            return [_watch_forever(venue.watch_ticker, symbol) for symbol in symbols]
+            return [self._watch_ticker(venue, symbol) for symbol in symbols]
         if venue.has.get("watchOrderBook"):
             return [self._watch_book(venue, symbol) for symbol in symbols]
         raise FeedError(f"ccxt has no WebSocket quotes for {venue.id}; set `transport: rest`")
+
+    async def _watch_ticker(self, venue: Any, symbol: str) -> None:  # noqa: ANN401
+        while True:
+            ticker = await next_update(venue.watch_ticker(symbol))
+            if ticker["symbol"] != symbol:  # Coinbase has one book for USD and USDC, and names it by USD
+                self.process(ticker | {"symbol": symbol})
 
     async def _watch_book(self, venue: Any, symbol: str) -> None:  # noqa: ANN401
         while True:
@@ -451,6 +459,6 @@ class Quotes:
         return top | levels | {"timestamp": book.get("timestamp")}
 
 
-async def _watch_forever(watch: Any, *args: Any) -> None:  # noqa: ANN401
+async def _watch_bids_and_asks(venue: Any, symbols: list[str]) -> None:  # noqa: ANN401
     while True:
-        await next_update(watch(*args))
+        await next_update(venue.watch_bids_asks(symbols))

@@ -15,7 +15,6 @@ from quorum.schemas.fields import INT64_MAX
 
 MAX_PAGES = 1_000
 """Maximum number of pages per repair, in case a source returns the same page forever."""
-NEWEST_PAGE = 1_000
 RENUMBERED_MS = 60_000
 """A trade with a lower number that is this much later than the last one is not late: the venue has restarted its
 numbering.
@@ -56,6 +55,9 @@ class TradeFeed:
             return
         if self._sink.now() - newest.occurred_at > backfill_ns:
             self._sink.refuse(f"{self._key}: the gap since the last trade exceeds backfill_s and is not filled")
+            return
+        if not self._traits.newest:
+            self._sink.refuse(f"{self._key}: trades since the last one are missing: the exchange lists no past trades")
             return
         number = newest.id.rpartition("/")[2]
         if not number.isdecimal():
@@ -131,20 +133,26 @@ class TradeFeed:
 
     async def _page(self) -> list[Fields]:
         """Fetch the next trades in order. The newest trades are tried first, because that request is cheapest."""
-        if self._number is None or self._traits.recent:
+        if self._number is None or self._traits.recent or not self._traits.newest:
             newest = await self._newest()
             reaches = bool(newest) and self._number is not None and number_of(newest[0]["id"]) <= self._number + 1
             if self._number is None or reaches or not newest or not self._venue.apiKey:
                 return newest
             params = {"fetchTradesMethod": self._traits.by_number, "fromId": self._number + 1}
             return self._in_order(await self._venue.fetch_trades(self._symbol, None, self._traits.page, params))
-        if not self._traits.newest_first:
-            return self._in_order(await self._venue.fetch_trades(self._symbol, self._ms, self._traits.page))
-        return await self._backwards(self._number)
+        if self._traits.newest_first:
+            return await self._backwards(self._number)
+        page = self._in_order(await self._venue.fetch_trades(self._symbol, self._ms, self._traits.page))
+        # Bybit and OKX list only their newest trades. A page without a gap begins with the last published one.
+        if page and not self._traits.consecutive and page[0]["timestamp"] > (self._ms or 0):
+            self._sink.refuse(f"{self._key}: trades before {page[0]['id']} are missing: the exchange lists no older")
+        return page
 
     async def _newest(self) -> list[Fields]:
+        if not self._traits.newest:
+            return []
         params = {"fetchTradesMethod": self._traits.recent} if self._traits.recent else {}
-        return self._in_order(await self._venue.fetch_trades(self._symbol, None, NEWEST_PAGE, params))
+        return self._in_order(await self._venue.fetch_trades(self._symbol, None, self._traits.newest, params))
 
     async def _backwards(self, number: int) -> list[Fields]:
         """Fetch all trades after `number`, newest first."""

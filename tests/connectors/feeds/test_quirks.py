@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -13,13 +14,13 @@ import pytest
 
 from quorum.archive.backfill.exchange_history import ExchangeMarket, connect
 from quorum.archive.backfill.run import backfill
-from quorum.connectors.feeds.ccxt_exchange import make_venue, timeframe_within, together
+from quorum.connectors.feeds.ccxt_exchange import make_venue, tap, timeframe_within, together
 from quorum.connectors.feeds.exchange import CcxtFeed
 from quorum.connectors.feeds.protocol import Newest
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS
-from quorum.schemas.events.market import BarClosed
+from quorum.schemas.events.market import BarClosed, TradeTicked
 from tests.support.archive.backfill.fetching import request_for
 from tests.support.connectors.feeds.faulty_venue import VirtualTime
 from tests.support.connectors.feeds.texts_told import RecordingSink
@@ -62,6 +63,55 @@ def test_prints_outside_the_order_book_are_skipped_and_leave_no_gap() -> None:
     venue.fetch = AsyncMock(return_value=[])
     sink = published(venue)
     assert ([event.price for event in sink.events], sink.refused, venue.fetch.call_count) == ([100, 101], [], 0)
+
+
+def test_bybit_s_quotes_are_published_although_ccxt_hands_them_over_by_symbol() -> None:
+    async def quotes() -> list[Any]:
+        venue = client("bybit")
+        found = list[Any]()
+        tap(venue, RecordingSink(), found.append)
+        book = {"s": "BTCUSDT", "b": [["100", "1"]], "a": [["101", "2"]]}
+        message = {"topic": "orderbook.1.BTCUSDT", "type": "snapshot", "ts": MIDNIGHT, "data": book}
+        venue.client("ws://127.0.0.1/linear").handle_text_or_binary_message(json.dumps(message))
+        await venue.close()
+        return found
+
+    assert [(each["symbol"], each["bid"], each["ask"]) for each in asyncio.run(quotes())] == [(SYMBOL, 100, 101)]
+
+
+def test_coinbase_s_quotes_of_a_pair_in_usdc_arrive_under_the_pair_in_usd() -> None:
+    venue = client("coinbase")
+    venue.watch_ticker = AsyncMock(side_effect=[{"symbol": "BTC/USD", "bid": 100, "ask": 101}])
+    assert [(event.key, event.bid) for event in published(venue, publish=("quotes",)).events] == [("k", 100)]
+
+
+def test_hyperliquid_s_quotes_come_from_its_book_because_its_tickers_have_impact_prices() -> None:
+    venue = client("hyperliquid")
+    venue.watch_ticker = AsyncMock(side_effect=[])
+    venue.watch_order_book = AsyncMock(side_effect=[{"bids": [[100, 1]], "asks": [[101, 2]]}])
+    assert [(event.bid, event.ask) for event in published(venue, publish=("quotes",)).events] == [(100, 101)]
+
+
+LAST_TRADE = {(TradeTicked, "k"): Newest((MIDNIGHT + 17 * HOUR - 9_000) * NS_PER_MS, "k/trade/1")}
+NEXT_TRADE = {"id": "9", "timestamp": MIDNIGHT + 17 * HOUR, "price": 100, "amount": 1}
+
+
+def test_trades_at_hyperliquid_continue_after_a_gap_although_it_lists_no_past_ones() -> None:
+    venue = client("hyperliquid")
+    venue.watch_trades = AsyncMock(side_effect=[[NEXT_TRADE]])
+    sink = published(venue, LAST_TRADE)
+    assert (len(sink.events), ["are missing" in reason for reason, _ in sink.refused]) == (1, [True])
+
+
+@pytest.mark.parametrize("reaches", [True, False])
+def test_a_gap_before_the_newest_trades_that_okx_lists_is_reported(reaches: bool) -> None:
+    venue = client("okx")
+    last = NEXT_TRADE | {"id": "1", "timestamp": MIDNIGHT + 17 * HOUR - 9_000}
+    venue.fetch_trades = AsyncMock(return_value=[last] * reaches + [NEXT_TRADE])
+    venue.watch_trades = AsyncMock(side_effect=[])
+    sink = published(venue, LAST_TRADE)
+    assert ["are missing" in reason for reason, _ in sink.refused] == [True] * (not reaches)
+    assert venue.fetch_trades.call_args.args[2] == 500
 
 
 def test_days_end_at_midnight_utc_although_okx_streams_those_of_hong_kong() -> None:

@@ -16,7 +16,7 @@ def parse(data: bytes, content_type: str) -> Any:  # noqa: ANN401 - feedparser's
     """Parse a feed's bytes. They are wrapped in a file, because feedparser would open a plain string as a path or
     address.
     """
-    headers = {"content-type": content_type} if content_type else {}
+    headers = _as_xml(content_type)
     return feedparser.parse(
         io.BytesIO(data), response_headers=headers, sanitize_html=False, resolve_relative_uris=False
     )
@@ -27,7 +27,7 @@ def check_xml(data: bytes, content_type: str) -> tuple[bool, bool]:
 
     feedparser opens no external entities, but it expands those declared within the document, including nested ones.
     """
-    utf8_data = convert_to_utf8({"content-type": content_type}, data, {})  # the same conversion as in feedparser
+    utf8_data = convert_to_utf8(_as_xml(content_type), data, {})  # the same conversion as in feedparser
     entities: list[str] = []
     parser = expat.ParserCreate("utf-8")
     parser.EntityDeclHandler = lambda name, *_: entities.append(name)
@@ -36,3 +36,11 @@ def check_xml(data: bytes, content_type: str) -> tuple[bool, bool]:
     except expat.ExpatError:
         return False, bool(entities) or _DECLARATION in utf8_data
     return True, bool(entities)
+
+
+def _as_xml(content_type: str) -> dict[str, str]:
+    """Return the headers of an XML response with the same charset.
+
+    Sites serve feeds under many types. feedparser objects to most of them, and takes `text/xml` for ASCII.
+    """
+    return {"content-type": f"application/xml;{content_type.partition(';')[2]}"}

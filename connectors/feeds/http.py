@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from http import HTTPStatus
+from importlib.metadata import version
 from typing import Any, ClassVar, Literal, TypeVar
 from urllib.parse import urlsplit
 
@@ -13,6 +14,7 @@ import aiohttp
 from msgspec import Struct
 
 from quorum.connectors.external_data import printable, try_decode
+from quorum.connectors.extras import DISTRIBUTION
 from quorum.connectors.feeds.protocol import Since, Sink
 from quorum.connectors.feeds.texts import TextPublisher
 from quorum.connectors.proxy import proxy_hint, through_proxy
@@ -85,7 +87,7 @@ class HttpFeed:
         self._url = url
         self._prefix = f"feed {name}: {parts.scheme}://{place}"
         self._secrets = [each for each in (secret, parts.query, parts.username, parts.password) if each]
-        self._headers = headers
+        self._headers = {"User-Agent": f"Quorum/{version(DISTRIBUTION)}", **headers}  # sites block aiohttp's own
         self._if_denied = if_denied
         self._poll_s = poll_s
 

@@ -63,9 +63,10 @@ class Rss(HttpFeed):
                 return
             data = await read_body(response, _MAX_BYTES)
             headers = response.headers
+            site = str(response.url.origin())
         if data is None:
             raise self.error(f"the feed is longer than {_MAX_BYTES:,} bytes")
-        self._publish(sink, *await self._entries(data, headers.get("Content-Type", ""), sink))
+        self._publish(sink, site, *await self._entries(data, headers.get("Content-Type", ""), sink))
         self._conditions = {ours: headers[theirs] for theirs, ours in _CONDITIONS.items() if theirs in headers}
 
     async def _entries(self, data: bytes, content_type: str, sink: Sink) -> tuple[list[Any], str]:
@@ -92,10 +93,10 @@ class Rss(HttpFeed):
         except Exception as error:  # noqa: BLE001 - feedparser does not document what it raises
             raise self.error(f"the feed cannot be read ({type(error).__name__})") from None
 
-    def _publish(self, sink: Sink, entries: Sequence[Any], source: str) -> None:
+    def _publish(self, sink: Sink, site: str, entries: Sequence[Any], source: str) -> None:
         found = []
         for entry in reversed(entries):  # feeds list the newest entry first
-            title = plain_text(_string(entry, "title"))
+            title = _title(entry)
             url = _string(entry, "link")
             published_at = _published_ns(entry)
             id_ = self._id(_string(entry, "id"), url) or content_id(source, published_at, title)
@@ -103,9 +104,9 @@ class Rss(HttpFeed):
                 found.append((published_at, id_, title, url, entry))
         now = sink.now()
         for published_at, id_, title, url, entry in sorted(found, key=lambda each: each[0] or now):
-            text = plain_text(_string(entry, "summary") or _content(entry))
+            address = site + url if url.startswith("/") and not url.startswith("//") else url
             event = text_event(
-                NewsPublished, sink, published_at, id=id_, source=source, title=title, text=text, url=url
+                NewsPublished, sink, published_at, id=id_, source=source, title=title, text=_text(entry), url=address
             )
             self._publisher.publish(sink, event)
             self._published.add(id_)
@@ -134,6 +135,13 @@ def _string(entry: Mapping[str, Any], name: str) -> str:
     return value if isinstance(value, str) else ""
 
 
-def _content(entry: Mapping[str, Any]) -> str:
+def _title(entry: Mapping[str, Any]) -> str:
+    """Return an entry's title, or its text if it has none. RSS requires only one of them."""
+    title = _string(entry, "title")
+    is_plain = entry.get("title_detail", {}).get("type") == "text/plain"
+    return (" ".join(title.split()) if is_plain else plain_text(title)) or _text(entry)
+
+
+def _text(entry: Mapping[str, Any]) -> str:
     contents = entry.get("content") or [{}]
-    return _string(contents[0], "value")
+    return plain_text(_string(entry, "summary") or _string(contents[0], "value"))

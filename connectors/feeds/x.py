@@ -33,6 +33,8 @@ _FIELDS = {
     "user.fields": "username,public_metrics",
 }
 _MAX_RULE_CHARS = 1_024
+_MAX_SEARCH_CHARS = 512
+"""Longest query of recent search below the Enterprise plan."""
 _MAX_LINE_BYTES = 1_000_000
 _SEARCHABLE_NS = (7 * 86_400 - 120) * NS_PER_S
 """How far back recent search may reach. It covers seven days and rejects older start times."""
@@ -96,17 +98,19 @@ class X(HttpFeed):
     async def _repair(self, sink: Sink, since: Since) -> None:
         """Publish what was posted since the newest post of each key, oldest first. Keys without a post are skipped."""
         found: dict[int, tuple[wire.Tweet, wire.Includes]] = {}
-        for key, rule in self._rules.items():
+        for key, words in self._settings.keys.items():
             newest = since.get((TweetPosted, key))
-            if newest is not None:
-                async for page in self._search(sink, rule, newest.occurred_at):
+            if newest is None:
+                continue
+            for query in _searches(words, self._settings.query):
+                async for page in self._search(sink, query, newest.occurred_at):
                     found |= {int(post.id): (post, page.includes) for post in page.data if wire.is_id(post.id)}
         for _, (post, includes) in sorted(found.items()):
             self._publish(sink, post, includes)
 
-    async def _search(self, sink: Sink, rule: str, last_ns: int) -> AsyncIterator[wire.SearchPage]:
+    async def _search(self, sink: Sink, query: str, last_ns: int) -> AsyncIterator[wire.SearchPage]:
         oldest = sink.now() - _SEARCHABLE_NS
-        params = {"query": rule, "max_results": "100", "sort_order": "recency", **_FIELDS}
+        params = {"query": query, "max_results": "100", "sort_order": "recency", **_FIELDS}
         if last_ns - _OVERLAP_NS > oldest:
             params["since_id"] = str(wire.id_at(last_ns - _OVERLAP_NS))
         else:
@@ -168,8 +172,22 @@ class X(HttpFeed):
         self._publisher.publish(sink, event)
 
 
-def _rule(feed: str, key: str, words: Sequence[str], query: str) -> str:
-    rule = f"({any_of(words)}) {query}".strip()
+def _query(words: Sequence[str], operators: str) -> str:
+    return f"({any_of(words)}) {operators}".strip()
+
+
+def _searches(words: Sequence[str], operators: str) -> list[str]:
+    """Return queries that are short enough for recent search, and together have all the words."""
+    groups: list[list[str]] = [[]]
+    for word in words:
+        if len(_query([*groups[-1], word], operators)) > _MAX_SEARCH_CHARS:
+            groups.append([])
+        groups[-1].append(word)
+    return [_query(group, operators) for group in groups]
+
+
+def _rule(feed: str, key: str, words: Sequence[str], operators: str) -> str:
+    rule = _query(words, operators)
     if len(rule) > _MAX_RULE_CHARS:
         found = f"the rule for {key} has {len(rule):,} characters, but X allows {_MAX_RULE_CHARS:,}"
         raise FeedError(f"feed {feed}: {found}; use fewer words")

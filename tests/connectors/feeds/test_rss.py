@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from typing import Any
 
 import pytest
@@ -48,9 +49,10 @@ def polled(server: RssServer, *, polls: int = 3, **settings: Any) -> RecordingSi
     return asyncio.run(run())
 
 
-def of(document: bytes | str) -> RecordingSink:
+def of(document: bytes | str, content_type: str = "application/xml") -> RecordingSink:
     """Run a feed on one document and return its sink."""
     server = RssServer()
+    server.content_type = content_type
     server.document = document.encode() if isinstance(document, str) else document
     return polled(server, polls=1)
 
@@ -138,6 +140,34 @@ def test_reads_feeds_in_common_encodings(encoding: str) -> None:
     assert event.title == "Bitcoin in Zürich"
 
 
+@pytest.mark.parametrize("content_type", ["text/xml", "text/html", "text/plain", "application/octet-stream"])
+def test_a_sound_feed_is_not_reported_for_its_content_type(content_type: str) -> None:
+    sink = of(channel("<item><title>Bitcoin in Zürich</title></item>"), content_type)
+    assert ([event.title for event in sink.events], sink.refused) == (["Bitcoin in Zürich"], [])
+
+
+def test_an_entry_without_a_title_has_its_description_as_title() -> None:
+    texts = ["Bitcoin falls", "Bitcoin rises"]
+    sink = of(channel("".join(f"<item><description>{text}</description></item>" for text in texts)))
+    assert sorted(event.title for event in sink.events) == texts
+
+
+def test_a_title_in_plain_text_keeps_its_angle_brackets() -> None:
+    (event,) = of(channel("<item><title>Bitcoin &lt;estimate as sales &gt;5bn</title></item>")).events
+    assert event.title == "Bitcoin <estimate as sales >5bn"
+
+
+def test_a_relative_link_is_relative_to_the_feed() -> None:
+    (event,) = of(channel("<item><title>Bitcoin</title><link>/news/1</link></item>")).events
+    assert re.fullmatch(r"http://127.0.0.1:\d+/news/1", event.url)
+
+
+def test_the_feed_does_not_use_the_user_agent_of_its_library() -> None:
+    server = RssServer()
+    polled(server, polls=1)
+    assert server.headers[0]["User-Agent"].startswith("Quorum/")
+
+
 def test_reports_bytes_that_do_not_match_the_encoding() -> None:
     document = channel("<item><title>Bitcoin in Zürich</title></item>").encode("latin-1")
     sink = of(document)
@@ -219,7 +249,7 @@ async def publish_entries(document: bytes) -> RecordingSink:
     """Publish a document's entries without a server and return the sink."""
     site = Rss("site", RssFeed(keys=KEYS, url="http://example.org/rss"))
     sink = RecordingSink()
-    site._publish(sink, *await site._entries(document, "application/xml", sink))
+    site._publish(sink, "", *await site._entries(document, "application/xml", sink))
     return sink
 
 

@@ -360,6 +360,24 @@ def test_reports_a_gap_longer_than_repair_pages() -> None:
     assert "a gap has more than 2 pages" in sink.refused[0][0]
 
 
+def test_a_rule_that_is_too_long_for_one_search_is_searched_in_parts() -> None:
+    words = ("bitcoin", *(f"{n:040}" for n in range(20)))
+
+    async def run() -> XServer:
+        server = XServer()
+        sink = RecordingSink()
+        server.published = [item(1, "bitcoin")]
+        since = since_of(TweetPosted, "BTC", START_NS)
+        async with server.listening(), running(feed(server, keys={"BTC": words}), sink, since) as task:
+            await until(lambda: sink.events, task)
+        assert len(sink.events) == 1
+        return server
+
+    queries = [search["query"] for search in asyncio.run(run()).searches]
+    assert [sum(word in query for query in queries) for word in words] == [1] * len(words)
+    assert [query[-13:] for query in queries] == [") -is:retweet"] * 2
+
+
 def test_rejects_a_rule_longer_than_x_allows() -> None:
     with pytest.raises(FeedError, match="the rule for BTC has 2,872 characters, but X allows 1,024; use fewer words"):
         X("x", XFeed(keys={"BTC": tuple(f"{n:0100}" for n in range(27))}))

@@ -140,6 +140,8 @@ class XServer(Server):
 
     async def _recent(self, request: web.Request) -> web.Response:
         asked = dict(request.query)
+        if len(asked["query"]) > 512:
+            return problem(400, "Invalid Request", "Rule length exceeds the max allowable")
         self.searches.append(asked)
         since = int(asked.get("since_id", "0"))
         found = sorted(
@@ -253,6 +255,7 @@ class RssServer(Server):
         super().__init__()
         self.document: bytes | None = None
         """Body of the next response, in place of the feed."""
+        self.content_type = "application/xml"
         self.unchanged = 0
         self.headers: list[dict[str, str]] = []
 
@@ -265,7 +268,7 @@ class RssServer(Server):
         if self.document is not None:
             document = self.document
             self.document = None
-            return web.Response(body=document, content_type="application/xml")
+            return web.Response(body=document, content_type=self.content_type)
         body = (rss if request.path == "/rss" else atom)(self.published).encode()
         tag = f'W/"{sha256(body).hexdigest()[:16]}"'
         if request.headers.get("If-None-Match") == tag:

@@ -6,6 +6,7 @@ Full YAML is a small programming language. This parser accepts lists, maps, text
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -34,6 +35,31 @@ _MAKERS: dict[str, Callable[[yaml.ScalarNode], Any]] = {
 
 _MISREAD = re.compile(r"^[-+]?0[0-9_]|:")
 """Numbers that YAML 1.1 reads as octal, or as hours and minutes."""
+_ODD_SPACE = "it has a no-break or wide space, as on a web page; type a plain space"
+_MISTAKES = {
+    r"^ *\t": "it has a tab; indent with spaces",
+    r"^```": "it has a code fence (```); remove that line, and the last one",
+    r"^[ -]*[\w.]*:?[\xa0\u202f\u3000]": _ODD_SPACE,
+    r"^ *(- )?[\w.]+\uff1a": "it has a wide colon; type a plain colon and a space",
+    r"^ *[\w.]+:[^\s:]": "a space is missing after the colon",
+    r"^ *[\w.]+ ?=": "it has an equals sign; write NAME: VALUE",
+    r': "[^"]*\\[^"\\]': "a backslash in double quotation marks starts an escape; use single ones, or forward slashes",
+    r"[:-] [@%`]": "a text that begins with @, % or ` needs quotation marks",
+}
+"""Causes of a syntax error, by a pattern in its line."""
+_UNCLOSED = {
+    "while scanning a quoted scalar": "a quotation mark is not closed",
+    "while parsing a flow sequence": "a list in [ ] is not closed, or lacks a comma",
+    "while parsing a flow mapping": "a section in { } is not closed, or lacks a comma",
+    "while scanning a simple key": "a colon and a space are missing after the name",
+}
+_PROBLEMS = {
+    "mapping values are not allowed in this context": (
+        "it is indented too far, or a text with a colon lacks quotation marks"
+    ),
+    "did not find expected key": "it is indented unlike the lines above it, or a quotation mark is misplaced",
+}
+"""Causes by the parser's words for what it was reading, and for what it found."""
 
 
 class InvalidFileError(ValueError):
@@ -53,18 +79,20 @@ def read_yaml(path: Path) -> Any:  # noqa: ANN401 - any value
 
 
 def read_text(path: Path) -> str:
-    """Read a text file, with normalized line ends.
+    """Read a text file, with normalized line ends. It is in UTF-8, or in UTF-16 as PowerShell writes it.
 
-    Raises OSError if it cannot be read, and InvalidFileError if it is too long or not UTF-8.
+    Raises OSError if it cannot be read, and InvalidFileError if it is too long or in another encoding.
     """
     with path.open("rb") as file:
         data = file.read(MAX_BYTES + 1)
     if len(data) > MAX_BYTES:
         raise InvalidFileError(f"is longer than {MAX_BYTES:,} bytes")
     try:
-        return data.decode().replace("\r\n", "\n").replace("\r", "\n")
-    except UnicodeDecodeError:
-        raise InvalidFileError("is not UTF-8 text") from None
+        text = data.decode(json.detect_encoding(data))  # YAML allows the same encodings as JSON
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        raise InvalidFileError(f"is not UTF-8 text in line {line}; save it as UTF-8") from None
+    return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def parse_yaml(text: str, *, texts_only: bool = False) -> Any:  # noqa: ANN401
@@ -74,13 +102,24 @@ def parse_yaml(text: str, *, texts_only: bool = False) -> Any:  # noqa: ANN401
     try:
         return _Reader(yaml.parse(text, Loader=yaml.CSafeLoader), texts_only=texts_only).document()
     except yaml.MarkedYAMLError as error:
-        mark = error.problem_mark or error.context_mark
-        where = f"line {mark.line + 1}: " if mark else ""
-        if mark and "\t" in "".join(text.splitlines()[mark.line : mark.line + 1]):
-            raise InvalidFileError(f"not YAML: {where}it has a tab; indent with spaces") from None
-        raise InvalidFileError(f"not YAML: {where}{error.problem or error.context}") from None
+        raise InvalidFileError(f"not YAML: {_cause(text, error)}") from None
     except yaml.YAMLError:  # an invalid character, which is not quoted
         raise InvalidFileError("not YAML: it contains a control character") from None
+
+
+def _cause(text: str, error: yaml.MarkedYAMLError) -> str:
+    """Return the line and the cause of a syntax error. The parser often stops in the line after a typing mistake."""
+    mark = error.problem_mark or error.context_mark
+    if mark is None:
+        return str(error.problem or error.context)
+    lines = text.split("\n")
+    for number in range(min(mark.line + 1, len(lines)), max(mark.line - 1, 0), -1):
+        for pattern, cause in _MISTAKES.items():
+            if re.search(pattern, lines[number - 1]):
+                return f"line {number}: {cause}"
+    if error.context_mark and error.context in _UNCLOSED:
+        return f"line {error.context_mark.line + 1}: {_UNCLOSED[error.context]}"
+    return f"line {mark.line + 1}: {_PROBLEMS.get(str(error.problem), error.problem or error.context)}"
 
 
 class _Reader:
@@ -176,6 +215,8 @@ def _scalar(event: Any) -> Any:  # noqa: ANN401
     node = yaml.ScalarNode(_resolve(yaml.ScalarNode, event.value, event.implicit), event.value)
     make = _MAKERS.get(node.tag)
     if make is None:
+        if not event.style and re.search(r"(^|^\w+:)[\xa0\u202f\u3000]|\xa0$", event.value):
+            _refuse(event, _ODD_SPACE)
         return event.value
     if _MISREAD.search(event.value):
         _refuse(

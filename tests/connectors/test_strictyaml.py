@@ -68,8 +68,18 @@ def test_reads_supported_yaml(text: str, value: object) -> None:
         ("a: \x07", "not YAML: it contains a control character"),
         ('a: "\\ud800"', "not YAML: line 1"),
         ("a: [", "not YAML: line 2"),
+        ("a: [1\nb: 2", r"line 1: a list in \[ \] is not closed"),
+        ('a: "x\nb: 2\nc: 3', "line 1: a quotation mark is not closed"),
+        ("```yaml\na: 1\n```", "line 1: it has a code fence"),
+        ("a:\xa01\nb: 2", "line 1: it has a no-break"),
+        ("a:\n\xa0\xa0b: 2", "line 2: it has a no-break"),
+        ("a: 1\nb:2\nc: 3", "line 2: a space is missing after the colon"),
+        ("a: 1\nb = 2\nc: 3", "line 2: it has an equals sign"),
+        ('a: "C:\\Users"', "line 1: a backslash"),
+        ("a: @NQ", "line 1: a text that begins with @"),
+        ("a: 1\n b: 2", "line 2: it is indented too far"),
     ],
-    ids=range(25),
+    ids=range(35),
 )
 def test_rejects_unsafe_and_ambiguous_yaml_quickly(text: str, message: str) -> None:
     def reject() -> str:
@@ -83,7 +93,7 @@ def test_rejects_unsafe_and_ambiguous_yaml_quickly(text: str, message: str) -> N
 
 
 @pytest.mark.parametrize(
-    ("data", "message"), [(b"a" * (MAX_BYTES + 1), "is longer than 500,000 bytes"), (b"\xff\xfe", "is not UTF-8 text")]
+    ("data", "message"), [(b"a" * (MAX_BYTES + 1), "is longer than 500,000 bytes"), (b"a\n\xfc", "is not UTF-8 text")]
 )
 def test_rejects_files_that_are_too_long_or_not_utf_8(tmp_path: Path, data: bytes, message: str) -> None:
     path = tmp_path / "a.yaml"
@@ -92,3 +102,10 @@ def test_rejects_files_that_are_too_long_or_not_utf_8(tmp_path: Path, data: byte
         read_yaml(path)
     with pytest.raises(InvalidFileError, match="is longer than"):
         read_yaml(Path("/dev/zero"))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_reads_a_file_as_windows_saves_it(tmp_path: Path, encoding: str) -> None:
+    path = tmp_path / "a.yaml"
+    path.write_bytes("a: für\r\nb: 2\r\n".encode(encoding))
+    assert read_yaml(path) == {"a": "für", "b": 2}

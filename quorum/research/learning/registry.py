@@ -17,7 +17,7 @@ from ruamel.yaml import YAML
 
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.files.code import copy_verified
-from quorum.connectors.files.strict_yaml import read_yaml
+from quorum.connectors.files.strict_yaml import read_text, read_yaml
 from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.research.learning.card import CARD, Card, read_card
 from quorum.schemas.book.weights import ModelFile
@@ -108,7 +108,7 @@ def add_candidate(path: Path, version: Version, replaces: str) -> None:
     yaml.preserve_quotes = True
     yaml.width = 120
     yaml.indent(sequence=4, offset=2)
-    settings = yaml.load(path.read_text("utf-8"))
+    settings = yaml.load(read_text(path))
     weights = {"path": relpath(version.file, path.parent), "sha256": version.card.sha256}
     settings.setdefault("models", {})[version.name] = {"kind": "local", "weights": weights}
     settings.setdefault("rollout", {}).setdefault("candidates", []).append(

@@ -36,7 +36,7 @@ from quorum.strategies.library import library
 
 BUILT_IN = "ema_cross", "none", "portfolio_vote", "external"
 """Values of `strategy.rule` that stand for no file."""
-DATA_FILES = (".csv", ".parquet", ".feather", ".xlsx")
+DATA_FILES = (".csv", ".parquet", ".feather", ".xlsx", ".xls", ".ods")
 MAX_FOLDER_CHARS = 120
 ReadCode = Callable[[Path], Code]
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from difflib import get_close_matches
 from typing import Any, get_args, get_origin
+from unicodedata import normalize
 
 from msgspec import Meta
 from msgspec.structs import FieldInfo, fields
@@ -55,6 +56,14 @@ _FORMS = {
     "null": "empty",
 }
 """By msgspec's names of types."""
+_REMEDIES = {
+    **{("str", found): "put it in quotes" for found in ("int", "float", "bool")},
+    ("bool", "str"): "write it without quotation marks",
+    ("int", "float"): "write it without a decimal point",
+}
+"""By the expected type and the one that was found."""
+_SECTION_MISTAKES = {"str": "with a space after each colon", "null": "or indent its settings below it"}
+"""How a section has probably been mistyped, by what YAML has made of it."""
 _UNITS = {
     "pct": "percent",
     "bps": "basis points",
@@ -65,7 +74,10 @@ _UNITS = {
 }
 """By the last word of a setting's name."""
 _MS_IN = {"ms": 1, "s": 1_000, "m": 60_000, "min": 60_000, "h": 3_600_000, "hours": 3_600_000, "d": 86_400_000}
-_WRITTEN = re.compile(r"\$?(?P<number>-?\d{1,3}(?:,\d{3})+|-?\d{1,15}(?:\.\d{1,9})?) ?(?P<unit>%|[a-z]*)")
+_WRITTEN = re.compile(
+    r"[$€£]?(?P<number>-?\d{1,3}(?:[, ']\d{3})+|-?\d{1,15}(?:\.\d{1,9})?(?:e[+-]?\d)?) ?(?P<unit>%|[a-z]*)"
+)
+_DECIMAL_COMMA = re.compile(r"^(-?\d+),(\d\d?)(?![\d,])")
 
 
 def explained(refusal: str, settings: dict[str, Any]) -> str:
@@ -85,6 +97,8 @@ def explained(refusal: str, settings: dict[str, Any]) -> str:
         return _no_number(place, settings) or refusal
     if wrong := re.match(r"Expected `(\w+)[^`]*`, got `(\w+)`, at `", refusal):
         return _wrong_form(place, wrong[1], wrong[2]) or refusal
+    if re.match(r"holds U\+000[7-9A-D]", refusal):
+        refusal += "; if that is a backslash in double quotation marks, use single ones"
     return _pattern_in_words(refusal) or refusal
 
 
@@ -122,7 +136,7 @@ def _unknown_setting(place: str, name: str, known: list[str]) -> str:
     elsewhere = [each for each in setting_paths() if each.endswith(endings)]
     here = [each.rpartition(".")[2] for each in elsewhere if each.rpartition(".")[0] == place]
     close = here or (elsewhere if len(elsewhere) <= _MOST_SUGGESTIONS else [])
-    close = close or get_close_matches(name, known, n=1, cutoff=0.7)
+    close = close or get_close_matches(name.lower(), known, n=1, cutoff=0.7)
     close = close or [each for each in known if each[:_STEM] == name[:_STEM]][:_MOST_SUGGESTIONS]
     if close:
         return f"{path} is not a setting; did you mean {' or '.join(close)}?"
@@ -140,10 +154,12 @@ def _wrong_form(place: str, expected: str, found: str) -> str:
 
     if place == "budget" and found != "array":  # Lumibot's name for the capital
         return f"{sentence}; it limits what models may cost, and the starting capital is `cash`"
-    if expected == "str" and found in ("int", "float", "bool"):
-        return f"{sentence}; put it in quotes"
+    if remedy := _REMEDIES.get((expected, found)):
+        return f"{sentence}; {remedy}"
     if expected not in ("object", "array"):
         return sentence
+    if expected == "object" and found in _SECTION_MISTAKES:
+        return f"{sentence}; write it as {_example(place, expected)}, {_SECTION_MISTAKES[found]}"
     return f"{sentence}; write it as {_example(place, expected)}"
 
 
@@ -170,10 +186,14 @@ def _no_number(place: str, settings: dict[str, Any]) -> str:
     for path, text in _texts_at(settings, re.findall(r"\[\.\.\.\]|[^.\[\]]+", place), ""):
         ending = path.rpartition("_")[2]
         wanted = f"{path} must be a plain number" + (f", in {_UNITS[ending]}" if ending in _UNITS else "")
+        if re.fullmatch(r"-?(0|[1-9]\d{0,14})(\.\d{1,15})?", text):
+            return f'{wanted}; remove the quotation marks from "{text}"'
         if (meant := _number_meant(text, ending)) is not None:
             return f"{wanted}; write {meant.normalize():f} instead of {text}"
         if re.fullmatch(r"[\d.]+(-|\.\.| to | )[\d. ]+|[\w.]*[(\[{][\d.]+.*", text):
             return f"{wanted}; a sweep takes a range as FIRST:LAST:STEP, or a list as A,B,C"
+        if re.fullmatch(r"\W{0,2}\d[\d\W]{0,20}", text):
+            return f"{wanted}; write only digits and a decimal point instead of {text}"
         return wanted
     return ""
 
@@ -191,10 +211,12 @@ def _texts_at(value: object, steps: list[str], path: str) -> Iterator[tuple[str,
 
 def _number_meant(text: str, ending: str) -> Decimal | None:
     """Convert a text such as `4h`, `5%` or `$100k` to the unit with which a setting's name ends, if that is certain."""
-    written = _WRITTEN.fullmatch(text.lower())
+    text = normalize("NFKC", text).strip().lower()
+    text = _DECIMAL_COMMA.sub(r"\1.\2", text)
+    written = _WRITTEN.fullmatch(text)
     if written is None:
         return None
-    number = Decimal(written["number"].replace(",", ""))
+    number = Decimal(re.sub("[, ']", "", written["number"]))
     unit = written["unit"]
 
     if unit in _MS_IN and ending in _MS_IN:

@@ -18,7 +18,7 @@ from quorum.storage.book.read_errors import reading
 
 SHIPPED = Path(__file__).parent / "prompts"
 DRAFT = "draft"
-_FRONT = re.compile(r"---\n(?P<front>.*?)^---\n(?P<text>.*)", re.DOTALL | re.MULTILINE)
+_FRONT = re.compile(r"\s*---[ \t]*\n(?P<front>.*?)^---[ \t]*\n(?P<text>.*)", re.DOTALL | re.MULTILINE)
 
 
 class _Front(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import re
 from collections.abc import Callable, Container, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -150,7 +151,7 @@ def run_database(root: Path) -> Database:
     """Return a database with the views of a run's log. Raises ArchiveError if there is none."""
     check_plain(root)
     known = {topic.name for topic in TOPICS}
-    paths = {path.stem: path for path in sorted((root / "log").glob("*.jsonl")) if path.stem in known}
+    paths = {path.stem: path for path in sorted((root.absolute() / "log").glob("*.jsonl")) if path.stem in known}
     if not paths:
         raise ArchiveError(f"{root}: contains no run log; `quorum replay` writes one, except with --log none")
     logs = {topic: _lines(path) for topic, path in paths.items() if path.stat().st_size}
@@ -168,7 +169,7 @@ def _sandbox(readable: list[Path]) -> duckdb.DuckDBPyConnection:
     for macro in MACROS:
         database.execute(macro)
     if readable:
-        listed = ", ".join(sql_literal(str(path)) for path in readable)
+        listed = ", ".join(sql_literal(name) for path in readable for name in (str(path), _pattern(path)))
         database.execute(f"SET allowed_paths = [{listed}]")
     for setting in _SANDBOX_SETTINGS:
         database.execute(setting)
@@ -176,7 +177,13 @@ def _sandbox(readable: list[Path]) -> duckdb.DuckDBPyConnection:
 
 
 def _lines(path: Path) -> str:
-    return f"SELECT json AS event FROM read_json_objects({sql_literal(str(path))}, format = 'newline_delimited')"  # noqa: S608 - quoted
+    options = "format = 'newline_delimited', hive_partitioning = false"  # a folder such as `a=1` is no column
+    return f"SELECT json AS event FROM read_json_objects({sql_literal(_pattern(path))}, {options})"  # noqa: S608 - quoted
+
+
+def _pattern(path: Path) -> str:
+    """Return the pattern that matches only this file, because DuckDB reads every path as a pattern."""
+    return glob.escape(str(path))
 
 
 def dataset(store: Store, table: SqlTable) -> ds.Dataset:

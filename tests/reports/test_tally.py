@@ -20,7 +20,7 @@ from quorum.reports.measures import tally, trades
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish
-from quorum.reports.pages.tables import TEXT, write_rows
+from quorum.reports.pages.tables import TEXT, write_items
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.codec import encode
 from quorum.storage import log, spool
@@ -70,7 +70,7 @@ def test_a_spool_is_sorted_at_every_reading(numbers: list[int]) -> None:
 @given(st.lists(st.lists(st.text('a ,"\n\r'), min_size=2, max_size=2)))
 def test_the_standard_library_reads_any_text_back(rows: list[list[str]]) -> None:
     file = StringIO(newline="")
-    write_rows(file, {"a,": (TEXT, itemgetter(0)), "b": (TEXT, itemgetter(1))}, rows)
+    write_items(file, {"a,": (TEXT, itemgetter(0)), "b": (TEXT, itemgetter(1))}, rows)
     assert list(csv.reader(StringIO(file.getvalue(), newline=""))) == [["a,", "b"], *rows]
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum.ledger.money import CONTEXT
 from quorum.reports.explain.evidence import LINKS, OrderReason
 from quorum.reports.measures.trades import RoundTripBuilder
-from quorum.reports.pages.tables import ROUND_TRIPS, numbered_trades, write_rows
+from quorum.reports.pages.tables import ROUND_TRIPS, numbered_trades, write_items
 from quorum.reports.timeline.timeline import Timeline
 from quorum.reports.timeline.valuation import decoded_book
 from quorum.schemas.base import Event
@@ -63,5 +63,5 @@ class Trades:
 
     def _written(self) -> str:
         with localcontext(CONTEXT), StringIO() as file:
-            write_rows(file, ROUND_TRIPS, numbered_trades(self._trading.trips()))
+            write_items(file, ROUND_TRIPS, numbered_trades(self._trading.trips()))
             return file.getvalue()

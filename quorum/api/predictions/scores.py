@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import csv
 import io
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -16,11 +15,11 @@ from msgspec.structs import asdict
 from quorum.agents.consensus.tally import ACTIONS
 from quorum.agents.state.scorecards import REGIMES, TIMEFRAMES
 from quorum.api.shared_results import Derived
+from quorum.connectors.files.csv_writer import write_rows
 from quorum.display.formats import iso
 from quorum.ledger.money import plain
 from quorum.reports.measures.calibration import Calibration, calibration_of
 from quorum.reports.measures.scorecard import OUTCOME, HitRate, Table, hit_rate, outcome_row, table_of
-from quorum.reports.pages.tables import inert
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured, Timeframe
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
@@ -267,23 +266,20 @@ HEADER = (
 
 
 def scores_csv(scores: ModelScores) -> str:
-    """Return for each model a row of totals, then one per period, with ISO times.
-
-    Names that a spreadsheet would run as a formula are quoted.
-    """
-    text = io.StringIO()
+    """Return for each model a row of totals, then one per period, with ISO times."""
     wanted = scores.filter
-    writer = csv.DictWriter(text, HEADER, lineterminator="\n")
-    writer.writeheader()
     whole = _times(wanted.start or scores.options.start, wanted.end or scores.options.end)
+    rows: list[dict[str, object]] = []
     for score in scores.models:
         names = {"book": scores.book, "symbol": wanted.symbol, "timeframe": wanted.timeframe, "model": score.model}
         names["regime"] = wanted.regime
-        labels = {column: inert(name or "all") for column, name in names.items()}
-        writer.writerow({**labels, "row": "total", **whole, **_totals(score)})
+        labels = {column: name or "all" for column, name in names.items()}
+        rows.append({**labels, "row": "total", **whole, **_totals(score)})
         for period in score.over_time:
             times = _times(period.start, period.start + scores.period_ns)
-            writer.writerow({**labels, "row": "period", **times, **asdict(period.accuracy)})
+            rows.append({**labels, "row": "period", **times, **asdict(period.accuracy)})
+    text = io.StringIO()
+    write_rows(text, HEADER, ([row.get(name) for name in HEADER] for row in rows))
     return text.getvalue()
 
 

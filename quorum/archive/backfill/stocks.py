@@ -5,7 +5,6 @@ The whole period is fetched each time: it takes a request or two, and both sourc
 
 from __future__ import annotations
 
-import csv
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
@@ -16,6 +15,7 @@ from quorum.archive.importers.corporate_actions import distributions, is_unreal,
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import printable
 from quorum.connectors.files.atomic_writes import atomic_write
+from quorum.connectors.files.csv_writer import write_rows
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.currencies import SUBUNITS
 from quorum.schemas.errors import ArchiveError
@@ -156,4 +156,4 @@ def write_stock(stock: Stock, root: Path, instrument: str) -> list[Path]:
 
 def _write(path: Path, header: str, rows: Sequence[tuple[Any, ...]]) -> None:
     with atomic_write(path) as part, part.open("w", newline="") as file:
-        csv.writer(file).writerows([header.split(), *rows])
+        write_rows(file, header.split(), rows)

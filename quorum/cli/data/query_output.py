@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import csv
 import json  # orjson cannot write NaN or DuckDB's 128-bit integers
 from datetime import date, datetime
 from decimal import Decimal
@@ -15,6 +14,7 @@ import pyarrow.parquet as pq
 from quorum.archive.sql.database import QueryResult
 from quorum.cli.printing import print_table
 from quorum.connectors.files.atomic_writes import atomic_write
+from quorum.connectors.files.csv_writer import Number, write_rows
 from quorum.display.output import data_output
 from quorum.schemas.errors import ArchiveError
 
@@ -58,10 +58,7 @@ def _cell(value: object) -> str:
 
 
 def _csv(answer: QueryResult, stream: IO[str], _: int) -> None:
-    writer = csv.writer(stream, lineterminator="\n")
-    writer.writerow(answer.names)
-    for row in answer.rows():
-        writer.writerow(["" if value is None else _plain(value) for value in row])
+    write_rows(stream, answer.names, (list(map(_plain, row)) for row in answer.rows()))
 
 
 def _json(answer: QueryResult, stream: IO[str], _: int) -> None:
@@ -83,7 +80,7 @@ def _parquet(answer: QueryResult, out: str) -> None:
 def _plain(value: object) -> object:
     """Return a value in readable form: decimals without trailing zeros, times as ISO 8601."""
     if isinstance(value, Decimal):
-        return f"{value.normalize():f}" if value else "0"
+        return Number(f"{value.normalize():f}" if value else "0")
     if isinstance(value, datetime):
         return value.isoformat(sep=" ")
     if isinstance(value, (dict, list)):

@@ -13,6 +13,7 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
+from quorum.connectors.files.csv_writer import BATCH_ROWS, Number, write_rows
 from quorum.ledger.money import CONTEXT, plain
 from quorum.reports.explain.describe import one_line
 from quorum.reports.measures.trades import Fill, RoundTrip, RoundTripBuilder
@@ -40,8 +41,6 @@ def valued_trades(trips: Iterable[RoundTrip], trading: RoundTripBuilder, prices:
         yield NumberedTrade(number, trip, trading.open_pnl(trip, prices) if trip.closed_at is None else None)
 
 
-BATCH_ROWS = 256
-"""Number of rows that are formatted at once, column by column."""
 _SPREADSHEET = Context(prec=15, rounding=CONTEXT.rounding)
 _text_of = CONTEXT.to_sci_string
 """`str` of a decimal, without looking up the thread's context."""
@@ -68,8 +67,8 @@ ROUND_TRIPS: Columns[NumberedTrade] = {
     "net_pnl": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.net)),
     "open_pnl": (AMOUNT, lambda x: _rounded(x.open_pnl)),
     "return_pct": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.return_pct)),
-    "entry_reason": (TEXT, lambda x: inert(x.trip.why_entered)),
-    "exit_reason": (TEXT, lambda x: inert(x.trip.why_exited)),
+    "entry_reason": (TEXT, lambda x: one_line(x.trip.why_entered)),
+    "exit_reason": (TEXT, lambda x: one_line(x.trip.why_exited)),
     "entry_order_ids": (TEXT, lambda x: " ".join(x.trip.entries.orders)),
     "exit_order_ids": (TEXT, lambda x: " ".join(x.trip.exits.orders)),
 }
@@ -100,41 +99,28 @@ def _rounded(quotient: Decimal | None) -> Decimal | None:
     return quotient and _SPREADSHEET.plus(quotient)
 
 
-def inert(text: str) -> str:
-    """Make a text safe for a CSV cell: one line, with a leading `'` if a spreadsheet would run it as a formula."""
-    line = one_line(text)
-    return f"'{line}" if line.startswith(("=", "+", "-", "@")) else line
-
-
 def write_csv(path: Path, columns: Columns[T], items: Iterable[T]) -> None:
-    """Write items to a CSV file, one per row, in the format of `write_rows`."""
+    """Write items to a CSV file, one per row, in the format of `write_items`."""
     with path.open("w", encoding="utf-8", newline="") as file:
-        write_rows(file, columns, items)
+        write_items(file, columns, items)
 
 
-def write_rows(file: TextIO, columns: Columns[T], items: Iterable[T]) -> None:
+def write_items(file: TextIO, columns: Columns[T], items: Iterable[T]) -> None:
     """Write a row per item, with ISO times and plain decimals. A missing value is an empty cell."""
-    remaining = iter(items)
-    file.write(",".join(_cells(TEXT, list(columns))) + "\n")
-    while batch := list(islice(remaining, BATCH_ROWS)):
-        cells = (_cells(kind, list(map(get, batch))) for kind, get in columns.values())
-        file.write("\n".join(map(",".join, zip(*cells, strict=True))) + "\n")
+    write_rows(file, list(columns), _rows(columns, iter(items)))
 
 
-def _cells(kind: pa.DataType, values: list[Any]) -> list[str]:
-    """Format a column as in RFC 4180. The module `csv` looks at each character twice, at several times the cost."""
+def _rows(columns: Columns[T], items: Iterator[T]) -> Iterator[tuple[object, ...]]:
+    while batch := list(islice(items, BATCH_ROWS)):
+        yield from zip(*(_written(kind, list(map(get, batch))) for kind, get in columns.values()), strict=True)
+
+
+def _written(kind: pa.DataType, values: list[Any]) -> list[Any]:
+    """Return a column's values with its times and decimals as text."""
     if kind is TIME:
         times = np.datetime_as_string(np.array([x or 0 for x in values], np.int64).view("M8[ns]")).tolist()
         return [f"{text.removesuffix('000000')}Z" if at else "" for at, text in zip(values, times, strict=True)]
-    filled = ["" if value is None else value for value in values]
-    cells = [_text_of(plain(value)) if type(value) is Decimal else str(value) for value in filled]
-    if not _needs_quotes("".join(cells)):
-        return cells
-    return ['"' + cell.replace('"', '""') + '"' if _needs_quotes(cell) else cell for cell in cells]
-
-
-def _needs_quotes(text: str) -> bool:
-    return "," in text or '"' in text or "\n" in text or "\r" in text
+    return [Number(_text_of(plain(value))) if type(value) is Decimal else value for value in values]
 
 
 def arrow_table(columns: Columns[T], items: Iterable[T]) -> pa.Table:

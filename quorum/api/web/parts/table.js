@@ -79,7 +79,7 @@ function sorted(rows, value, isDown) {
 
 /** Save rows as CSV. A text that a spreadsheet would run as a formula gets an apostrophe. */
 function download(name, columns, rows) {
-  const cell = (x) => (typeof x === "string" ? `"${x.replace(/^(?=\s*[=+\-@])/, "'").replaceAll('"', '""')}"` : x);
+  const cell = (x) => (typeof x === "string" ? `"${x.replace(/^(?='*\s*[=+\-@])/, "'").replaceAll('"', '""')}"` : x);
   const lines = [columns.map(([title]) => title), ...rows.map((row) => columns.map(([, { value }]) => value(row)))];
   const href = URL.createObjectURL(new Blob(lines.map((line) => `${line.map(cell)}\n`), { type: "text/csv" }));
   h("a", { href, download: name }).click();

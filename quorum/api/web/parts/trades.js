@@ -23,7 +23,7 @@ export function readTrades(csv) {
     .map((cell) => (cell[0] === '"' ? cell.slice(1, -2).replaceAll('""', '"') : cell.slice(0, -1)));
   const [head, ...rows] = csv.trimEnd().split("\n").map(cells);
   return rows.map((row) => {
-    const text = (column) => row[head.indexOf(column)];
+    const text = (column) => row[head.indexOf(column)]?.replace(/^'(?='*\s*[=+\-@])/, ""); // see csv_writer.py
     const number = (column) => (text(column) ? Number(text(column)) : null);
     const [entries, exits] = ["entry_order_ids", "exit_order_ids"].map((column) => text(column).match(/\S+/g) ?? []);
     return {

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import shlex
-import shutil
 import subprocess
 import sys
 from collections import Counter
@@ -23,11 +21,12 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.storage.book.files import load_book
 from quorum.streams.transports.kafka.reading import read_back
-from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, partition_of
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.testkit.conformance.player import ConformanceSettings
 from quorum.testkit.conformance.requirements import judge
 from quorum.testkit.conformance.script import play
 from quorum.testkit.conformance.stage import KafkaStage
+from tests.support.integration.executors import environment_of, node_example
 from tests.support.integration.session import ROOT, write_live_book
 from tests.support.integration.venues import as_desk
 from tests.support.patience import PATIENCE_S
@@ -40,11 +39,10 @@ FILLS_WHOLE = {"rest"}
 
 def not_shown(kafka: Kafka, book: Path, run: list[str]) -> set[str]:
     """Run the script against an executor, assert that it breaks no requirement, and return those not shown."""
-    connection = {"BOOTSTRAP": kafka.bootstrap, "NAMESPACE": kafka.namespace}
     completed = subprocess.run(
         [*QUORUM, "venue", "conformance", str(book), "--json", "--run", shlex.join(run)],
         cwd=ROOT,
-        env={**os.environ, **{ENVIRONMENT + name: value for name, value in connection.items()}},
+        env=environment_of(kafka),
         capture_output=True,
         text=True,
         check=False,
@@ -71,46 +69,29 @@ def test_the_paper_executor_honors_the_contract(kafka: Kafka, book: Path) -> Non
     assert max(parts.values()) > 1, "the play shows partial fills"
 
 
-@pytest.mark.nightly
 def test_the_python_example_honors_the_contract(kafka: Kafka, book: Path) -> None:
     assert not_shown(kafka, book, [sys.executable, "examples/execute_orders.py", "kit"]) == FILLS_WHOLE
 
 
 @pytest.mark.nightly
-def test_the_node_example_honors_the_contract(kafka: Kafka, book: Path, tmp_path: Path) -> None:
-    assert not_shown(kafka, book, ["node", str(_node_example(tmp_path)), "kit"]) == FILLS_WHOLE
+def test_thenode_example_honors_the_contract(kafka: Kafka, book: Path, tmp_path: Path) -> None:
+    assert not_shown(kafka, book, ["node", str(node_example(tmp_path)), "kit"]) == FILLS_WHOLE
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("language", ["python", "node"])
 def test_the_examples_refuse_a_book_with_a_real_account(kafka: Kafka, tmp_path: Path, language: str) -> None:
     run = (
-        ["node", str(_node_example(tmp_path))] if language == "node" else [sys.executable, "examples/execute_orders.py"]
+        ["node", str(node_example(tmp_path))] if language == "node" else [sys.executable, "examples/execute_orders.py"]
     )
     for kind in (BookChanged, OrderRequested):
         as_desk(kafka, parse_book(REAL_BOOK), kind)
-    environment = {**os.environ, f"{ENVIRONMENT}BOOTSTRAP": kafka.bootstrap, f"{ENVIRONMENT}NAMESPACE": kafka.namespace}
+    environment = environment_of(kafka)
     ended = subprocess.run(
         [*run, "real"], cwd=ROOT, env=environment, capture_output=True, timeout=PATIENCE_S, check=False
     )
     assert (ended.returncode, b"real has a real account" in ended.stderr) == (1, True), ended.stderr
     assert not list(read_back(kafka, "paper-fills", partition_of("real"), 0))
-
-
-def _node_example(folder: Path) -> Path:
-    """Copy the example and install its locked packages; skip the test if that is impossible."""
-    missing = [name for name in ("node", "npm") if shutil.which(name) is None]
-    if missing:
-        pytest.skip(f"the example on Node.js was NOT tested: {' and '.join(missing)} not found")
-    copy = folder / "node"
-    shutil.copytree(ROOT / "examples" / "node", copy, ignore=shutil.ignore_patterns("node_modules"))
-    installed = subprocess.run(
-        ["npm", "ci", "--no-audit", "--no-fund"], cwd=copy, capture_output=True, text=True, check=False
-    )
-    if installed.returncode:
-        reason = " ".join(installed.stderr.split())[-300:]
-        pytest.skip(f"the example on Node.js was NOT tested: npm could not fetch its package: {reason}")
-    return copy / "execute_orders.js"
 
 
 @pytest.mark.nightly
@@ -119,14 +100,15 @@ def test_catches_an_executor_that_forgets_orders_over_a_restart(kafka: Kafka, bo
 from examples import execute_orders as example
 
 def read_history(self, topic, handle):
-    remembered(self, topic, handle if topic == "books" else lambda event: None)
+    offsets = remembered(self, topic, handle if topic == "books" else lambda event: None)
     if topic == "orders":
         print("ready", flush=True)
+    return offsets
 
 remembered, example.Executor.read_history = example.Executor.read_history, read_history
 example.Executor("kit").run()
 """
-    environment = {**os.environ, f"{ENVIRONMENT}BOOTSTRAP": kafka.bootstrap, f"{ENVIRONMENT}NAMESPACE": kafka.namespace}
+    environment = environment_of(kafka)
     settings = ConformanceSettings(price=Decimal(100), burst=2)
     running: list[subprocess.Popen[bytes]] = []
 
@@ -170,7 +152,7 @@ def dumps(event):
 example.json = type("json", (), {"dumps": staticmethod(dumps), "loads": staticmethod(json.loads)})
 example.Executor("kit").run()
 """
-    environment = {**os.environ, f"{ENVIRONMENT}BOOTSTRAP": kafka.bootstrap, f"{ENVIRONMENT}NAMESPACE": kafka.namespace}
+    environment = environment_of(kafka)
     with subprocess.Popen([sys.executable, "-c", floats], cwd=ROOT, env=environment) as executor:
         try:
             seen = play(KafkaStage(kafka, load_book(book)), ConformanceSettings(price=Decimal(100)), lambda: None)

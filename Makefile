@@ -30,12 +30,23 @@ setup: .venv/.ready ## Build .venv from the lock (rebuilds only if the lock has 
 demo: $(or $(wildcard .venv/.ready),$(wildcard .venv/.paper),.venv/.core) ## Watch a language model vote on news, and be overruled
 	@.venv/bin/quorum demo
 
+.PHONY: demo-kafka
+demo-kafka: java .venv/.ready ## Watch the whole system on Kafka and S3 for a minute (needs a JDK and Maven, no Docker)
+	@$(PY) -m deploy.kafka.demo
+
+# Comes first among a target's prerequisites, so that nobody waits for a setup in vain. Maven only fetches the jars.
+.PHONY: java
+java:
+	@java --list-modules 2>/dev/null | grep -Eq '^java.base@(1[7-9]|[2-9][0-9])' || missing='a JDK (17 or newer)'; \
+	    command -v mvn >/dev/null || [ -d .kafka/lib ] || missing="$${missing:+$$missing and }Maven"; \
+	    [ -z "$$missing" ] || { echo "Kafka needs $$missing. On Debian: sudo apt install default-jdk-headless maven" >&2; exit 1; }
+
 .PHONY: live
 live: $(or $(wildcard .venv/.ready),.venv/.paper) ## Trade an invented market with headlines live, on paper, until Ctrl-C
 	@.venv/bin/quorum paper examples/live.yaml --yes
 
 .PHONY: live-kafka
-live-kafka: .venv/.ready #: Run `make live` on a local Kafka broker (needs a JDK and Maven, no Docker)
+live-kafka: java .venv/.ready #: Run `make live` on a local Kafka broker (needs a JDK and Maven, no Docker)
 	@$(PY) deploy/kafka/broker.py .venv/bin/quorum live examples/live.yaml --set name=live-kafka --feeds implied \
 	    --port 8600 --lake .kafka/lake --yes
 
@@ -116,7 +127,7 @@ versions: .venv/.ready #: Check that every installed Python version writes the s
 	@sh requirements/versions.sh
 
 .PHONY: kafka
-kafka: .venv/.ready #: Run a Kafka broker on 127.0.0.1:9092 until Ctrl-C (needs a JDK and Maven, no Docker)
+kafka: java .venv/.ready #: Run a Kafka broker on 127.0.0.1:9092 until Ctrl-C (needs a JDK and Maven, no Docker)
 	@$(PY) deploy/kafka/broker.py
 
 .PHONY: kafka-jars

@@ -1,8 +1,7 @@
 """Runs a local Apache Kafka broker without Docker, using jars from Maven and the installed JDK.
 
 `make kafka` creates the topics and runs a broker until Ctrl-C, and `make live-kafka` also runs a book on it. Tests
-start, kill and restart their own. It listens only on 127.0.0.1. Every jar must match its checksum in
-`jars.sha256`.
+and `make demo-kafka` start their own. It listens only on 127.0.0.1. Every jar must match its checksum in `jars.sha256`.
 """
 
 from __future__ import annotations
@@ -20,12 +19,12 @@ import sys
 import time
 from base64 import urlsafe_b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 from string import Template
 from types import TracebackType
-from typing import Self
+from typing import IO, Self
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
@@ -137,12 +136,12 @@ class Broker:
     def stop(self) -> None:
         """Shut the broker down cleanly, or kill it if that takes too long. Does nothing if it is not running."""
         if self._process is not None:
-            self._process.terminate()
             try:
-                self._process.wait(STOP_S)
-            except subprocess.TimeoutExpired:
+                self._process.terminate()
+                with suppress(subprocess.TimeoutExpired):
+                    self._process.wait(STOP_S)
+            finally:  # also if Ctrl-C interrupts the wait
                 self.kill()
-            self._process = None
 
     def kill(self) -> None:
         """Kill the broker with SIGKILL, to simulate a crash."""
@@ -307,6 +306,12 @@ def _reserve(port: int) -> bool:
     return True
 
 
+def interrupt_on_signals() -> None:
+    """Raise KeyboardInterrupt at Ctrl-C, at SIGTERM and when the terminal closes."""
+    for each in SIGNALS:
+        signal.signal(each, _interrupt)
+
+
 def _interrupt(_number: int, _frame: object) -> None:
     """Begin to stop, once: make forwards a signal, so it may arrive twice, and stopping is bounded."""
     for each in SIGNALS:
@@ -315,24 +320,24 @@ def _interrupt(_number: int, _frame: object) -> None:
 
 
 @contextmanager
-def _running(command: Sequence[str], bootstrap: str) -> Iterator[subprocess.Popen[bytes]]:
-    """Run a command against the broker. In its own session, it gets one signal, and ends before the broker does."""
-    environment = os.environ | {f"{ENVIRONMENT}BOOTSTRAP": bootstrap}
-    with subprocess.Popen(command, env=environment, start_new_session=True) as process:
+def running(command: Sequence[str], output: IO[bytes] | None = None) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a command until the block ends. In its own session, it gets one signal, and ends before the broker does."""
+    with subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True) as process:
         try:
             yield process
         finally:
-            process.terminate()
             try:
-                process.wait(STOP_S)
-            except subprocess.TimeoutExpired:
-                process.kill()
+                process.terminate()
+                with suppress(subprocess.TimeoutExpired):
+                    process.wait(STOP_S)
+            finally:  # also if Ctrl-C interrupts the wait
+                with suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
 
 
 def main(command: Sequence[str] = ()) -> int:
     """Run a broker on port 9092 until Ctrl-C or SIGTERM, or until a command ends. Its data stays in `.kafka/broker`."""
-    for each in SIGNALS:
-        signal.signal(each, _interrupt)
+    interrupt_on_signals()
     try:
         with Broker(CACHE / "broker", port=PORT, short_lived=False) as broker, ExitStack() as stack:
             created = create_topics(Kafka(bootstrap=broker.bootstrap))
@@ -340,7 +345,8 @@ def main(command: Sequence[str] = ()) -> int:
                 f"kafka: running at {broker.bootstrap}, {len(created)} topics created; data and log in {broker.folder}"
             )
             print("kafka: press Ctrl-C to stop", flush=True)
-            process = stack.enter_context(_running(command, broker.bootstrap)) if command else None
+            os.environ[f"{ENVIRONMENT}BOOTSTRAP"] = broker.bootstrap
+            process = stack.enter_context(running(command)) if command else None
             while broker.pid:
                 if process and (code := process.poll()) is not None:
                     return code

@@ -53,8 +53,10 @@ if ! [ -x "$venv/bin/python" ] || ! cmp -s "$lock" "$venv/built.lock"; then
     else
         "$python" -m venv --clear $without_pip "$venv"
     fi
+    # A lock is complete. Without --no-deps, pip 23 takes an extra, such as pyjwt[crypto], for a package without a hash.
+    set -- --require-hashes --no-deps --only-binary :all: -r "$lock"
+    [ "$(uname -sm)" != "Linux aarch64" ] || set -- "$@" --no-binary faust-streaming # it has no wheel there
     # Python compiles a module when it is first imported; compiling all of them here takes a quarter of the time.
-    set -- --require-hashes --only-binary :all: -r "$lock"
     if ! install_with_uv "$@" && ! $pip install --quiet --no-compile "$@"; then
         echo "setup: could not install the packages of $lock; fix pip's error above and run make again" >&2
         exit 1

@@ -7,10 +7,10 @@ WORKDIR /src
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1
 RUN python -m venv /opt/quorum
 COPY requirements requirements
-# The build needs only setuptools from the development lock.
-RUN sed -n '/^setuptools==/,/# via/p' requirements/dev.lock > requirements/build.lock \
-    && pip install --quiet --require-hashes --only-binary :all: -r requirements/build.lock \
-    && /opt/quorum/bin/pip install --quiet --require-hashes --only-binary :all: -r requirements/runtime.lock
+# Faust has no wheel for ARM. There it is built from its locked source, without a compiler, as pure Python.
+RUN pip install --quiet --require-hashes --only-binary :all: -r requirements/image.lock \
+    && pip wheel --quiet --require-hashes --no-deps --no-build-isolation --wheel-dir /wheels -r requirements/runtime.lock \
+    && /opt/quorum/bin/pip install --quiet --no-index --no-deps /wheels/*.whl
 # List the image's Python dependencies in CycloneDX format: /opt/quorum/sbom.cdx.json.
 COPY pyproject.toml deploy/sbom.lock ./
 RUN python -m venv /opt/sbom \
@@ -35,6 +35,8 @@ ENV QUORUM_TRUST_DIR=/tmp/trusted
 ENV QUORUM_TRIAL_LOG=/tmp/trials.sqlite QUORUM_CACHE_DIR=/tmp/cache QUORUM_TOKEN_DIR=/tmp/tokens
 # The embedding model of documents is downloaded on first use.
 ENV HF_HOME=/tmp/huggingface
+# yfinance keeps time zones and Yahoo's cookie there.
+ENV XDG_CACHE_HOME=/tmp/cache
 USER 10001
 WORKDIR /tmp
 ENTRYPOINT ["quorum"]

@@ -74,7 +74,7 @@ test-servers: .venv/.ready #: Run the tests with Kafka, a browser, PostgreSQL an
 .PHONY: nightly
 nightly: .venv/.ready #: Run everything at full size, with long simulations and fuzzing
 	@QUORUM_TIER=nightly $(MAKE) --no-print-directory --jobs=1 --keep-going \
-	    lint docs crosscheck sdks versions local-model test-standard test-servers
+	    lint docs crosscheck sdks versions lowest local-model test-standard test-servers
 
 .PHONY: lint
 lint: .venv/.ready ## Check style, format, layers and types
@@ -126,6 +126,10 @@ training: .venv-train/.ready #: Build .venv-train (5 GB, with PyTorch), and test
 versions: .venv/.ready #: Check that every installed Python version writes the same logs
 	@sh requirements/versions.sh
 
+.PHONY: lowest
+lowest: .venv/.ready #: Test the oldest releases of the dependencies that pyproject.toml allows
+	@sh requirements/lowest.sh -n $(WORKERS) --dist loadfile
+
 .PHONY: kafka
 kafka: java .venv/.ready #: Run a Kafka broker on 127.0.0.1:9092 until Ctrl-C (needs a JDK and Maven, no Docker)
 	@$(PY) deploy/kafka/broker.py
@@ -140,13 +144,13 @@ kafka-jars: #: Fetch the jars listed in deploy/kafka/pom.xml and record their ch
 lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 takes the newest versions)
 	@$(PY) -m pip install --quiet --require-hashes -r requirements/installer.lock
 	@$(COMPILE) --group installer --output-file requirements/installer.lock
-	@printf '%s\n' $(NEED_PANDAS) $(LGPL) xllamacpp | $(COMPILE) pyproject.toml --extra kafka --extra models \
+	@printf '%s\n' alpaca-py $(LGPL) xllamacpp | $(COMPILE) pyproject.toml --extra kafka --extra models \
 	    --extra local --excludes - --output-file requirements/runtime.lock
 	@printf '%s\n' $(NEED_PANDAS) lightgbm | $(COMPILE) pyproject.toml --extra kafka --extra models --extra research \
 	    --group dev --excludes - --constraints requirements/runtime.lock --output-file requirements/dev.lock
 	@printf '%s\n' $(LGPL) boto3 botocore databento-dbn duckdb gymnasium ib-async optuna ray | $(COMPILE) pyproject.toml \
 	    --extra live --extra research --group crosscheck --excludes - --constraints requirements/dev.lock \
-	    --output-file tests/crosscheck/requirements.lock
+	    --constraints requirements/runtime.lock --output-file tests/crosscheck/requirements.lock
 	@$(COMPILE) pyproject.toml --group build --constraints requirements/dev.lock \
 	    --output-file requirements/core.lock
 	@printf '%s\n' $(NEED_PANDAS) $(LGPL) finnhub-python ib-async | $(COMPILE) pyproject.toml --extra live \
@@ -155,6 +159,7 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	    --group local-model --excludes - --constraints requirements/dev.lock --output-file tests/local/requirements.lock
 	@printf '%s\n' onnxruntime pypdf | $(COMPILE) pyproject.toml --extra training --group training --excludes - \
 	    --constraints requirements/dev.lock --output-file tests/training/requirements.lock
+	@$(COMPILE) --group image --constraints requirements/dev.lock --output-file requirements/image.lock
 	@$(COMPILE) --group sbom --output-file deploy/sbom.lock
 	@$(COMPILE) --group sdks --output-file tests/testkit/sdks.lock
 	@$(COMPILE) --group docs --output-file deploy/docs.lock
@@ -200,7 +205,7 @@ docs: .venv-docs/.ready ## Build the documentation's site in build/site; a broke
 .PHONY: clean
 clean: ## Remove what the other targets have built
 	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-python .venv-sbom .venv-seaweedfs .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
-	rm -rf .venv-llama-server .venv-ollama .venv-docs .venv-infra .venv-peers .venv-ports .venv-sdks .venv-tools .venv-train
+	rm -rf .venv-llama-server .venv-lowest .venv-ollama .venv-docs .venv-infra .venv-peers .venv-ports .venv-sdks .venv-tools .venv-train
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp is written last, so an interrupted setup starts again. `python` is a prerequisite because a

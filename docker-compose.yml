@@ -1,7 +1,7 @@
 # All of Quorum on one machine, on paper money: Kafka, the workers, a book with its feeds, the web UI, an S3-compatible
 # store with the lake, Prometheus and Grafana (http://127.0.0.1:3000).
 #
-#     docker compose up --build --detach
+#     docker compose up --build --detach                # needs Docker Engine 25 and Compose 2.24, or newer
 #     docker compose exec web quorum ops token --link   # logs you in to the web UI
 #
 # The file .env selects a book and holds its keys: see .env.example and docs/guides/deploying.md#docker-compose. Each `up` applies the book's
@@ -156,6 +156,7 @@ services:
       QUORUM_KEYS:
       APCA_API_KEY_ID:
       APCA_API_SECRET_KEY:
+      EDGAR_IDENTITY:
       FINNHUB_API_KEY:
       FRED_API_KEY:
       NEWSAPI_KEY:

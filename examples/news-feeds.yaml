@@ -1,6 +1,7 @@
-# The news of live-vote.yaml. feeds.yaml shows the other kinds, such as RSS, which needs no key.
+# The news of live-vote.yaml. It needs no key. feeds.yaml shows the other kinds of feeds.
 feeds:
   articles:
-    kind: newsapi # the key is in NEWSAPI_KEY
+    kind: rss
+    url: https://www.coindesk.com/arc/outboundfeeds/rss/
+    source: coindesk
     keys: {BTC: [bitcoin, btc]}
-    language: en

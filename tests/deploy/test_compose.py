@@ -11,8 +11,9 @@ import pytest
 import yaml
 
 from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
-from quorum.connectors.feeds.settings import load_feeds
+from quorum.connectors.feeds.settings import RssFeed, load_feeds
 from quorum.connectors.keys import DEFAULT_VARIABLES, MODEL_SERVICES
+from quorum.connectors.sources.edgar import IDENTITY
 from quorum.runtime.bundled import FOLDERS
 from quorum.storage.book.files import load_book
 from quorum.streams.hosting.worker_process import ROLES
@@ -25,7 +26,7 @@ from tests.support.infra.commands import parse, worker_roles
 ROOT = Path(__file__).parents[2]
 WORKERS = frozenset(ROLES) | {"feed", "archiver", "alerts", "bars", "sentiment", "venue"}
 MODEL_KEYS = {f"{name.upper()}_API_KEY" for name in MODEL_SERVICES}
-FEED_KEYS = {name for names in DEFAULT_VARIABLES.values() for name in names} - MODEL_KEYS
+FEED_KEYS = {name for names in DEFAULT_VARIABLES.values() for name in names} - MODEL_KEYS | {IDENTITY}
 VENUE_KEYS = {"VENUE_KEY", "VENUE_SECRET", "VENUE_PASSWORD"}
 PINNED = re.compile(r"[a-z/]+:v?\d+(?:[.]\d+)+(?:-[a-z-]+)?@sha256:[0-9a-f]{64}")
 
@@ -63,6 +64,7 @@ def test_the_example_settings_name_files_that_exist(services: dict[str, Any]) ->
     book = load_book(ROOT / "examples/live-vote.yaml")
     feeds = load_feeds(ROOT / "examples/news-feeds.yaml")
     assert not unfed(book, implied_feeds(book, feeds))
+    assert all(isinstance(each, RssFeed) for each in feeds.values())  # a free key's articles at NewsAPI come too late
 
 
 def test_every_service_has_a_health_check_restart_policy_and_pinned_image(composition: dict[str, Any]) -> None:
@@ -129,3 +131,9 @@ def test_the_dashboard_uses_only_existing_metrics() -> None:
 def test_the_docker_image_contains_every_package() -> None:
     patterns = (ROOT / ".dockerignore").read_text("utf-8").split()
     assert {f"!{name}" for name in ("quorum", *linked(), *FOLDERS)} <= set(patterns)
+
+
+def test_the_docker_image_has_the_library_of_every_feed() -> None:
+    lock = (ROOT / "requirements/runtime.lock").read_text("utf-8")
+    locked = set(re.findall(r"^([a-z0-9-]+)==", lock, re.MULTILINE))
+    assert {"ccxt", "feedparser", "finnhub-python", "ib-async", "yfinance"} <= locked

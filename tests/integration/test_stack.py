@@ -8,8 +8,8 @@ import re
 import signal
 import subprocess
 import sys
+import time
 from contextlib import closing
-from datetime import UTC, datetime
 from pathlib import Path
 
 import httpx2
@@ -25,7 +25,9 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.compose import resolved_services
-from tests.support.connectors.models.servers import VOTE, ChatWire, MessagesWire, made, serving
+from tests.support.connectors.feeds.recorded_texts import RecordedText
+from tests.support.connectors.feeds.text_servers import rss
+from tests.support.connectors.models.servers import VOTE, ChatWire, MessagesWire, Response, serving
 from tests.support.integration.session import ROOT, Session
 from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.s3 import on_servers
@@ -126,22 +128,21 @@ def test_hosted_models_trade_on_news_with_the_keys_in_dotenv(kafka: Kafka, tmp_p
     book, feeds = (yaml.safe_load((EXAMPLES / name).read_bytes()) for name in ("live.yaml", "news-feeds.yaml"))
     book["models"] = yaml.safe_load((EXAMPLES / "live-vote.yaml").read_bytes())["models"]
     book["analysts"] |= {"models": ["claude", "gpt"], "deadline_s": 50}
-    book |= {"budget": {"per_day_usd": 10}, "text": {"keys": ["BTC"], "sources": ["wire"]}}
+    book |= {"budget": {"per_day_usd": 10}, "text": {"keys": ["BTC"], "sources": ["coindesk"]}}
     title = "Bitcoin miners open a plant in Norway"
     vote = json.dumps(VOTE | {"stop_price": None, "target_price": None})
-    article = {"source": {"name": "Wire"}, "title": title, "url": "https://example.org/1"}
-    article["publishedAt"] = datetime.now(UTC).isoformat()
+    article = RecordedText(time.time_ns(), "wire", title, "", "https://example.org/1")
     with serving() as claude, serving() as gpt, serving() as news:
         claude.plays([MessagesWire().votes(vote)])
         gpt.plays([ChatWire().votes(vote)])
-        news.plays([made({"status": "ok", "totalResults": 1, "articles": [article]})])
+        news.plays([Response(rss([article]).encode())])
         prices = {"usd_per_million_prompt_tokens": 1, "usd_per_million_reply_tokens": 1}
         book["models"]["claude"] |= {"endpoint": claude.url, **prices}
         book["models"]["gpt"] |= {"endpoint": f"{gpt.url}/v1", **prices}
         feeds["feeds"]["articles"]["url"] = news.url
         (tmp_path / "my book.yaml").write_text(yaml.safe_dump(book))
         (tmp_path / "my news.yaml").write_text(yaml.safe_dump(feeds))
-        servers = {"ANTHROPIC_API_KEY": claude, "OPENAI_API_KEY": gpt, "NEWSAPI_KEY": news}
+        servers = {"ANTHROPIC_API_KEY": claude, "OPENAI_API_KEY": gpt}
         bindings = ",".join(f"{each.url.removeprefix('http://')}={name}" for name, each in servers.items())
         lines = ["QUORUM_BOOK=my book.yaml", "QUORUM_FEEDS=my news.yaml", "COMPOSE_PROFILES=bars"]
         lines += [f"QUORUM_KEYS={bindings}", *(f"{name}=my-{name}" for name in servers)]

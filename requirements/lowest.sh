@@ -1,0 +1,17 @@
+#!/bin/sh
+# Installs the oldest release that pyproject.toml allows of each direct dependency into .venv-lowest, and runs the quick
+# tests and those of the adapters there. Needs .venv. The extra `training` is left out: its bounds are its lock's.
+set -eu
+venv=.venv-lowest
+uv=.venv/bin/uv
+
+$uv venv --quiet --clear --python .venv/bin/python $venv
+$uv pip compile --quiet pyproject.toml --extra kafka --extra local --extra models --extra research \
+    --resolution lowest-direct --only-binary :all: --python $venv/bin/python >$venv/lowest.txt
+tools=$(grep -oE '^(flask|flask-cors|hypothesis|jsonschema|moto|py-partiql-parser|pytest[a-z-]*)==[^ ]+' requirements/dev.lock)
+$uv pip install --quiet --python $venv/bin/python --requirement $venv/lowest.txt $tools --editable .
+
+# Old releases use what their own dependencies have since deprecated.
+$venv/bin/python -m pytest -q -W ignore::DeprecationWarning -m 'not nightly' "$@" \
+    tests/connectors tests/archive/backfill tests/crosscheck/test_stock_downloads.py tests/integration/test_stack.py
+QUORUM_TIER=quick $venv/bin/python -m pytest -q -W ignore::DeprecationWarning "$@"

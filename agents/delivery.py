@@ -36,6 +36,7 @@ from quorum.schemas.events.execution import (
     FundingPaid,
     OrderAccepted,
     OrderCanceled,
+    OrderEnd,
     OrderExpired,
     OrderFilled,
     OrderRejected,
@@ -113,6 +114,8 @@ def follow_booking(desk: Desk, event: Booking) -> None:
         breakers.on_position(desk, instrument, event, before)
         orders.on_fill(desk, instrument, event, order)
         goals.on_fill(desk, instrument, event, order, before)
+        if order and order.open and not event.leaves_quantity and order.id not in instrument.orders.ended:
+            follow_order_end(desk, event)  # the venue has ended it short, and no cancel will follow
     else:
         pnl = accounts.book(desk, instrument, event)
         breakers.on_position(desk, instrument, event, before)
@@ -137,7 +140,7 @@ def follow_booking(desk: Desk, event: Booking) -> None:
     desk.retry_waiting()
 
 
-def follow_order_end(desk: Desk, event: OrderCanceled | OrderRejected | OrderExpired) -> None:
+def follow_order_end(desk: Desk, event: OrderEnd) -> None:
     """Record that an order has ended. If its quantity is still wanted, a new order is placed at the next decision."""
     instrument = desk.instruments.get(event.key)
     if instrument is None:

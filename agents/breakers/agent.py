@@ -32,6 +32,7 @@ from quorum.schemas.events.execution import (
     Booking,
     OrderAccepted,
     OrderCanceled,
+    OrderEnd,
     OrderExpired,
     OrderFilled,
     OrderRejected,
@@ -98,7 +99,9 @@ def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one cas
             voters.count_vote(desk, event)
 
         case OrderAccepted() if instrument and event.order in instrument.orders.ended:
-            faults.report_stray_answer(desk, event, event.order)
+            ended, _ = instrument.orders.ended[event.order]
+            if not ended.has_filled:  # a venue may send its acceptance after a fill
+                faults.report_stray_answer(desk, event, event.order)
         case OrderAccepted() if instrument:
             board.count_rate(desk, "rejected_orders", is_bad=False)
         case DifferenceFound():
@@ -181,9 +184,7 @@ def on_round_trip(desk: Desk, pnl: Decimal) -> None:
     board.count_streak(desk, "losing_streak", is_bad=pnl < ZERO)
 
 
-def on_order_end(
-    desk: Desk, instrument: InstrumentState, event: OrderCanceled | OrderRejected | OrderExpired, order: Order | None
-) -> None:
+def on_order_end(desk: Desk, instrument: InstrumentState, event: OrderEnd, order: Order | None) -> None:
     """Count a rejection, and alert if an entry was missed or a stop is lost. `order` is None if it had ended before."""
     if order is None:
         faults.report_stray_answer(desk, event, event.order)

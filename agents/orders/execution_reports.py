@@ -31,7 +31,7 @@ def record_acceptance(desk: Desk, instrument: InstrumentState, id: str) -> None:
 
 
 def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) -> Order | None:
-    """Record that an order was rejected, canceled or has expired. Return the order, or None if it had ended before."""
+    """Record that an order has ended with a part of it unfilled. Return the order, or None if it had ended before."""
     orders = instrument.orders
     order = orders.working.pop(id, None) or orders.protective.pop(id, None)
     if order is None:

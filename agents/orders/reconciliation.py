@@ -89,8 +89,8 @@ def _exits_ahead_of_fills(instrument: InstrumentState) -> dict[OrderTerms, Decim
 def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms, Decimal]:
     """Cancel the exit orders that are no longer wanted, and return those to place now.
 
-    A partial exit waits until the cancels are confirmed. A full exit need not, because exits can only reduce a
-    position.
+    An exit whose cancel has no answer can still fill, so its successor waits. If the position must be closed, whatever
+    those exits leave of it is sent at once.
     """
     orders = instrument.orders
     missing = wanted_exits(desk, instrument) if instrument.position.quantity else {}
@@ -109,7 +109,7 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms,
     # A working exit stays if it is not larger than wanted. One that closes everything may be, as it can only reduce.
     at_market = OrderTerms("exit", -1 if position > ZERO else 1)
     closes_all = missing.get(at_market) == abs(position)
-    is_canceling = False
+    canceling = ZERO
     for order in orders.working.values():
         if order.terms.role != "exit":
             continue
@@ -118,14 +118,24 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms,
             missing[order.terms] -= order.open
         else:
             cancel(desk, instrument, order, NOT_WANTED if position else "position closed")
-            is_canceling = True
+            canceling += order.open
 
-    if (is_canceling and not closes_all) or (orders.backoffs and is_backing_off(desk, instrument, "exit")):
+    if canceling:
+        if not (closes_all and _must_close(desk, instrument)):
+            return {}
+        missing[at_market] -= canceling
+    if orders.backoffs and is_backing_off(desk, instrument, "exit"):
         return {}
 
     # Less than one lot is sent only as the last of a position.
     lot = instrument.spec.lot_size
     return {terms: left for terms, left in missing.items() if left >= lot or (closes_all and left > ZERO)}
+
+
+def _must_close(desk: Desk, instrument: InstrumentState) -> bool:
+    """Return whether a position is closed by a restriction, such as the kill switch, or because its stop was hit."""
+    is_stopped = instrument.trade is not None and instrument.trade.ended_by == "stop"
+    return is_stopped or bool(desk.restriction_on(instrument, "close"))
 
 
 # Entries

@@ -342,7 +342,9 @@ class PositionAdjusted(ExecutorRecord, frozen=True, kw_only=True):
 
 Booking = OrderFilled | FundingPaid | PositionAdjusted
 """Events that change cash or a position."""
-OrderAnswer = OrderAccepted | OrderRejected | OrderFilled | OrderCanceled | OrderExpired
+OrderEnd = OrderRejected | OrderFilled | OrderCanceled | OrderExpired
+"""Events that can end an order. A fill does so if it leaves nothing."""
+OrderAnswer = OrderAccepted | OrderEnd
 
 
 def ends_order(answer: OrderAnswer) -> bool:

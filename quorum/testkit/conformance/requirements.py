@@ -135,12 +135,12 @@ def _valid_transitions(seen: Transcript) -> Iterator[Breach]:
 
 @_requirement("quantity")
 def _quantities(seen: Transcript) -> Iterator[Breach]:
-    """Fills sum to at most the quantity, and leaves_quantity is the rest."""
+    """Fills sum to at most the quantity, and leaves_quantity is the rest or 0."""
     for step, fill in seen.fills:
         quantity = step.order.request.quantity
         if step.filled > quantity:
             yield step.breach(f"{step.filled} filled, but only {quantity} ordered")
-        elif fill.leaves_quantity != subtract(quantity, step.filled):
+        elif fill.leaves_quantity not in (0, subtract(quantity, step.filled)):
             yield step.breach(f"{step.filled} of {quantity} filled, but leaves_quantity is {fill.leaves_quantity}")
 
 

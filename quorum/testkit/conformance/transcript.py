@@ -16,7 +16,14 @@ from quorum.ledger.order_states import DONE, TRANSITIONS, Status
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode
-from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderAnswer, OrderFilled, OrderRequested
+from quorum.schemas.events.execution import (
+    CancelRequested,
+    OrderAccepted,
+    OrderAnswer,
+    OrderFilled,
+    OrderRequested,
+    ends_order,
+)
 from quorum.schemas.events.operations import RecordRefused
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import Intake
@@ -155,7 +162,8 @@ class Transcript:
             position = (add if order.request.side == "buy" else subtract)(position, answer.quantity)
             order.filled = add(order.filled, answer.quantity)
             order.first_price = answer.price if order.first_price is None else order.first_price
-            order.status = "filled" if order.filled >= order.request.quantity else order.status
+            is_complete = order.filled >= order.request.quantity or ends_order(answer)
+            order.status = "filled" if is_complete else order.status
         step = OrderStep(order, reply, answer, before, order.filled, position)
         order.steps.append(step)
         self.steps.append(step)

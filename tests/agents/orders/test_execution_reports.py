@@ -10,8 +10,10 @@ from msgspec.structs import replace
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import NO_CASH, OrderRequested
-from tests.support.agents.answers import accepted, canceled, expired, filled, rejected, wants
-from tests.support.agents.builders import BTC, at, bar, clock, make_input, minutes_of
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.targets import Leg, Target
+from tests.support.agents.answers import accepted, canceled, expired, filled, rejected, stated, wants
+from tests.support.agents.builders import BTC, at, bar, clock, kill, make_input, minutes_of
 from tests.support.agents.scene import Scene, all_of, cancels, only
 from tests.support.agents.trading import enter, leave, order_scene, orders_in, risk_scene, set_position
 
@@ -101,3 +103,31 @@ def test_a_split_rounds_an_entry_down_and_its_stop_up() -> None:
     known = scene.desk.instruments[BTC].orders
     assert known.working[orders["entry"].id].open == Decimal("3.333")
     assert known.protective[orders["stop"].id].open == Decimal("3.334")
+
+
+def test_a_fill_that_leaves_nothing_ends_its_order_and_the_rest_is_ordered_again() -> None:
+    scene = order_scene()
+    set_position(scene, "long")
+    first = leave(scene)
+    answers = scene.send(replace(filled(first, 100, "4"), leaves_quantity=Decimal(0)))
+    assert only(OrderRequested, answers).quantity == 6
+    assert not all_of(AlertRaised, scene.send(accepted(first))), "a venue may send its acceptance after the fill"
+
+
+def test_no_exit_follows_one_whose_cancel_has_no_answer() -> None:
+    scene = order_scene()
+    set_position(scene, "long")
+    first = leave(scene)
+    answers = scene.send(wants(3, "long"), wants(4, "flat"), kill(5))
+    assert first.id in cancels(answers)
+    assert not all_of(OrderRequested, answers)
+    assert only(OrderRequested, scene.send(canceled(first, 6))).quantity == 10
+
+
+def test_a_kill_closes_at_once_what_a_resting_exit_leaves() -> None:
+    scene = order_scene()
+    legs = Leg(size=1.0), Leg(size=0.7, limit=110.0, reduces=True)
+    entry = only(OrderRequested, scene.send(stated(1, Target(instrument=BTC, legs=legs, reason="test"))))
+    resting = only(OrderRequested, scene.send(filled(entry, 100)))
+    assert (resting.quantity, only(OrderRequested, scene.send(kill(2))).quantity) == (3, 7)
+    assert only(OrderRequested, scene.send(canceled(resting, 3))).quantity == 3

@@ -19,11 +19,10 @@ from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved
 from quorum.schemas.events.execution import (
     CancelRequested,
-    OrderCanceled,
-    OrderExpired,
+    OrderAnswer,
     OrderFilled,
-    OrderRejected,
     OrderRequested,
+    ends_order,
 )
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised
@@ -98,7 +97,7 @@ class Witness:
     def _follow(self, entry: Event) -> None:
         if isinstance(entry, BookPaused | KillSwitchPulled | BookResumed):
             self._halted = not isinstance(entry, BookResumed)
-        elif isinstance(entry, OrderCanceled | OrderExpired | OrderRejected):
+        elif isinstance(entry, OrderAnswer) and ends_order(entry):
             self._unfilled.pop(entry.order, None)
         elif isinstance(entry, OrderFilled) and (left := self._unfilled.pop(entry.order, ZERO) - entry.quantity) > 0:
             self._unfilled[entry.order] = left

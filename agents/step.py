@@ -35,7 +35,7 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import CONTEXT, ZERO
 from quorum.ledger.position import sign
 from quorum.market.bars import BAR_POLL_NS, Candle
-from quorum.market.frame import Row, row_of
+from quorum.market.frame import BAR, Row, row_of
 from quorum.schemas.base import Event
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.control import ClockTicked
@@ -79,12 +79,16 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
 
     Most prices call for no decision. They stay in floats, and cause no event.
     """
-    _, index, _, _, observed_at, _, _ = row
+    kind, index, _, occurred_at, observed_at, _, _ = row
     instrument = desk.listed[index]
     desk.seq += 1
     desk.priced_seq = desk.seq
     if observed_at > desk.now:
         advance_clock(desk, observed_at)
+
+    is_overtaken = kind != BAR and occurred_at < instrument.market.priced_at
+    if is_overtaken and ingestion.is_late_tick(desk, instrument, occurred_at):
+        return ()
 
     price_before = instrument.market.price
     close_before = instrument.market.close

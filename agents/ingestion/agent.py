@@ -14,7 +14,7 @@ from quorum.agents.ingestion import indicators, texts
 from quorum.agents.ingestion.bars import candles_in
 from quorum.agents.ingestion.corporate_actions import on_corporate_action
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
-from quorum.agents.ingestion.prices import on_market_data
+from quorum.agents.ingestion.prices import is_late_tick, on_market_data
 from quorum.agents.ingestion.texts import on_timer
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -24,6 +24,7 @@ from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
 __all__ = [
     "are_bars_due",
+    "is_late_tick",
     "is_moment_incomplete",
     "on_corporate_action",
     "on_event",

@@ -7,7 +7,15 @@ from collections.abc import Sequence
 import numpy as np
 
 from quorum.agents.desk import Desk, InstrumentState
-from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_SHORTER_BARS, FROM_TRADES, add_part, date_of
+from quorum.agents.ingestion.bars import (
+    FROM_BARS,
+    FROM_QUOTES,
+    FROM_SHORTER_BARS,
+    FROM_TRADES,
+    add_part,
+    date_of,
+    period_of,
+)
 from quorum.agents.ingestion.indicators import count_bar
 from quorum.agents.policy.rejections import MAX_LAG_NS
 from quorum.agents.state.ingestion import LiveBar, MarketState
@@ -81,6 +89,20 @@ def on_market_data(desk: Desk, instrument: InstrumentState, row: Row) -> Sequenc
         market.closed_at = min(occurred_at, bar.end * NS_PER_S)
         count_bar(desk, market, bar)
     return closed
+
+
+def is_late_tick(desk: Desk, instrument: InstrumentState, occurred_at: int) -> bool:
+    """Return whether a trade or a quote belongs to a bar before the current one. Feeds send such after a reconnect."""
+    market = instrument.market
+    if occurred_at < market.closed_at:
+        return True
+
+    # Between the last closed bar and the one that is forming, there may be bars without any tick.
+    at = occurred_at // NS_PER_S
+    if market.forming is None or at >= market.forming.start:
+        return False
+    _, end = period_of(instrument.calendar, at, 1, desk.bar_s)
+    return 0 < end <= market.forming.start
 
 
 def record_regular_bar(desk: Desk, market: MarketState, row: Row, bar: Bar, start: int, closed_at: int) -> None:

@@ -84,7 +84,7 @@ def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
     if instrument.releases:  # an operator's write-off is the way out, so it waits for no quote
         is_ready = not (instrument.live and instrument.is_reachable)
     else:
-        is_ready = _is_at_rest(state, instrument) and (not is_split or _quotes_new_shares(instrument, action))
+        is_ready = _is_at_rest(state, instrument) and (not is_split or _has_made_split(state, instrument, action))
     if instrument.is_listed and (instrument.position or instrument.orders) and not is_ready:
         return
 
@@ -123,8 +123,16 @@ def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
     instrument.doubt()
 
 
-def _quotes_new_shares(instrument: TradedInstrument, split: CorporateActionApplied) -> bool:
-    """Return whether the bid is nearer to the new price than to the old one, or has moved since the split."""
+def _has_made_split(state: ExecutorState, instrument: TradedInstrument, split: CorporateActionApplied) -> bool:
+    """Return whether the bid is nearer to the new price than to the old one, or has moved since the split.
+
+    A broker has until the open to make a split. Before that, its old shares may still be quoted, and their price moves.
+    """
+    is_closed = instrument.calendar is not None and instrument.calendar.opens_at(state.now) > state.now
+    has_old_shares = instrument.position and instrument.held == instrument.other + instrument.position
+    if is_closed and has_old_shares:
+        return False
+
     if instrument.quote is None or instrument.quoted_at <= split.observed_at:
         return False
     bid = instrument.quote.bid

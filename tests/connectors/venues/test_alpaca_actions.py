@@ -8,7 +8,9 @@ from decimal import Decimal
 
 import pytest
 
+from quorum.market.calendar import calendar_of
 from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.testkit.venue.broker import Broker, in_new_york, time_on
@@ -86,3 +88,23 @@ def test_a_dividend_that_is_paid_weeks_and_a_restart_later_is_no_deposit(account
     account.restart()
     account.run(70, 10)
     assert (account.engine.cash - cash, account.written(DifferenceFound)) == (D(200), [])
+
+
+@pytest.mark.parametrize(("new", "old", "price", "stop"), [(4, 1, 25, (100, D("22.5"))), (1, 10, 1000, (2, 900))])
+def test_a_listed_split_waits_for_the_broker_although_the_old_shares_move_overnight(
+    account: Account, new: int, old: int, price: int, stop: object
+) -> None:
+    hours = TradingHours(zone="America/New_York", sessions=("09:30-16:00",))
+    account.driver.state.instruments[account.key].calendar = calendar_of(hours)
+    day = account.tomorrow
+    account.engine.split(account.key, day, new, old)
+    account.sleep_until(day, 0)
+    account.tell_action(day, "split", new / old)
+    account.run(20, 10)
+    account.engine.set_price(account.key, D("100.5"))
+    account.run(150, 10)
+
+    account.sleep_until(day, 10)
+    account.engine.set_price(account.key, D(price))
+    account.run(90, 10)
+    assert (account.stops(), account.written(DifferenceFound)) == ([stop], [])

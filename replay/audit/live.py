@@ -225,10 +225,11 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog, on_record: OnRecord) -> A
         raise DivergedError(f"nothing could be verified: {'; '.join(unproven)}")
     log.close(seq)
     if differs_at:
+        saved_by = next((span.software for span in spans if span.last == differs_at - 1), None) or "its release"
         rest = "; ".join(unproven) or "Every event before it, and from the saved state on, was verified"
         raise DivergedError(
             f"the state rebuilt up to journal record {differs_at - 1} differs from the one saved at the upgrade;"
-            f" it was altered, or the two versions keep it differently. {rest}"
+            f" it was altered, or {saved_by} keeps it differently: audit it with that release. {rest}"
         )
 
     fills = origin_of_fills(RunDir(run_dir))

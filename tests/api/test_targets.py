@@ -137,6 +137,15 @@ def test_only_its_scope_reaches_only_a_book_that_expects_it(live: Live) -> None:
     assert (live.orders(), [each for each in live.rig.events(TargetsStated) if each.targets]) == ([], [])
 
 
+def test_an_event_that_a_request_holds_twice_is_stored_once_and_another_under_its_id_is_refused(live: Live) -> None:
+    now = time.time_ns()
+    first = {"type": "TradeTicked", "id": "a", "key": COIN, "occurred_at": now, "observed_at": now, "size": 1}
+    first["price"] = 100
+    client = live.server.client("publish")
+    assert client.post("/api/v1/events", json=[first, first | {"id": "b"}, first]).json() == {"count": 2}
+    assert "another event" in client.post("/api/v1/events", json=[first, first | {"price": 101}]).text
+
+
 def test_targets_wait_in_the_log_while_the_book_is_down(live: Live) -> None:
     answer = live.server.client("strategy").post(f"{URL}?wait_s=0", json=live.body(1))
     assert (answer.status_code, answer.json()["status"]) == (202, "sent")

@@ -20,6 +20,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import LogError, QuorumError, RefusedError
 from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.refusals import DUPLICATE, reason_class
 from quorum.schemas.topics import FILLS, TOPIC_OF
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import PUBLIC, Intake
@@ -98,15 +99,16 @@ async def send_events(
     events = []
     for number, value in enumerate(values):
         try:
-            events.append(_accepted(bytes(value), intake, books, caller))
+            if event := _accepted(bytes(value), intake, books, caller):
+                events.append(event)
         except QuorumError as error:
             raise QuorumError(f"event {number} is refused, so none was stored: {error}") from None
     await sender.send(sources.event_log, events)
     return Json(StoredReceipt(len(events)))
 
 
-def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Credential) -> Event:
-    """Return the event if the caller may send it and a journal would take it. Raises QuorumError."""
+def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Credential) -> Event | None:
+    """Return the event if the caller may send it and a journal would take it; None for a repeat. Raises QuorumError."""
     event = decode(value)
     now = time.time_ns()
     kind = type(event).__name__
@@ -117,6 +119,8 @@ def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Crede
         raise _lacks(caller, scope)
     accepted = intake.accept(RawRecord(topic, 0, 0, now // NS_PER_MS, value, event), now)
     if isinstance(accepted, RecordRefused):
+        if reason_class(accepted.reason) == DUPLICATE:
+            return None
         raise QuorumError(accepted.reason)
     readers = [book for book in books if book.name in accepted[1]]
     if not readers:

@@ -194,11 +194,12 @@ def clocks(book: Book) -> dict[str, Clock]:
     Weekly and monthly bars span the hours in which the market is closed, so books with such bars use ordinary time.
     """
     paired = zip(book.instruments, calendars(book), strict=True)
-    return {each.id: _clock(calendar, book.features.bar_s) for each, calendar in paired}
+    return {each.id: clock_of(calendar, book.features.bar_s) for each, calendar in paired}
 
 
 @lru_cache(32)
-def _clock(calendar: Calendar | None, bar_s: int) -> Clock:
+def clock_of(calendar: Calendar | None, bar_s: int = 1) -> Clock:
+    """Return the clock of a market, for a book with bars of this length."""
     return SessionClock(calendar, counts_days=bar_s == DAY_S) if calendar and bar_s <= DAY_S else WALL_CLOCK
 
 

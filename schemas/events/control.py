@@ -222,6 +222,9 @@ class BookChangeRequested(Command, frozen=True, kw_only=True):
     replaces_sha256: Label = ""
     """Hash of the settings on which the change is based. If the book's settings have changed in the meantime, it
     refuses the command."""
+    own_executor: bool = False
+    """On the first settings of a book without accounts: the user's own executor trades it, so the simulated exchange
+    never does."""
 
 
 class BookRetirementRequested(Command, frozen=True, kw_only=True):

@@ -112,6 +112,13 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
     """Number of the book's open orders, including any that the topic `orders` no longer retains."""
     unanswered_since: TimeOrZero = 0
     """Since when an executor owes its first answer to an order; 0 if none does."""
+    stalled: Annotated[tuple[Name, ...], FEW] = ()
+    """Instruments in which the executor has not ended an order that was due a minute ago, such as a market order; at
+    most the first 20."""
+    own_executor: bool = False
+    """Whether the user's own executor trades this book although it has no accounts."""
+    halts: dict[Name, Note] | None = None
+    """By breaker that halts the whole book, the text of the alert that came with it; null if none does."""
     manual: Annotated[tuple[Name, ...], FEW] = ()
     """Instruments that the strategy leaves alone because of a manual trade; at most the first 20."""
     locked: Annotated[tuple[Name, ...], FEW] = ()

@@ -11,7 +11,7 @@ import msgspec
 from quorum.ledger.money import add, subtract, total
 from quorum.reports.projection import EquityPoint, Projection
 from quorum.reports.state import AccountKind, Money, State, Status, kind_of_money, price_state
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.settings import MarkMinutes
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.accounting import PositionChanged
@@ -20,6 +20,7 @@ from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderAccepted, OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, BookValue, ExecutorReported, ProcessingFailed
+from quorum.streams.workers.desk.executor_watch import shows_own_executor
 
 OLD_NS = 10 * NS_PER_S
 """Age in ns above which a book's last entry is old.
@@ -30,7 +31,8 @@ ANSWERED_NS = NS_PER_MIN
 """A command is assumed to be processed once the desk's time is this many ns past the command's."""
 SILENT_NS = 30 * NS_PER_S
 """Age in ns of an executor's last report above which it counts as missing."""
-UNANSWERED = "has not answered an order; read its log, and check the position at the venue"
+CHECK_IT = "read its log, and check the position at the venue"
+UNANSWERED = f"has not answered an order; {CHECK_IT}"
 
 
 class _Instrument(msgspec.Struct):
@@ -111,6 +113,8 @@ class BookView(msgspec.Struct, kw_only=True):
     warm_at: int = 0
     """Expected time at which the book has these bars, in ns."""
     alert: AlertRaised | ProcessingFailed | None = None
+    critical_alert: AlertRaised | None = None
+    """The newest alert of that severity."""
     holds: dict[str, AlertRaised] = {}
     """By instrument, the newest alert of a feed about holding back its prices."""
     instruments: tuple[str, ...] = ()
@@ -121,7 +125,7 @@ class BookView(msgspec.Struct, kw_only=True):
     stated_money: Money = "unknown"
     """The kind of money according to the book's settings."""
     has_other_executor: bool = False
-    """Whether an executor other than the simulated exchange has accepted one of its orders."""
+    """Whether an executor other than the simulated exchange trades the book."""
     accounts: tuple[str, ...] = ()
     """Venues at which the book names an account."""
     reporting: tuple[str, ...] = ()
@@ -130,6 +134,10 @@ class BookView(msgspec.Struct, kw_only=True):
     """The newest report of each venue's executor."""
     unanswered_since: int = 0
     """Since when an order has had no answer, in ns, as the desk reported at record `seq`; 0 if none has."""
+    stalled: tuple[str, ...] = ()
+    """Instruments with an order that should have ended, as the desk reported at record `seq`."""
+    halts: dict[str, str] = {}
+    """By breaker that halts the whole book, the text of its alert, as the desk reported at record `seq`."""
     rejected: OrderRejected | None = None
     """The newest rejection by an executor or a venue."""
     latency_ns: int = 0
@@ -161,8 +169,8 @@ class BookView(msgspec.Struct, kw_only=True):
             self.begun_at = event.observed_at
 
     def take_acceptance(self, event: OrderAccepted) -> None:
-        """Note who has accepted an order. The simulated exchange derives its id from the order's."""
-        self.has_other_executor |= event.id != derived_id(event.order, "exchange", 0)
+        """Note who has accepted an order."""
+        self.has_other_executor |= shows_own_executor(event)
 
     @property
     def money(self) -> Money:
@@ -179,12 +187,16 @@ class BookView(msgspec.Struct, kw_only=True):
         those whose problem blocks only entries.
         """
         waited_ns = self.entry_at - self.unanswered_since if self.unanswered_since else 0
-        if not self.accounts and waited_ns > OLD_NS + 2 * self.latency_ns:
-            yield "its paper orders are not answered; start `quorum ops worker executor`, or read that worker's log"
-        elif self.accounts != self.reporting and waited_ns > OLD_NS:
+        is_own = self.accounts != self.reporting or (self.has_other_executor and not self.accounts)
+        executor = "your executor" if is_own else "the executor"
+        if is_own and waited_ns > OLD_NS:
             yield f"your executor {UNANSWERED}"
+        elif not self.accounts and waited_ns > OLD_NS + 2 * self.latency_ns:
+            yield "its paper orders are not answered; start `quorum ops worker executor`, or read that worker's log"
         elif waited_ns > SILENT_NS and not any(self._executor_problems(now)):  # it may wait for the venue at first
             yield f"the executor {UNANSWERED}"
+        elif self.stalled:
+            yield f"{executor} has not ended an order in {', '.join(self.stalled)} that was due; {CHECK_IT}"
         yield from self._executor_problems(now, differences=differences, bans=bans)
 
     def _executor_problems(self, now: int, *, differences: bool = True, bans: bool = True) -> Iterator[str]:
@@ -251,7 +263,10 @@ class BookView(msgspec.Struct, kw_only=True):
 
     @property
     def current_alert(self) -> AlertRaised | ProcessingFailed | None:
-        """Return the newest alert, unless it is a failure that the book has got past."""
+        """Return the newest alert, but no failure that the book has got past. During a halt, a critical one stays."""
+        halted_at = min((each.observed_at for each in self.projection.breakers.values() if not each.until), default=0)
+        if self.critical_alert and 0 < halted_at <= self.critical_alert.observed_at and not self.stopped:
+            return self.critical_alert
         return None if isinstance(self.alert, ProcessingFailed) and not self.stopped else self.alert
 
     @property
@@ -316,6 +331,8 @@ class BookView(msgspec.Struct, kw_only=True):
             return "closing"
         if status != "running":
             return status
+        if self.halts:  # the breaker's own record may be too old to be read
+            return "halted"
         return "stale prices" if self.held_back else price_state(self.valuation)
 
     @property

@@ -50,6 +50,8 @@ class Start(NamedTuple):
     """Whether the file is new, or differs from that of the last start."""
     is_recovered: bool = False
     """Whether `books` has lost the settings. The request then makes the desk publish them again."""
+    own_executor: bool = False
+    """Whether a book that begins now is traded by the user's own executor."""
 
     def requests(self, operator: str, reason: str = "") -> list[BookChangeRequested]:
         """Return the request that applies the file's edits, if one is needed.
@@ -60,7 +62,7 @@ class Start(NamedTuple):
             return []
         request = change_request(self.book, operator, reason or "the book's file was new or had changed at start-up")
         if self.running is None:
-            return [request]
+            return [replace(request, own_executor=self.own_executor and not self.book.accounts)]
         if self.book == self.running and self.book.operators and request.operator not in self.book.operators:
             if self.is_recovered:
                 raise BookError(f"{self.book.name} needs one of its operators: {LOST_SETTINGS}")

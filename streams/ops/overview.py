@@ -174,6 +174,9 @@ class Overview:
         view.gross_quantity = event.gross_quantity
         view.desk_orders = event.working_orders
         view.unanswered_since = event.unanswered_since
+        view.stalled = event.stalled
+        view.has_other_executor |= event.own_executor
+        view.halts = event.halts or {}
         view.desk_positions = event.positions
         view.valuation = event.valuation
 
@@ -191,6 +194,8 @@ class Overview:
             view.holds[event.key] = event
         if view.alert is None or event.observed_at >= view.alert.observed_at:
             view.alert = event
+            if isinstance(event, AlertRaised) and event.severity == "critical":
+                view.critical_alert = event
 
     def on_order_requested(self, view: BookView, event: OrderRequested) -> None:
         if (view.book, "order", event.id) not in self._known:

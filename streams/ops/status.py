@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import TYPE_CHECKING, Literal
@@ -138,10 +138,11 @@ def status_of(view: BookView, now: int, logged: BookState | None = None) -> Book
     held_back = view.held_back if needed else []
     trips = logged.breakers if logged else view.projection.breakers.values()
     blocked = "" if state == "retired" else view.blocked
+    halt = _about_halt(trips, view.halts) if state == "halted" or (view.halts and state != "retired") else ""
     if state in OUT_OF_ORDER:
-        remarks = [blocked, _about_workers(view, state, now)]
+        remarks = [blocked, _about_workers(view, state, now), halt]
     else:
-        remarks = [blocked, _about_halt(trips) if state == "halted" else "", *held_back, about_prices(needed)]
+        remarks = [blocked, halt, *held_back, about_prices(needed)]
     return BookStatus(
         book=view.book,
         now=now,
@@ -268,10 +269,12 @@ def _about_workers(view: BookView, state: State, now: int) -> str:
             return "; ".join(view.venue_problems(now)) + asked
 
 
-def _about_halt(trips: Iterable[BreakerTripped]) -> str:
-    halting = [each for each in trips if each.response in HALTING]
-    end = "ends by itself" if all(each.until for each in halting) else "waits for an operator: read its alert first"
-    return f"the halt by {', '.join(sorted({each.rule for each in halting}))} {end}"
+def _about_halt(trips: Iterable[BreakerTripped], alerts: Mapping[str, str]) -> str:
+    """Return which breakers halt a book, how that ends, and why. `alerts` has the texts of their alerts."""
+    until = dict.fromkeys(alerts, 0) | {each.rule: each.until for each in trips if each.response in HALTING}
+    end = "ends by itself" if all(until.values()) else "waits for an operator"
+    causes = "; ".join(filter(None, alerts.values()))
+    return f"the halt by {', '.join(sorted(until))} {end}" + (causes and f" ({causes})")
 
 
 def about_prices(value: BookValue | None) -> str:

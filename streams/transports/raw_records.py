@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from zlib import crc32
+
 import msgspec
 
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
-from quorum.schemas.codec import encode
+from quorum.schemas.codec import UNREADABLE, decode_own, encode
+from quorum.schemas.events.execution import ExecutorRecord, OrderAnswer
 from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.topics import FILLS, TOPIC_OF
 
 MAX_PAYLOAD_BYTES = 500_000
 """Maximum number of bytes of a refused record that its dead letter keeps."""
@@ -56,6 +61,29 @@ class EntryHead(msgspec.Struct, gc=False):
     book: str
     seq: int
     observed_at: int
+    checksum: int = 0
+    """Of an executor's record, if `read_recalled` has read it."""
 
 
 read_head = msgspec.json.Decoder(EntryHead).decode
+_EXECUTOR_TYPES = frozenset(kind.__name__ for kind, topic in TOPIC_OF.items() if topic == FILLS)
+
+
+def read_recalled(line: bytes) -> EntryHead:
+    """Decode the head of a journal record, with the checksum that tells a repeated fill from another under its id."""
+    head = read_head(line)
+    if head.type in _EXECUTOR_TYPES:
+        with suppress(*UNREADABLE):  # a newer version may have written it
+            head.checksum = checksum_of(decode_own(line))
+    return head
+
+
+def checksum_of(event: Event) -> int:
+    """Return a checksum of what a repeat must share with an event. A sender that learns of it again has new times."""
+    if not isinstance(event, ExecutorRecord):
+        return crc32(encode(msgspec.structs.replace(event, observed_at=0)))
+
+    # The journal adds the book and the number.
+    occurred_at = 0 if isinstance(event, OrderAnswer) else event.occurred_at
+    bare = msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=0, book="", seq=0, signature="")
+    return crc32(encode(bare))

@@ -50,7 +50,8 @@ Executor = Annotated[
     Literal["all", "paper", "none"],
     typer.Option(
         help="Which orders this worker executes on Kafka. `paper` leaves real accounts to `quorum ops worker executor`,"
-        " and `none` leaves all orders to other programs."
+        " and `none` leaves all orders to your own executor. A book that begins with `none` never gets simulated"
+        " fills, from any worker."
     ),
 ]
 Feeds = Annotated[
@@ -140,7 +141,7 @@ def live(
         service.add_alerts(alerts)
     if lake:
         service.add_archiver(lake, every_s)
-    starts = service.starts(files, lake)
+    starts = [each._replace(own_executor=executor == "none") for each in service.starts(files, lake)]
     running = [each.book for each in starts]
     if warm_up:
         service.add_warm_up(warm_up, running)

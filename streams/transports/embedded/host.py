@@ -34,7 +34,7 @@ from quorum.streams.transports.embedded.inbox import InputQueue
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.parts import StoredEvent, record_of
 from quorum.streams.transports.embedded.store import INPUTS, PAGE, POLL_S, Cursor
-from quorum.streams.transports.raw_records import RawRecord, own_record, read_head, refusal
+from quorum.streams.transports.raw_records import RawRecord, own_record, read_recalled, refusal
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
 from quorum.streams.workers.sequencer.clock import JournalClock
@@ -252,11 +252,11 @@ class EmbeddedHost(WorkerPart):
         self._committed_s = 0.0
 
         # The newest records say where the numbering continues, and which inputs would be duplicates.
-        identities: list[str] = []
-        for heads in store.entries(read_head, store.position_before(JOURNAL, 0, most=REMEMBERED_IDS)):
+        recalled: list[tuple[str, int]] = []
+        for heads in store.entries(read_recalled, store.position_before(JOURNAL, 0, most=REMEMBERED_IDS)):
             self._numbering.seqs[heads[-1].book] = heads[-1].seq
-            identities += map(self._numbering.recall, heads)
-        self._intake.remember(identities)
+            recalled += map(self._numbering.recall, heads)
+        self._intake.remember(dict(recalled))
 
         self._clock = JournalClock(self._steady, self._numbering.last.get(self._name, 0))
         self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.fact("inputs_read")))
@@ -338,7 +338,7 @@ class EmbeddedHost(WorkerPart):
             metrics.executed(answers)
 
         if self._settings and self._settings.accounts:
-            written += _with_topics(self.trading.desk.overdue_exits())
+            written += _with_topics(self.trading.desk.reminders())
         if is_last or now >= self._next_snapshot:
             written += self._snapshots()
         self._uncommitted.add(written, inputs, len(queued), stored)

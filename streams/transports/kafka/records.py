@@ -6,7 +6,7 @@ logged, once per ten seconds with a count; the lake keeps every record.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from logging import getLogger
 from typing import Any, NamedTuple, TypeVar, cast
 
@@ -107,12 +107,14 @@ class JournalRecord(NamedTuple):
         frame = read_frame(self.partition, self.value, self.headers, decode_own)
         return None if frame is None else frame[1]
 
-    def heads(self) -> tuple[SequencerCheckpoint, list[EntryHead]] | None:
+    def heads(
+        self, read: Callable[[bytes], EntryHead] = read_head
+    ) -> tuple[SequencerCheckpoint, list[EntryHead]] | None:
         """Return the record's `SequencerCheckpoint`, and the type, id, book, number and time of each entry.
 
         This works whichever version of Quorum wrote the entries. Return None if no sequencer wrote the record.
         """
-        return read_frame(self.partition, self.value, self.headers, read_head)
+        return read_frame(self.partition, self.value, self.headers, read)
 
 
 def entries_of(message: Message) -> list[Event]:

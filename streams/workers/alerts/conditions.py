@@ -17,7 +17,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.accounting import EquityMarked
-from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.events.operations import ExecutorReported, JournalProcessed
@@ -78,7 +78,7 @@ class ConditionWatch:
 
     def on_event(self, event: Event) -> None:
         """Note a book's settings, progress, executor or equity."""
-        if isinstance(event, BookChanged | JournalProcessed | ExecutorReported):
+        if isinstance(event, BookChanged | BookRetired | JournalProcessed | ExecutorReported):
             self._overview.apply(event)
         elif isinstance(event, EquityMarked):
             marks = self._marks[event.book]
@@ -86,6 +86,11 @@ class ConditionWatch:
                 marks.append(EquityPoint.of(event))
             while marks[0].at < marks[-1].at - LOSS_WINDOW_NS:
                 marks.popleft()
+
+    @property
+    def has_paper_book(self) -> bool:
+        """Whether the simulated exchange executes the orders of a book that is not retired."""
+        return any(view.money == "paper" for view in self._overview.in_order())
 
     def problems(self, books: Iterable[Book], incidents: Mapping[str, NoticeQueued], now: int) -> Iterator[OpenProblem]:
         """Yield the problems that the books have at `now`, in ns.

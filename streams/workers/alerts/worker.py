@@ -160,7 +160,8 @@ class Alerter(Alerting):
                 continue
             if group.members or group.state == ConsumerGroupState.EMPTY:
                 self._staffed.add(role)
-            if not group.members and (role in self._staffed or f"role/{role}" in known):
+            is_needed = role != "executor" or self._conditions.has_paper_book
+            if is_needed and not group.members and (role in self._staffed or f"role/{role}" in known):
                 severity: Severity = "warning" if role == ARCHIVER_GROUP else "critical"
                 advice = (role == "executor" and why_unreachable(self._kafka, [ORDERS])) or "start one"
                 name = "paper executor" if role == "executor" else role

@@ -21,21 +21,21 @@ from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError, StoppedError
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
-from quorum.schemas.events.execution import CancelRequested, OrderAnswer, OrderRequested
+from quorum.schemas.events.decisions import HALTING, BreakerReset, BreakerTripped
+from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
-from quorum.schemas.events.operations import JournalProcessed, ProcessingFailed, StateSaved, failure_of
+from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed, StateSaved, failure_of
 from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.fields import LATEST_NS, MAX_BLOB_BYTES
 from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
+from quorum.streams.workers.desk.executor_watch import ExecutorWatch
 from quorum.streams.workers.desk.progress import processed
 from quorum.streams.workers.desk.valuation import MOST_NAMED, value_of
 
 COMPRESSION = 1
 """zlib's fastest level; snapshots consist mostly of ids."""
-REPEAT_EXIT_NS = 10 * NS_PER_S
-"""Time without an answer after which an exit is sent again. The wait then doubles, up to the longest."""
-LONGEST_REPEAT_NS = 60 * NS_PER_S
 Repeatable = OrderRequested | CancelRequested | CorporateActionApplied
 """The requests that the desk may safely send again.
 
@@ -54,6 +54,9 @@ class HostState(msgspec.Struct, frozen=True):
     unanswered: list[Repeatable] = []
     strategy_needs: int = 0
     unheard: list[OrderRequested] = []
+    """Only in a state of 0.4.0, which has no `executor`."""
+    executor: ExecutorWatch | None = None
+    halts: dict[str, str] = {}
 
 
 def unanswered(desk: Desk, events: Iterable[Event], records: Sequence[Event]) -> Iterator[Repeatable]:
@@ -86,11 +89,6 @@ def _is_awaited(desk: Desk, request: Repeatable, records: Sequence[Event]) -> bo
     return order is not None and not (order.is_accepted or order.has_filled)
 
 
-def _due_at(order: OrderRequested) -> int:
-    """Return from when an executor owes an answer to an order, in ns."""
-    return max(order.observed_at, order.place_from)
-
-
 class BookHost:
     """Runs one book on this worker. After the first failure, the book processes no more records."""
 
@@ -112,10 +110,9 @@ class BookHost:
         """Chained hash of the ids of all events emitted so far."""
         self.unanswered: list[Repeatable] = []
         """Requests of which the executor may have no copy."""
-        self._unheard: dict[str, OrderRequested] = {}
-        """By id, the orders of which no executor has reported anything."""
-        self._repeat_at: dict[str, int] = {}
-        """By id, when each unanswered exit is next sent again, in ns."""
+        self.executor = ExecutorWatch()
+        self._halts: dict[str, str] = {}
+        """By breaker that halts the whole book, the text of its alert. Readers of `alerts` may no longer find it."""
         self.failure: ProcessingFailed | None = None
         self._strategy_needs = 0
         """Number of bars that the strategy still needed at its last answer; 1 until its first."""
@@ -167,17 +164,16 @@ class BookHost:
         return emitted
 
     def _process(self, record: Event) -> list[Event]:
-        """Apply one journal record and return its events. Track unanswered orders and the strategy's warm-up."""
+        """Apply one journal record and return its events. Track the executor, halts and the strategy's warm-up."""
         before = self.running.desk
         events = self.running.process(record)
         desk = self.running.desk
         self.seq = record.seq
         self.now = record.observed_at
 
-        if events:
-            self._unheard |= {each.id: each for each in events if type(each) is OrderRequested}
-        if self._unheard and isinstance(record, OrderAnswer):
-            self._unheard.pop(record.order, None)
+        if desk and (events or type(record) not in MARKET_EVENTS):
+            self.executor.follow(desk, record, events)
+            self._follow_halts(events)
 
         if type(record) is TargetsStated:
             self._strategy_needs = record.bars_needed
@@ -187,32 +183,21 @@ class BookHost:
                 self._strategy_needs = int(desk.awaits_answers)
         return events
 
-    def _awaited(self) -> list[OrderRequested]:
-        """Return the open orders that have had no answer. A stop needs none until its entry has filled."""
+    def _follow_halts(self, events: Sequence[Event]) -> None:
+        """Remember why a breaker has halted the book, until it is reset. `events` follow from one journal record."""
+        for place, event in enumerate(events):
+            if type(event) is BreakerReset and event.key == self.name:
+                self._halts.pop(event.rule, None)
+            elif type(event) is BreakerTripped and event.key == self.name and event.response in HALTING:
+                # A breaker with a limit alerts after it has tripped, and any other before.
+                beside = events[place + 1 : place + 2] if event.limit else events[max(place - 1, 0) : place]
+                text = next((each.text for each in beside if type(each) is AlertRaised), event.reason)
+                self._halts.setdefault(event.rule, text)
+
+    def reminders(self) -> list[Event]:
+        """Return the requests that the executor should get again, and the alerts about it that are due."""
         desk = self.running.desk
-        awaited = []
-        for order in list(self._unheard.values()):
-            instrument = desk.instruments.get(order.instrument) if desk else None
-            orders = None if instrument is None else instrument.orders
-            if orders is None or not (order.id in orders.working or order.id in orders.protective):
-                del self._unheard[order.id]  # it is no longer open
-                continue
-
-            lot = orders.lots.get(order.protects)
-            if not order.protects or (lot and lot.held):
-                awaited.append(order)
-        return awaited
-
-    def overdue_exits(self) -> list[OrderRequested]:
-        """Return the unanswered exits to send again now. They keep their ids, so no executor places one twice."""
-        exits = [order for order in self._awaited() if order.role == "exit"] if self.failure is None else []
-        self._repeat_at = {order.id: self._repeat_at.get(order.id, _due_at(order) + REPEAT_EXIT_NS) for order in exits}
-
-        # The next wait is as long as the whole wait so far, so it doubles.
-        overdue = [order for order in exits if self._repeat_at[order.id] <= self.now]
-        for order in overdue:
-            self._repeat_at[order.id] = self.now + min(self.now - _due_at(order), LONGEST_REPEAT_NS)
-        return overdue
+        return self.executor.reminders(desk) if desk and self.failure is None else []
 
     def stop(self, error: StoppedError, now: int) -> ProcessingFailed:
         """Stop the book and return the event that reports why."""
@@ -264,7 +249,8 @@ class BookHost:
             self.software,
             self.unanswered,
             self._strategy_needs,
-            list(self._unheard.values()),
+            executor=self.executor,
+            halts=self._halts,
         )
         state = zlib.compress(msgspec.msgpack.encode(saved), COMPRESSION)
         fields = {"seq": self.seq, "state": state, "state_sha256": sha256(state).hexdigest()}
@@ -293,7 +279,8 @@ class BookHost:
         self.seq = saved.seq
         self.now = saved.observed_at
         self.unanswered = state.unanswered
-        self._unheard = {order.id: order for order in state.unheard}
+        self.executor = state.executor or ExecutorWatch(unheard={order.id: order for order in state.unheard})
+        self._halts = state.halts
         return True
 
     def processed(self) -> JournalProcessed:
@@ -305,6 +292,7 @@ class BookHost:
         desk = self.running.desk
         held = positions_in(desk) if desk else {}
         listed = desk.listed if desk else []
+        stalled = self.executor.stalled(desk) if desk else []
 
         return processed(
             derived_id(f"{self.name}/{self.outputs.hex()}", "desk", self.seq),
@@ -319,7 +307,10 @@ class BookHost:
             gross_quantity=plain(total(each.copy_abs() for each in held.values())),
             positions=held if len(held) <= MOST_NAMED else None,
             working_orders=sum(len(each.orders.working) + len(each.orders.protective) for each in listed),
-            unanswered_since=min(map(_due_at, self._awaited()), default=0),
+            unanswered_since=self.executor.unanswered_since(desk) if desk else 0,
+            stalled=tuple(dict.fromkeys(instrument.name for instrument, _ in stalled))[:MOST_NAMED],
+            own_executor=bool(desk and self.executor.is_own and not desk.book.accounts),
+            halts=dict(self._halts) or None,
             manual=tuple(each.name for each in listed if each.goal.request)[:MOST_NAMED],
             locked=tuple(islice(locked_in(desk), MOST_NAMED)) if desk else (),
             valuation=value_of(desk) if desk else None,
@@ -328,13 +319,12 @@ class BookHost:
     def agrees_with(self, published: JournalProcessed) -> bool:
         """Return whether this desk has emitted the same events as the desk that wrote the report `published`.
 
-        The warm-up estimates and the fields that describe positions and orders are not compared, because a report may
-        lack them.
+        The warm-up estimates and the fields that describe positions, orders and halts are not compared, because a
+        report may lack them.
         """
-        state = "gross_quantity", "positions", "working_orders", "unanswered_since", "manual", "locked", "valuation"
-        ignored = "bars_needed", "warm_at", *state
-        own = msgspec.structs.replace(self.processed(), **{name: getattr(published, name) for name in ignored})
-        return own == published
+        own = self.processed()
+        compared = "id", "seq", "observed_at", "due", "orders", "requests"
+        return all(getattr(own, name) == getattr(published, name) for name in compared)
 
     def takeover_error(self, published: JournalProcessed) -> StoppedError:
         """Build the error for an upgrade in which the new version does not reproduce the old one's last decisions."""

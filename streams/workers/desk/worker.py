@@ -115,12 +115,12 @@ class DeskPartition:
         del self._unsaved[:SNAPSHOTS_AT_ONCE]
 
     def _apply(self, offset: int, by_book: dict[str, list[Event]]) -> None:
-        """Feed the books their records up to `offset`, repeat overdue exits, and prepare the books' progress."""
+        """Feed the books their records up to `offset`, remind their executors, and prepare the books' progress."""
         before = {name: host.seq for name, host in self.hosts.items()}
         self._feed(by_book)
         for name in by_book.keys() & self.hosts.keys():
-            for order in self.hosts[name].overdue_exits():
-                self._publisher.send(order)
+            for reminder in self.hosts[name].reminders():
+                self._publisher.send(reminder)
 
         self.offset = offset + 1
         self._resume_at |= {name: max(offset + 1, self._resume_at.get(name, 0)) for name in by_book}

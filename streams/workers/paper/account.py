@@ -50,6 +50,7 @@ from quorum.schemas.events.operations import AccountSaved, JournalProcessed, Sta
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.executor_watch import shows_own_executor
 from quorum.streams.workers.desk.progress import part_key, processed
 from quorum.streams.workers.paper.rebuild import exchange_of
 
@@ -92,6 +93,7 @@ class PaperState(msgspec.Struct, frozen=True):
     unbooked: dict[str, int] = {}
     knows_unbooked: bool = False
     commanded_at: int = 0
+    has_own_executor: bool = False
 
 
 class PaperBook:
@@ -100,11 +102,13 @@ class PaperBook:
     def __init__(self, name: str, book: Book | None = None, *, is_live: bool = False) -> None:
         """Start at the beginning of the journal, which must contain the settings unless `book` is given.
 
-        The orders of a live book with accounts are only counted: a real venue fills them.
+        The orders of a live book with accounts, or with the user's own executor, are only counted.
         """
         self.name = name
         self._is_live = is_live
-        self._is_real = False
+        self._has_accounts = False
+        self.has_own_executor = False
+        """Whether the journal has shown that a program of the user's executes the book's orders."""
         self._exchange: SimulatedExchange | None = None
         self._settings = ""
         if book is not None:
@@ -148,8 +152,20 @@ class PaperBook:
         if before is not None:
             self._exchange.restore(before.snapshot())
         self._settings = settings_of(book)
-        self._is_real = self._is_live and bool(book.accounts)
+        self._has_accounts = bool(book.accounts)
         self._instruments = tuple(instrument.id for instrument in book.instruments)
+
+    @property
+    def _is_real(self) -> bool:
+        return self._is_live and (self._has_accounts or self.has_own_executor)
+
+    def _note_executor(self, record: Event) -> None:
+        """Stop answering for good if a record shows that another executor trades the book."""
+        if self._is_live and not self.has_own_executor and shows_own_executor(record):
+            self.has_own_executor = True
+            self.has_diverged = False
+            self._pending_answers = []
+            self.unbooked = {}
 
     @property
     def exchange(self) -> SimulatedExchange:
@@ -173,6 +189,7 @@ class PaperBook:
             self.reread_from = offset
             return
         self._entries.append((offset, entry))
+        self._note_executor(entry)
 
     def add_order(self, offset: int, order: Order, sent_at: int) -> None:
         """Add an order or a cancel from the record at `offset`, written at `sent_at`. Duplicates are ignored."""
@@ -443,6 +460,8 @@ class PaperBook:
 
     def mark_produced(self, produced: Sequence[Answer]) -> None:
         """Register the fills and other order events published since the snapshot, so that they are not repeated."""
+        for answer in produced:
+            self._note_executor(answer)
         self._produced.update(answer.id for answer in produced)
         self._ended.update(each.order for each in produced if isinstance(each, OrderAnswer) and ends_order(each))
         self._pending_answers = [
@@ -480,6 +499,7 @@ class PaperBook:
             produced=sorted(self._produced),
             ended=sorted(self._ended),
             commanded_at=self._commanded_at,
+            has_own_executor=self.has_own_executor,
             unbooked=dict(sorted(self.unbooked.items())),
             knows_unbooked=self._knows_unbooked,
             offsets=self.resume_offsets(next_offsets),
@@ -517,6 +537,7 @@ class PaperBook:
         self._ended = set(state.ended)
         self.offsets = state.offsets
         self._commanded_at = state.commanded_at
+        self.has_own_executor = state.has_own_executor
         return True
 
     def rebuild(self, host: BookHost, orders: Mapping[str, OrderRequested], now: int) -> None:
@@ -533,6 +554,7 @@ class PaperBook:
         self.orders = host.orders
         self._desk_seq = host.seq
         self._desk_orders = host.orders
+        self.has_own_executor |= host.executor.is_own
         if not self._is_real:
             snapshot, canceled = exchange_of(desk, orders, now)
             self.exchange.restore(snapshot)

@@ -218,8 +218,10 @@ class PaperExecutor(WorkerPart):
                 for id, order in requests.items()
                 if not has_ended.get(id, id not in working and order.seq <= self.books[name].seq)
             }
-            book = self.books[name] = self._new_book(name)
+            book = self._new_book(name)
+            book.has_own_executor = self.books[name].has_own_executor
             book.offsets = ends
+            self.books[name] = book
             try:
                 book.rebuild(host, orders, self._clock())
             except KafkaError as error:

@@ -36,10 +36,10 @@ class JournalNumbering:
         self._commanded: dict[str, int] = {}
         """Position of each book's last command."""
 
-    def recall(self, head: EntryHead) -> str:
-        """Note the time of a record that is already in the journal, and return its key for detecting duplicates."""
+    def recall(self, head: EntryHead) -> tuple[str, int]:
+        """Note the time of a record that is already in the journal, and return its identity and its checksum."""
         self.last[head.book] = max(self.last.get(head.book, 0), head.observed_at)
-        return identity_of(_TOPICS.get(head.type, JOURNAL), head.book, head.id)
+        return identity_of(_TOPICS.get(head.type, JOURNAL), head.book, head.id), head.checksum
 
     def entry(self, event: Event, book: str) -> Event:
         """Return an event as the next record of a book's journal. Its time is never before the last record's."""

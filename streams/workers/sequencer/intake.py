@@ -7,7 +7,7 @@ no book reads are skipped, not refused, because nothing is wrong with them.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import filterfalse
 
@@ -22,10 +22,10 @@ from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.parse import check_book
 from quorum.schemas.book.required_limits import unstated_limits
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.codec import UNREADABLE, decode, encode, plain_json
+from quorum.schemas.codec import UNREADABLE, decode, plain_json
 from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.schemas.events.control import BookChangeRequested, BookPaused, Command, KillSwitchPulled
-from quorum.schemas.events.execution import ExecutorRecord, OrderAnswer, OrderFilled
+from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.targets import HOST_PREFIX
@@ -44,7 +44,7 @@ from quorum.schemas.topics import (
 )
 from quorum.strategies.library import built_in_name
 from quorum.strategies.runtime import UntrustedError
-from quorum.streams.transports.raw_records import RawRecord, refusal
+from quorum.streams.transports.raw_records import RawRecord, checksum_of, refusal
 
 REMEMBERED_IDS = 100_000
 """Minimum number of recent events that are remembered to detect duplicates."""
@@ -141,11 +141,11 @@ class Intake:
         self.deployment = ""
         """Cluster and namespace of these topics. Signed commands for others are refused; empty accepts all commands."""
         self._accepted: dict[str, int] = {}
-        """Identities of accepted events, each with a hash of its content, or 0 if that is unknown."""
+        """Identities of accepted events, each with a checksum of its content, or 0 if that is unknown."""
         self._order = deque[str]()
         """The keys of `_accepted`, oldest first."""
-        self._recalled = set[str]()
-        """Identities that were read from the journal."""
+        self._recalled = dict[str, int]()
+        """The same of the events that were read from the journal."""
         self._since_recalled = 0
         """Number of events that have followed those."""
         self.running: Sequence[Book] = ()
@@ -181,12 +181,12 @@ class Intake:
             for key in book.text.keys:
                 self._by_text.setdefault(key, list(self._all_texts)).append(book.name)
 
-    def remember(self, identities: Iterable[str]) -> None:
+    def remember(self, checksums: Mapping[str, int]) -> None:
         """Register the events that are already in the journal, so that repeats of them are refused as duplicates.
 
-        `identities` are keys from `identity_of`. They replace those of an earlier call.
+        The keys of `checksums` are from `identity_of`. They replace those of an earlier call.
         """
-        self._recalled = set(identities)
+        self._recalled = dict(checksums)
         self._since_recalled = 0
 
     def _note(self, identity: str, content: int) -> None:
@@ -246,7 +246,7 @@ class Intake:
                 self._admit_targets(event, record.topic, books[0], min(record.timestamp_ms * NS_PER_MS, now))
         except RefusedError as error:
             return refusal(record, error.event_id or record.topic, str(error), now)
-        self._note(identity, _content_of(event))
+        self._note(identity, checksum_of(event))
 
         # Times that show a wrong clock are corrected.
         if event.observed_at < event.occurred_at and type(event) is BarClosed:  # its sender's clock is behind
@@ -327,7 +327,8 @@ class Intake:
 
     def _duplicate(self, identity: str, event: Event) -> RefusedError:
         """Return the refusal of an event whose id was accepted before, for the same event or another one."""
-        is_same = self._accepted.get(identity, 0) in (0, _content_of(event))
+        known = self._accepted.get(identity) or self._recalled.get(identity, 0)
+        is_same = known in (0, checksum_of(event))
         reason = "is a duplicate of an event taken before" if is_same else "is that of another event taken before"
         return _refused(event, "id", reason)
 
@@ -348,14 +349,6 @@ class Intake:
         if record.topic == PAPER_FILLS and name not in self._on_paper:
             raise RefusedError(kind, "book", f"{name} does not trade on paper, so it reads only {FILLS}", event.id)
         return name
-
-
-def _content_of(event: Event) -> int:
-    """Return a hash of what a repeat must share with an event. A sender that learns of it again has new times."""
-    if not isinstance(event, ExecutorRecord):
-        return hash(encode(msgspec.structs.replace(event, observed_at=0)))
-    occurred_at = 0 if isinstance(event, OrderAnswer) else event.occurred_at
-    return hash(encode(msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=0, signature="")))
 
 
 def _refused(event: Event, field: str, reason: str) -> RefusedError:

@@ -38,6 +38,7 @@ from quorum.streams.transports.kafka.records import JournalRecord, position_of, 
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import TIMEOUT_S, open_transactions, transaction
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
+from quorum.streams.transports.raw_records import read_recalled
 from quorum.streams.workers.sequencer.entries import JournalNumbering
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, identity_of
 from quorum.streams.workers.sequencer.landmarks import Landmarks, advanced, pinned
@@ -90,8 +91,8 @@ class Journal(JournalNumbering):
         """The publisher of dead letters and alerts, which most partitions never need."""
         return KafkaPublisher(self._kafka)
 
-    def open(self) -> list[str]:
-        """Fence off all other writers and resume after the last one. Return the identities of the newest records."""
+    def open(self) -> dict[str, int]:
+        """Fence off all other writers and resume after the last one. Return the newest checksums, by identity."""
         self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))
         return self._recover()  # only after all other writers are fenced off
 
@@ -211,22 +212,22 @@ class Journal(JournalNumbering):
         running = {book: ids for book, ids in self._landmarks.items() if book in self.seqs}
         return SequencerCheckpoint(self.seqs, self.offsets, running, self.passed, self.has_shut_down)
 
-    def _recover(self) -> list[str]:
-        """Resume from the newest Kafka record, and return the identities of the newest journal records."""
+    def _recover(self) -> dict[str, int]:
+        """Resume from the newest Kafka record, and return the checksums of the newest journal records, by identity."""
         await_commits(self._kafka, JOURNAL, self._partition)  # an open transaction would hide the newest records
 
         self._resumed_at = 0
-        identities: list[str] = []
+        recalled: list[tuple[str, int]] = []
         for raw in map(JournalRecord.of, backwards(self._kafka, JOURNAL, self._partition)):
-            if frame := raw.heads():  # None if no sequencer wrote it
+            if frame := raw.heads(read_recalled):  # None if no sequencer wrote it
                 checkpoint, heads = frame
-                identities += map(self.recall, heads)
+                recalled += map(self.recall, heads)
                 if not self._resumed_at:
                     self._resume(checkpoint)
                     self._resumed_at = raw.offset + 1
-            if len(identities) >= REMEMBERED_IDS:
+            if len(recalled) >= REMEMBERED_IDS:
                 break
-        return identities
+        return dict(recalled)
 
     def write(self, journaled: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
         """Publish `events` (dead letters and alerts), then commit `journaled` together with the input offsets.

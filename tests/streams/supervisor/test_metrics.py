@@ -55,7 +55,7 @@ def refused(value: bytes | None, topic: str = "bars", now: int = T0, written: in
     """Return the sequencer's own reason for refusing a record."""
     book = make_book()
     intake = Intake([book])
-    intake.remember(["bars/seen"])
+    intake.remember({"bars/seen": 0})
     letter = intake.accept(RawRecord(topic, 0, 0, written // NS_PER_MS, value), now)
     assert isinstance(letter, RecordRefused), letter
     return letter.reason

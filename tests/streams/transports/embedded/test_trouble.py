@@ -7,6 +7,7 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.connectors.feeds.protocol import SplitFinding
 from quorum.display.formats import span
@@ -15,7 +16,9 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled, TradeRequested
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported
+from quorum.schemas.topics import BOOKS, PROGRESS
 from quorum.streams.ops.book_view import BookView
+from quorum.streams.ops.status import status_of
 from quorum.streams.workers.feeds.book_feeds import alerts_of
 from quorum.streams.workers.feeds.feed_host import FeedAlert
 from quorum.streams.workers.feeds.split_evidence import SplitEvidence
@@ -91,6 +94,71 @@ def test_an_unanswered_exit_is_repeated_under_its_id_also_after_a_kill(restarts:
         answer(rig, OrderAccepted, first)
         rig.trade(45, 1000.0)
         assert orders(rig, "exit") == sent
+
+
+def critical(rig: Rig) -> list[str]:
+    return [each.text for each in rig.events(AlertRaised) if each.severity == "critical"]
+
+
+@pytest.mark.parametrize("stalled", ["exit", "stop"])
+def test_an_accepted_order_that_should_have_filled_raises_one_alert_and_changes_the_state(stalled: str) -> None:
+    with running(OWN) as rig:
+        ask_for_long(rig)
+        fill_entry(rig)
+        price = 1000.0 if stalled == "exit" else 890.0
+        if stalled == "exit":
+            rig.command(TradeRequested, instrument=BTC, target="flat")
+            rig.trade(1, price)
+            answer(rig, OrderAccepted, orders(rig, "exit")[0])
+        rig.trade(55, price)
+        assert (view_of(rig).state(rig.now), critical(rig)) == ("running", [])
+
+        rig.trade(10, price)
+        (text,) = critical(rig)
+        assert f"has not ended the {stalled}" in text
+        assert view_of(rig).state(rig.now) == "no venue"
+
+        amounts = {"quantity": Decimal(2), "price": Decimal(price), "fee": Decimal(0), "leaves_quantity": Decimal(0)}
+        answer(rig, OrderFilled, orders(rig, stalled)[0], side="sell", **amounts)
+        rig.trade(2, price)
+        assert view_of(rig).state(rig.now) == "running"
+
+
+@pytest.mark.parametrize("remembered", [100_000, 3])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_another_fill_under_a_known_id_raises_an_alert_and_a_repeat_does_not(
+    remembered: int, restarts: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in "workers.sequencer.intake", "transports.embedded.host":
+        monkeypatch.setattr(f"quorum.streams.{module}.REMEMBERED_IDS", remembered)
+    with running(OWN) as rig:
+        ask_for_long(rig)
+        fill_entry(rig)
+        (fill,) = rig.events(OrderFilled)
+        for price, alerts in (1000, 0), (1001, 1):
+            rig.trade(5, 1000.0)
+            if restarts:
+                rig.restart()
+            rig.send(replace(fill, price=Decimal(price), occurred_at=rig.now, observed_at=rig.now))
+            rig.settle()
+            assert ["a fill was not booked" in text for text in critical(rig)] == [True] * alerts
+
+
+def test_the_status_names_the_cause_of_a_halt_after_its_alert_has_left_the_newest_records() -> None:
+    with running(OWN) as rig:
+        ask_for_long(rig)
+        fill_entry(rig)
+        fill_entry(rig)  # once too often
+        rig.restart()
+        rig.trade(2, 1000.0)
+        for newest in {BOOKS: 1, PROGRESS: 1}, None:
+            with rig.log.watcher(newest) as watcher:
+                status = status_of(watcher.overview.books[OWN.name], rig.now)
+            assert (status.state, "an unknown order filled" in status.reason) == ("halted", True)
+
+        rig.command(BookResumed)
+        rig.trade(2, 1000.0)
+        assert "halt" not in status_of(view_of(rig), rig.now).reason
 
 
 # Crashes

@@ -11,6 +11,7 @@ from unittest.mock import MagicMock, Mock
 import pytest
 from msgspec.structs import replace
 
+from quorum.schemas.book.book import settings_of
 from quorum.schemas.errors import UnprotectedError
 from quorum.schemas.events.control import KillSwitchPulled, TradeRequested
 from quorum.schemas.events.decisions import TradeApproved
@@ -108,7 +109,12 @@ def test_alerts_blame_a_missing_topic_of_orders(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(alerts, "WATCHED_GROUPS", ["executor"])
     cluster = MagicMock()
     cluster.admin.describe_consumer_groups()["executor"].result().members = []
-    (problem,) = alerts.Alerter(MagicMock(), MagicMock())._role_problems(cluster, {"role/executor": Mock()})
+    alerter = alerts.Alerter(MagicMock(), MagicMock())
+    assert not any(alerter._role_problems(cluster, {"role/executor": Mock()})), "no book needs a paper executor"
+
+    stamps = {"id": "settings", "key": "book", "book": "book", "occurred_at": 1, "observed_at": 1}
+    alerter._conditions.on_event(BookChanged(**stamps, settings=settings_of(make_book())))
+    (problem,) = alerter._role_problems(cluster, {"role/executor": Mock()})
     assert problem.text == "the last paper executor has stopped; no topic"
     assert alerts.kafka_sentinel(Mock(), Mock())._check() == "no topic"
 

@@ -15,7 +15,7 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.events.execution import OrderFilled, OrderRequested, ends_order
+from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested, ends_order
 from quorum.streams.workers.paper import account as paper
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
 from tests.support.replay.exchange_cases import Case, cases
@@ -201,3 +201,13 @@ def test_a_book_with_an_account_is_simulated_except_live(history: History) -> No
     assert restored.restore(PaperBook(real.name, real).saved(Offsets()))
     for live in (PaperBook(real.name, real, is_live=True), restored):
         assert feed(live, history) == []
+
+
+def test_an_acceptance_by_another_executor_ends_the_simulation_for_good(history: History) -> None:
+    book = history.book
+    stamps = {"key": book.instruments[0].id, "book": book.name, "occurred_at": 1, "observed_at": 1}
+    account = PaperBook(book.name, book, is_live=True)
+    account.mark_produced([OrderAccepted(id="an-order/accepted", order="an-order", **stamps)])
+    restored = PaperBook(book.name, is_live=True)
+    assert restored.restore(account.saved(Offsets()))
+    assert feed(restored, history) == [] != feed(PaperBook(book.name, book, is_live=True), history)

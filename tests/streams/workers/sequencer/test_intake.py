@@ -158,7 +158,7 @@ def test_rejects_duplicates_of_the_newest_events_and_of_those_in_the_journal(mon
     monkeypatch.setattr("quorum.streams.workers.sequencer.intake.REMEMBERED_IDS", 5)
     intake = Intake([ALPHA])
     for first in (0, 100):  # the journal is read again whenever a sequencer reopens it
-        intake.remember([identity(trade(first))])
+        intake.remember({identity(trade(first)): 0})
         for number in range(first + 1, first + 12):
             for recent in range(max(first, number - 5), number):
                 assert "duplicate" in accept(intake, record(trade(recent)))
@@ -212,7 +212,7 @@ def test_only_a_paper_book_takes_paper_fills(kind: type[Event]) -> None:
 def test_a_paper_fill_cannot_claim_the_id_of_a_real_one() -> None:
     intake = Intake([ALPHA, with_account(BETA)])
     real = msgspec.structs.replace(fill(), book="beta")
-    intake.remember([identity_of("fills", "alpha", real.id)])  # as from the journal, after a restart
+    intake.remember({identity_of("fills", "alpha", real.id): 0})  # as from the journal, after a restart
     assert reason_class(str(accept(intake, record(fill(), "paper-fills")))) == "duplicate"
     assert reason_class(str(accept(intake, record(real, "paper-fills")))) == "wrong_topic"
     assert accept(intake, record(real, "fills")) == ["beta"]

@@ -1,0 +1,216 @@
+"""One seeded session of a live book with the user's own executor, and what must hold in it.
+
+The sequencer's intake and the desk's host are Quorum's, and restart from what they have written. The checks use only
+the executor's facts and the events that the book has sent and received.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from itertools import count
+from random import Random
+
+from msgspec.structs import replace
+
+from quorum.ledger.order_states import SIGN
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.codec import encode
+from quorum.schemas.events.control import BookResumed, KillSwitchPulled
+from quorum.schemas.events.execution import CancelRequested, OrderAnswer, OrderFilled, OrderRequested, ends_order
+from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.operations import AlertRaised, RecordRefused
+from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
+from quorum.schemas.topics import EXTERNAL_TARGETS, TOPIC_OF
+from quorum.streams.ops.changes import change_request
+from quorum.streams.transports.raw_records import own_record, read_recalled
+from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.sequencer.entries import JournalNumbering
+from quorum.streams.workers.sequencer.intake import Intake, alert_about
+from tests.support.agents.builders import BTC, at, target_book
+from tests.support.own_executor.executor import OwnExecutor
+from tests.support.system.bugs import Bug
+
+LIMITS = {"max_order_notional": 1e6, "max_position_notional": 1e6, "max_orders_per_day": 999, "max_daily_loss": 1e6}
+BOOK = target_book(
+    [{"id": BTC, "lot_size": 1, "shortable": True}],
+    accounts={BTC.partition("@")[2]: {"kind": "own", **LIMITS}},
+    risk={"order_quantity": "19"},
+)
+STEP_S = 2
+TRADING_STEPS = 120
+CLOSING_STEPS = 60
+
+BUGS = {
+    "last-fill-does-not-end-the-order": Bug(
+        "desk", 0, "agents.delivery", "follow_order_end(desk, event)  #", "pass  #"
+    ),
+    "canceled-exits-do-not-count": Bug("desk", 0, "agents.orders.reconciliation", "canceling += order.open", "pass"),
+    "forgets-contents-at-restart": Bug(
+        "sequencer", 0, "streams.transports.raw_records", "head.checksum = checksum_of(decode_own(line))", "pass"
+    ),
+    "stalled-orders-go-unnoticed": Bug(
+        "desk", 0, "streams.workers.desk.executor_watch", "found.append((instrument, order))", "pass"
+    ),
+}
+
+
+class Session:
+    def __init__(self, seed):
+        self.rng = Random(seed)
+        self.executor = OwnExecutor(Random(self.rng.random()))
+        self.now = at(0)
+        self.price = 100
+        self.findings: list[str] = []
+        self.alerts: list[AlertRaised] = []
+        self._ids = count()
+        self._journal = []
+        self._numbering = JournalNumbering()
+        self._intake = Intake([BOOK])
+        self._host = BookHost(BOOK.name)
+
+        # What the book can know, from the events alone
+        self._requests: dict[str, OrderRequested] = {}
+        self._open: dict[str, Decimal] = {}
+        self._heard_at: dict[str, int] = {}
+        self._booked: dict[str, Decimal] = {}
+
+        records = []
+        self._numbering.append(replace(change_request(BOOK, "ann"), **self._stamp()), BOOK.name, self.now, records)
+        self._decide(records)
+
+    def run(self):
+        """Trade with a sloppy executor, pull the kill switch, and return what has not held."""
+        rng = self.rng
+        silent_until = 0
+        reuses_at = rng.randrange(TRADING_STEPS) if rng.random() < 0.2 else None
+        has_reused = False
+        for step in range(TRADING_STEPS):
+            if rng.random() < 0.03:
+                silent_until = step + rng.choice([5, 20, 45])
+            if rng.random() < 0.03 or step == reuses_at:
+                self._restart()
+            inputs = [self._target()] if rng.random() < 0.2 else []
+            if rng.random() < 0.02:
+                inputs.append(BookResumed(**self._stamp(), key=BOOK.name, operator="ann"))
+            if rng.random() < 0.02:
+                inputs += self.executor.restart(self.now)
+            if step == reuses_at and (reused := self.executor.reuse_an_id(self.now, self.price)):
+                inputs += reused
+                has_reused = True
+            self._step(inputs, is_silent=step < silent_until)
+
+        # The executor is still sloppy when the switch is pulled.
+        self._step([KillSwitchPulled(**self._stamp(), key=BOOK.name, operator="ann")])
+        for step in range(CLOSING_STEPS):
+            self.executor.is_sloppy = step < 10
+            self._step([])
+        self._check_end(has_reused=has_reused)
+        return self.findings
+
+    @property
+    def fills(self):
+        return len(self._booked)
+
+    def _stamp(self):
+        return {"id": f"input-{next(self._ids)}", "occurred_at": self.now, "observed_at": self.now}
+
+    def _target(self):
+        """Return a wish to be flat, long or short, sometimes with a stop, and sometimes with a limit exit of half."""
+        side = self.rng.choice([0, 0, 1, 1, -1])
+        has_stop = side and self.rng.random() < 0.5
+        legs = [Leg(size=side, levels=Levels(stop=self.price - 4.0 * side) if has_stop else None)]
+        if side and self.rng.random() < 0.4:
+            legs.append(Leg(size=side / 2, limit=self.price + 3.0 * side, reduces=True))
+        target = Target(instrument=BTC, legs=tuple(legs), reason="by chance")
+        return TargetsStated(**self._stamp(), key=BOOK.name, targets=(target,), saw=self._host.seq)
+
+    def _restart(self):
+        saved = self._host.saved()
+        self._host = BookHost(BOOK.name)
+        assert self._host.restore(saved)
+        self._intake = Intake([BOOK])
+        self._intake.remember(dict(self._numbering.recall(read_recalled(encode(each))) for each in self._journal))
+
+    def _step(self, inputs, *, is_silent=False):
+        self.now += STEP_S * NS_PER_S
+        self.price = max(self.price + self.rng.choice([-1, 0, 1]), 60)
+        tick = TradeTicked(**self._stamp(), key=BTC, price=float(self.price), size=1e6)
+        reports = [] if is_silent else self.executor.turn(self.now, self.price)
+
+        records = []
+        for event in *inputs, tick, *reports:
+            topic = EXTERNAL_TARGETS if type(event) is TargetsStated else TOPIC_OF[type(event)]
+            accepted = self._intake.accept(own_record(topic, event, 0, self.now), self.now)
+            if isinstance(accepted, RecordRefused):
+                self.alerts += filter(None, [alert_about(accepted, BOOK.name)])
+            else:
+                self._numbering.append(accepted[0], BOOK.name, self.now, records)
+        self._numbering.append_clock(BOOK.name, self.now, records)
+        self._decide(records)
+        self._check_stalls()
+
+    def _decide(self, records):
+        self._journal += records
+        for record in records:
+            self._note_answer(record)
+            self._send(self._host.feed([record]))
+        self._send(self._host.reminders())
+        assert self._host.failure is None, self._host.failure
+
+    def _send(self, events):
+        for event in events:
+            if isinstance(event, OrderRequested) and event.id not in self._requests:
+                self._requests[event.id] = event
+                self._open[event.id] = event.quantity
+                self._check_exits(event)
+            if isinstance(event, OrderRequested | CancelRequested):
+                self.executor.inbox.append(event)
+            elif isinstance(event, AlertRaised):
+                self.alerts.append(event)
+
+    def _note_answer(self, record):
+        if not isinstance(record, OrderAnswer):
+            return
+        self._heard_at[record.order] = self.now
+        if isinstance(record, OrderFilled):
+            self._booked[record.id] = SIGN[record.side] * record.quantity
+            if record.order in self._open:
+                self._open[record.order] -= record.quantity
+        if ends_order(record):
+            self._open.pop(record.order, None)
+
+    # What must hold
+
+    def _check_exits(self, new):
+        """All exits that may still fill together close no more than the position."""
+        if new.role != "exit":
+            return
+        exits = [id for id in self._open if (self._requests[id].role, self._requests[id].side) == ("exit", new.side)]
+        closing = sum(self._open[id] for id in exits)
+        held = -SIGN[new.side] * sum(self._booked.values())
+        if closing > held:
+            self.findings.append(f"oversold: {len(exits)} working exits close {closing} of {held}")
+
+    def _check_stalls(self):
+        """The operator hears of a market order that has been accepted, and then left alone for over a minute."""
+        for id in self._open.keys() & self._heard_at.keys():
+            is_stalled = self._requests[id].order_type == "market" and self.now - self._heard_at[id] > 62 * NS_PER_S
+            if is_stalled and not (self._is_told(id) and self._host.processed().stalled):
+                self.findings.append(f"not told: market order {id} has not ended")
+
+    def _is_told(self, words):
+        return any(each.severity == "critical" and words in each.text for each in self.alerts)
+
+    def _check_end(self, *, has_reused):
+        progress = self._host.processed()
+        position = progress.positions.get(BTC, 0)
+        if has_reused:
+            if not self._is_told("a fill was not booked"):
+                self.findings.append(f"not told: the book holds {position}, the executor {self.executor.position}")
+            return
+
+        if position or self.executor.position or progress.working_orders or self.executor.working:
+            self.findings.append(f"not flat: the book holds {position}, the executor {self.executor.position}")
+        alarms = ["a fill was not booked", "reconcile the executor", "after its end", "exceeds its order"]
+        alarms += [] if self.executor.mixes_fills else ["has opened a position"]
+        self.findings += (f"false alarm: {words}" for words in alarms if self._is_told(words))

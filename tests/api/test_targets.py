@@ -142,7 +142,8 @@ def test_an_event_that_a_request_holds_twice_is_stored_once_and_another_under_it
     first = {"type": "TradeTicked", "id": "a", "key": COIN, "occurred_at": now, "observed_at": now, "size": 1}
     first["price"] = 100
     client = live.server.client("publish")
-    assert client.post("/api/v1/events", json=[first, first | {"id": "b"}, first]).json() == {"count": 2}
+    stored = live.during(lambda: client.post("/api/v1/events", json=[first, first | {"id": "b"}, first]))
+    assert stored.json() == {"count": 2}
     assert "another event" in client.post("/api/v1/events", json=[first, first | {"price": 101}]).text
 
 

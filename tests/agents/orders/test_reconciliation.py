@@ -37,17 +37,15 @@ def test_a_working_exit_stays_if_at_least_as_much_is_to_go(side: int, left: floa
 
 
 @both_sides
-@pytest.mark.parametrize(("left", "at_once", "afterwards"), [(0.5, [], [5]), (0, [10], [])])
-def test_only_a_full_exit_goes_out_before_the_cancel_of_a_limit_exit_is_confirmed(
-    side: int, left: float, at_once: list[int], afterwards: list[int]
-) -> None:
+@pytest.mark.parametrize(("left", "closed"), [(0.5, 5), (0, 10)])
+def test_an_exit_waits_until_the_cancel_of_a_limit_exit_is_confirmed(side: int, left: float, closed: int) -> None:
     scene = order_scene()
     set_position(scene, side)
     resting = only(OrderRequested, scene.send(wants(2, "flat", limit=100 + side * 10)))
     answers = scene.send(wants(2, side * left))
     assert only(CancelRequested, answers).reason == NOT_WANTED
-    assert signed(answers) == [-side * quantity for quantity in at_once]
-    assert signed(scene.send(canceled(resting))) == [-side * quantity for quantity in afterwards]
+    assert signed(answers) == []
+    assert signed(scene.send(canceled(resting))) == [-side * closed]
 
 
 @both_sides

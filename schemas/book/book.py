@@ -62,7 +62,9 @@ Source = Literal["alpaca", "finnhub", "gdelt", "yahoo", "edgar"]
 _ProperName = Annotated[
     str, Meta(pattern=r"^\w[\w &.'/-]{0,63}$(?!\n)", description="a plain name of up to 64 characters")
 ]
-_Date = Annotated[str, Meta(pattern=r"^(\d{4}-\d\d-\d\d)?$(?!\n)", description="a date such as 2025-03-01")]
+_Date = Annotated[
+    str, Meta(pattern=r"^(\d{4}-\d\d-\d\d(T\d\d:\d\d(:\d\d)?)?)?$(?!\n)", description="a date such as 2025-03-01")
+]
 _FolderBelow = Annotated[
     str, Meta(pattern=r"^(\w[\w.-]*(/\w[\w.-]*)*)?$(?!\n)", description="a folder below the book's, like cassettes/my")
 ]
@@ -324,8 +326,8 @@ class ReplaySettings(Section, frozen=True, kw_only=True):
     """The default period and recorded answers of a backtest. Options on the command line override them."""
 
     start: _Date = msgspec.field(default="", name="from")
-    """First day of the backtest, in UTC, such as `2025-03-01`. Earlier data only warms up the indicators. If empty, the
-    backtest starts where the archive starts."""
+    """First day or time of the backtest, in UTC, such as `2025-03-01` or `2025-03-01T14:30`. Earlier data warms up the
+    indicators, and tells what the strategy holds at the start. If empty, the backtest starts where the archive does."""
     end: _Date = msgspec.field(default="", name="to")
     """Day on which the backtest ends, in UTC and exclusive. With `2025-04-01`, the last day traded is 31 March. If
     empty, the backtest runs to the end of the archive."""

@@ -19,7 +19,6 @@ from quorum.replay.progress import run_with_progress
 from quorum.replay.run import RunningReplay as Replay
 from quorum.replay.settings import BacktestOptions, Sources
 from quorum.reports.measures.caveat import Caveat, marked, refusals_for_python, refuse_unconfirmed, with_allowed
-from quorum.reports.measures.stored_caveats import as_record
 from quorum.research.alternatives import build_alternative, read_vary
 from quorum.research.books import BookLike, Location, changed_settings, keyword_hints
 from quorum.research.comparison import Sweep
@@ -37,6 +36,7 @@ from quorum.storage.rundir import RUN_FILES, newest_run
 from quorum.storage.study import STUDY_FILES, newest_study
 from quorum.storage.time_span import parse_span
 from quorum.strategies.columns.definition import ColumnsDefinition
+from quorum.strategies.columns.periods import KnownAt
 from quorum.strategies.host.functions import as_strategy
 from quorum.strategies.library import FOLLOWERS, suffix_of
 
@@ -56,6 +56,7 @@ def backtest(
     signal: object = None,
     weights: object = None,
     series: Mapping[str, object] | None = None,
+    known_at: KnownAt | None = None,
     rule: Location | Function | None = None,
     params: Mapping[str, float] | None = None,
     allow: Collection[str] = (),
@@ -72,8 +73,8 @@ def backtest(
     """Backtest a book, or a signal on a data frame of prices.
 
     A book is the configuration of one account: its instruments, strategy, limits and costs. Pass at most one of
-    `signal`, `weights` and `rule`. `signal`, `weights` and `series` need `bars`. See docs/guides/python.md and
-    docs/guides/frames.md.
+    `signal`, `weights` and `rule`. `signal`, `weights`, `series` and `known_at` need `bars`. See
+    docs/guides/python.md and docs/guides/frames.md.
 
     Args:
         book: Path of a book's YAML file, or a dict with the same settings. Default: a book derived from `bars`.
@@ -86,6 +87,8 @@ def backtest(
             closed.
         series: External data by name, which the rule reads with the indicator `series`. A value becomes visible at its
             `known_at`, or else at the end of its day.
+        known_at: When a value is known if its label starts a period of several bars, as after `resample("4h")` or
+            `resample("MS")`: at the `"period_end"`, or at its `"label"`. Such labels are refused without it.
         rule: The strategy: a function as for `@rule`, `@portfolio` or `@columns`, the path of a Python file relative to
             the working directory, or the name of a built-in rule. Default: the book's.
         params: Values for the strategy's parameters, such as `{"buy": 25}`. A book has these under `strategy.with`.
@@ -120,7 +123,7 @@ def backtest(
     """
     if log not in ("full", "decisions"):
         raise BookError(f'log cannot be {log!r}; use "full" or "decisions", because the tables are read from the log')
-    given = _Given(bars, _followed(signal, weights), series or {})
+    given = _Given(bars, _followed(signal, weights), series or {}, known_at)
     with keyword_hints(changes):
         data, path, archive, caveats, naming = _prepared(book, rule, params, changes, archive, given, out)
         data = with_allowed(data, allow)
@@ -153,6 +156,7 @@ def sweep(
     signal: object = None,
     weights: object = None,
     series: Mapping[str, object] | None = None,
+    known_at: KnownAt | None = None,
     rule: Location | Function | None = None,
     params: Mapping[str, float] | None = None,
     allow: Collection[str] = (),
@@ -179,6 +183,7 @@ def sweep(
         signal: The position to hold after each bar, as in `backtest`.
         weights: Target fractions of equity, as in `backtest`.
         series: External data by name, as in `backtest`.
+        known_at: When the values of labels that start periods are known, as in `backtest`.
         rule: The strategy, as in `backtest`. If it is a function and not a file, only one process is used.
         params: Values for the strategy's parameters that are not varied.
         allow: Codes of refusals that you have checked, as in `backtest`.
@@ -215,7 +220,7 @@ def sweep(
     followed += [(kind, {suffix_of(name): x for name, x in named.items()}) for kind, named in alternatives.items()]
     if callable(rule):  # a varied parameter needs no default
         changes |= {place: values[0] for place, values in varied.items() if place.startswith("strategy.with.")}
-    given = _Given(bars, followed, series or {})
+    given = _Given(bars, followed, series or {}, known_at)
     with keyword_hints(changes):
         data, path, archive, caveats, _ = _prepared(book, rule, params, changes, archive, given, out)
         data = with_allowed(data, allow)
@@ -244,6 +249,7 @@ class _Given(NamedTuple):
     followed: list[tuple[str, dict[str, object]]]
     """Each of `signal` and `weights` that was passed, with its alternatives by the suffix of their series."""
     series: Mapping[str, object]
+    known_at: KnownAt | None
 
 
 class _Prepared(NamedTuple):
@@ -273,7 +279,7 @@ def _prepared(
     """Save any frames. Return what to replay."""
     if hasattr(book, "shape"):  # other libraries take the prices first
         raise BookError("the first argument is a book, not prices; pass them by name: bars=FRAME, signal=COLUMN")
-    if given.bars is None and not (given.followed or given.series):
+    if given.bars is None and not (given.followed or given.series or given.known_at):
         return _Prepared(*changed_settings(book, rule, params, changes, archive), archive, None, None)
     if given.bars is None or archive is not None:
         raise BookError("pass bars=FRAME and no archive, or add series to an archive with `quorum import series`")
@@ -283,7 +289,10 @@ def _prepared(
 
     rule = FOLLOWERS[given.followed[0][0]] if given.followed else rule
     frames = FrameArchive(
-        given.bars, book, lambda own, place: parse_settings(*changed_settings(own, rule, params, changes, place))
+        given.bars,
+        book,
+        lambda own, place: parse_settings(*changed_settings(own, rule, params, changes, place)),
+        given.known_at,
     )
     for kind, alternatives in given.followed:
         add = frames.add_signal if kind == "signal" else frames.add_weights
@@ -294,8 +303,10 @@ def _prepared(
     if isinstance(strategy, ColumnsDefinition):
         rule = frames.shown_to(strategy, is_marked=isinstance(rule, ColumnsDefinition))
     archive = frames.saved() if out is None else kept_beside(frames.saved(), Path(out))
-    caveats = tuple(map(as_record, frames.caveats))
-    return _Prepared(*changed_settings(frames.book, rule, params, changes, archive), archive, caveats, frames.naming())
+    settings, path = changed_settings(frames.book, rule, params, changes, archive)
+    if frames.has_suspects:
+        frames.note_suspects_read(build_book(settings, path), frames.saved())
+    return _Prepared(settings, path, archive, tuple(frames.caveats), frames.naming())
 
 
 def sources_of(

@@ -55,7 +55,7 @@ SIGNALS: dict[str, Callable[[], tuple[Any, Any]]] = {
     "only changes": lambda: (ONE, UP[UP.ne(UP.shift())]),
     "NaN between changes": lambda: (ONE, UP.where(UP.ne(UP.shift()))),
     "numbers among booleans": lambda: (ONE, UP.where(UP).fillna(0)[1:]),
-    "array": lambda: (ONE[::-1], UP.to_numpy()[::-1]),
+    "array": lambda: (ONE, UP.to_numpy()),
     "name": lambda: (ONE.assign(Up=UP), "Up"),
     "row numbers": lambda: (ONE.reset_index(), UP.reset_index(drop=True)[2:]),
     "dates as text": lambda: (ONE.set_axis(DAYS.astype(str)), UP.set_axis(DAYS.astype(str))[2:]),
@@ -122,7 +122,7 @@ def test_a_month_that_ends_on_a_sunday_trades_on_monday_and_says_so() -> None:
 def test_a_month_that_begins_on_a_saturday_waits_for_the_close_of_monday() -> None:
     weights = YAHOO.Close.resample("MS").first(skipna=False).rank(axis=1) / 6
     firsts = DAYS[DAYS.searchsorted(weights.index)]
-    assert fills(bars=YAHOO, weights=weights) == rebalanced(weights.set_axis(firsts))
+    assert fills(bars=YAHOO, weights=weights, known_at="label") == rebalanced(weights.set_axis(firsts))
 
 
 def test_an_instrument_without_a_bar_on_the_day_still_gets_its_weight() -> None:

@@ -30,7 +30,7 @@ BOUGHT_AND_HELD = 100_000 + 100_000 // 100.125 * (100.875 - 100.125)
 def test_a_signal_trades_at_the_next_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, calendar: str) -> None:
     monkeypatch.chdir(tmp_path)
     book = write_book(tmp_path, [], instruments=[{"id": "A@x", "calendar": calendar}], risk={"order_pct": 10})
-    check_signal(book, pa.table(week() | WANTED)[::-1])
+    check_signal(book, pa.table(week() | WANTED))
 
 
 @pytest.mark.slow

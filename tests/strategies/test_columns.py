@@ -178,12 +178,12 @@ def test_a_level_that_changes_in_vain_is_noted(stop: list[float], doubted: list[
     assert following(days(100, 100, 100), entries=[1, 0, 1], stop=stop).loop.doubted_columns() == doubted
 
 
-@pytest.mark.parametrize(("a", "b", "doubted"), [(1, -1, True), (1, 1, True), (1, 0, False), (0.5, -0.5, False)])
-def test_weights_that_look_like_signals_are_noted(a: float, b: float, doubted: bool) -> None:
+@pytest.mark.parametrize(("a", "b", "doubted"), [(1, -1, ["weights"]), (1, 1, ["flags"]), (1, 0, []), (0.5, -0.5, [])])
+def test_weights_that_look_like_signals_are_noted(a: float, b: float, doubted: list[str]) -> None:
     source = f"def wanted(closes): return np.tile([{a}, {b}], (len(closes.time), 1))"
     run = Backtest(book_of(f'@columns(frame="numpy", weights=True)\n{source}'), Data([MARKET]))
     run.foresee()
-    assert run.doubted_columns() == ["weights"] * doubted
+    assert run.doubted_columns() == doubted
 
 
 def test_one_warning_has_all_caveats(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

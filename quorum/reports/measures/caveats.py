@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from quorum.agents.policy.sizing import MAX_LEVERAGE
 from quorum.archive.reader.archive import Archive
 from quorum.connectors.voters import VOTERS
 from quorum.connectors.voters.lexicons import TextVoter
@@ -433,13 +434,42 @@ def of_missed_rebalances(missed: Mapping[str, int]) -> Iterator[Caveat]:
         )
 
 
+def of_leverage(mistake: str, name: str) -> Caveat:
+    """Return the caveat on weights that add up to several times the equity, as `percents` or as `flags` do."""
+    if mistake == "percents":
+        return Caveat.of(
+            "leverage",
+            "{name} add up to more than {most} times the equity",
+            "for 60 %, write 0.6",
+            name=name,
+            most=MAX_LEVERAGE,
+        )
+    return Caveat.of(
+        "leverage",
+        "{name} are only -1, 0 and 1, like signals, but each 1 is all of the equity, and several are held at once",
+        "divide each row by its count of them, or pass the table as `signal=`",
+        name=name,
+    )
+
+
+def of_percents(book: Book, watch: TradingWatch) -> Iterator[Caveat]:
+    """Yield a caveat if a portfolio's weights look like percents. Finished ones are checked before the run."""
+    rule = book.strategy.rule
+    are_finished = not isinstance(rule, str) and built_in_name(rule) == FOLLOWERS["weights"]
+    if watch.surprises.largest_side > MAX_LEVERAGE and not are_finished:
+        yield of_leverage("percents", "The strategy's weights")
+
+
 def of_columns(doubted: Sequence[str]) -> Iterator[Caveat]:
     """Yield warnings about the output of a `@columns` strategy.
 
     In `doubted`, "history" means that it needs more bars than a live book keeps, and "weights" that its weights look
-    like signals. Other entries name columns of stop or take-profit levels that changed during a trade.
+    like signals; "flags" if that leverages them. Other entries name columns of stop or take-profit levels that
+    changed during a trade.
     """
-    if "weights" in doubted:
+    if "flags" in doubted:
+        yield of_leverage("flags", "The function's weights")
+    elif "weights" in doubted:
         yield Caveat.of(
             "signals_as_weights",
             "The function's table has only -1, 0 and 1, like signals, but counts as weights: 1 is all of the equity,"

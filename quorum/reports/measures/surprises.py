@@ -8,6 +8,7 @@ from math import inf, sqrt
 from quorum.reports.measures.caveat import Caveat
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
+from quorum.schemas.events.weights import WeightsWanted
 from quorum.schemas.zones import DAY_S
 
 NEAR_PCT = 0.3
@@ -22,6 +23,14 @@ class Surprises:
     def __init__(self) -> None:
         self._widest_pct: dict[str, float] = {}
         self._nearest_stop_pct = inf
+        self.largest_side = 0.0
+        """The largest sum of the long weights, or of the short ones, that a portfolio has wanted."""
+
+    def want(self, wanted: WeightsWanted) -> None:
+        """Record how far a portfolio's weights add up."""
+        longs = sum(each for each in wanted.weights.values() if each > 0)
+        shorts = longs - sum(wanted.weights.values())
+        self.largest_side = max(self.largest_side, longs, shorts)
 
     def approve(self, entry: TradeApproved) -> None:
         """Record an approved entry's stop and take-profit distances."""

@@ -306,6 +306,7 @@ class TradingWatch:
         self.answered_at = self.answered_at or event.observed_at
         self.unheld += len(self._weights.keys() - event.held.keys())
         self._weights = event.weights
+        self.surprises.want(event)
         self._has_waited = False
         self._cut_by = set()
 

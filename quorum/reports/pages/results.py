@@ -249,6 +249,7 @@ def _ended(
         *[PARTIAL] * bool(facts.get("interrupted")),
         *pessimistic_caveat(100 * (equity / float(book.cash) - 1), pessimistic_pct),
         *(frame_caveats(facts) or ()),
+        *caveats.of_percents(book, watch),
         *first_caveats,
         *caveats.of_columns(facts.get("doubted_columns", ())),
         *caveats.of_trading(book, watch, orders, questions, span),

@@ -32,7 +32,7 @@ from quorum.replay.process_pool import Result, Task, run_in_order
 from quorum.replay.settings import Progress, Reached, Sources
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.caveat import marked
-from quorum.reports.measures.caveats import of_columns, of_fallback, of_trained, of_web_search
+from quorum.reports.measures.caveats import of_columns, of_fallback, of_percents, of_trained, of_web_search
 from quorum.reports.measures.curves import buy_and_hold, total_return
 from quorum.reports.measures.equity_marks import Marking, curve_of
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
@@ -58,7 +58,7 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.verdicts import NOTHING
 from quorum.storage.rundir import Prices
 from quorum.storage.trial_log import trial_of
-from quorum.strategies.columns.answers import ColumnsError
+from quorum.strategies.columns.labels import ColumnsError
 from quorum.strategies.host.errors import StrategyAnswerError, described, own_traceback
 
 MAX_SETTINGS = 100_000
@@ -215,6 +215,7 @@ class SharedData:
         changes = [event for event in log.accounts if type(event) is PositionChanged]
         closed_at, ends_open = log.round_trips()
         caveats = (
+            *of_percents(book, watch),
             *of_columns(run.doubted_columns()),
             *unmodeled(book, watch, prices, self._noted),
             *watch.unfunded(book, end).values(),

@@ -19,16 +19,19 @@ from quorum.archive.importers.settings import check_key
 from quorum.archive.importers.symbols import SYMBOL
 from quorum.archive.layout import encoded_rows, source_digest
 from quorum.market.frame import EVERY_INSTRUMENT, Published
+from quorum.reports.measures.caveat import Caveat
 from quorum.research.books import BookLike
 from quorum.research.frames.alignment import BarTimes
 from quorum.research.frames.bars import folder_for, imported, new_archive
 from quorum.research.frames.cells import UNTRADED, CellReader, Cells
+from quorum.research.frames.dependence import columns_read
 from quorum.research.frames.tables import bar_table, column_labels, fields_of, is_pandas
 from quorum.research.table import Naming
 from quorum.schemas.base import MARKET, NS_PER_DAY, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.strategies.columns.definition import MISSING, PRICES, ColumnsDefinition
+from quorum.strategies.columns.periods import KnownAt, check_known_at
 
 
 class FrameArchive:
@@ -37,8 +40,16 @@ class FrameArchive:
     All methods raise QuorumError.
     """
 
-    def __init__(self, bars: Any, book: BookLike | None, build: Callable[[BookLike, Path | None], Book]) -> None:
+    def __init__(
+        self,
+        bars: Any,
+        book: BookLike | None,
+        build: Callable[[BookLike, Path | None], Book],
+        known_at: KnownAt | None = None,
+    ) -> None:
         """Import the bars under the names that the book gives its instruments. `build` takes a book and an archive."""
+        check_known_at(known_at)
+        self._known_at = known_at
         self._given = bars
         self._build = build
         self._table, self._parts = bar_table(bars)
@@ -47,11 +58,19 @@ class FrameArchive:
         self.book = self._bars.book if book is None else book
         """The given book, or one that fits the bars."""
         self._series: dict[str, list[Published]] = {}
+        self._suspects: dict[str, list[Caveat]] = {}
+        """The extra columns of the bars that look ahead. That matters only if the strategy reads them."""
 
     @property
-    def caveats(self) -> list[str]:
+    def caveats(self) -> list[Caveat]:
         """Warnings on the user's data, such as rows that were dropped or moved, and signs of look-ahead."""
-        return [*self._bars.caveats, *dict.fromkeys(self._timeline.caveats if self._series else ())]
+        found = (*self._bars.caveats, *(self._timeline.caveats if self._series else ()))
+        return [*{each.finding: each for each in found}.values()]
+
+    @property
+    def has_suspects(self) -> bool:
+        """Whether any extra column of the bars looks ahead; see `note_suspects_read`."""
+        return bool(self._suspects)
 
     @property
     def zone(self) -> str | None:
@@ -84,7 +103,7 @@ class FrameArchive:
         """Add numbers that a rule reads by name."""
         for key, given in series.items():
             name = f"The series {key!r}"
-            self._add(key, *(self._timeline.series(cells, name) for cells in self._reader.cells(given, name)))
+            self._add(key, *self._timeline.series(self._reader.cells(given, name), name))
 
     def shown_to(self, strategy: ColumnsDefinition, *, is_marked: bool) -> ColumnsDefinition:
         """Return a vectorized strategy that also sees the bars' extra columns and series, by the user's names.
@@ -120,7 +139,16 @@ class FrameArchive:
                 takes_closes=is_pandas(first) and first.ndim == 1,
             )
         series = tuple(dict.fromkeys((*strategy.series, *self._series)))
-        return replace(strategy, series=series, spelling=spelling, flags=flags, tz=strategy.tz or self.zone)
+        strategy = replace(strategy, series=series, spelling=spelling, flags=flags)
+        return replace(strategy, tz=strategy.tz or self.zone, known_at=strategy.known_at or self._known_at)
+
+    def note_suspects_read(self, book: Book, archive: Path) -> None:
+        """Add the caveats of the extra columns that look ahead, if the book's function depends on them.
+
+        A frame often keeps the targets of a model beside its features.
+        """
+        for name in columns_read(book, archive, self._suspects):
+            self._timeline.caveats += self._suspects[name]
 
     def _add_column(self, name: str, column: pa.ChunkedArray) -> None:
         """Add a column of the bars, as known at their closes. What is not finite stays NaN."""
@@ -130,7 +158,10 @@ class FrameArchive:
         for key, each in parts.items():
             places = self._reader.places
             cells = Cells(self._bars.labels, places, np.where(places == UNTRADED, np.nan, each))
-            self._add(key, self._timeline.column([cells], name))
+            published, caveats = self._timeline.column([cells], name)
+            self._add(key, published)
+            if caveats:
+                self._suspects[key] = caveats
 
     def saved(self) -> Path:
         """Save the bars and series as an archive, unless it exists, and return its folder, `data-DIGEST`."""
@@ -158,7 +189,7 @@ class FrameArchive:
 
     @cached_property
     def _timeline(self) -> BarTimes:
-        return BarTimes(self._bars, self._built)
+        return BarTimes(self._bars, self._built, self._known_at)
 
     @cached_property
     def _reader(self) -> CellReader:

@@ -30,6 +30,7 @@ from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.market.calendar import SUNDAY, weekday_of
 from quorum.market.frame import Frame
+from quorum.reports.measures.caveat import Caveat
 from quorum.research.experiments.sweep import archive_settings
 from quorum.research.frames.tables import Labels
 from quorum.research.scratch import scratch_folder
@@ -79,7 +80,7 @@ class ImportedBars:
 
     Attributes:
         labels: The time of each row of the table.
-        caveats: A sentence for each kind of row that was dropped or repaired, and one if the labels are ambiguous.
+        caveats: One for each kind of row that was dropped or repaired, and one if the labels are ambiguous.
     """
 
     def __init__(self, table: pa.Table, instrument: str) -> None:
@@ -112,9 +113,9 @@ class ImportedBars:
                 raise ArchiveError(
                     re.sub(r"name [\w ]+ --map (\w+)=COLUMN", r"call one column `\1`", problem)
                 ) from None
-            self.caveats = findings_in_words("bars", report.losses, report.widened)
+            findings = findings_in_words("bars", report.losses, report.widened)
             if not report.rows_kept:
-                raise ArchiveError("; ".join(["bars has no valid row", *self.caveats]))
+                raise ArchiveError("; ".join(["bars has no valid row", *findings]))
             _join_files(root / "bars")
             self.folder = folder_for(*map(Path.read_bytes, [*sorted(root.rglob("*.parquet")), root / catalog.KEY]))
             if not self.folder.exists():
@@ -123,10 +124,15 @@ class ImportedBars:
         cells = cells.take(pc.index_in(np.arange(1, len(table) + 1), cells[ROW]))
         labels = Labels.of(as_iso(cells["ts"], cells[CLOCK] if CLOCK in cells.column_names else None, batch))
         self.labels = labels._replace(has_zone=labels.has_zone and not naive)
+        self.caveats = [Caveat("faulty_bars", each) for each in findings]
         if _are_sundays(labels):
             self.caveats.append(
-                f"bars: the labels are Sundays, and were taken as the {'last' if sundays else 'first'} days of their"
-                " weeks. To leave no doubt, label each week by its Monday or its Friday."
+                Caveat.of(
+                    "sunday_labels",
+                    "bars: the labels are Sundays, and were taken as the {which} days of their weeks",
+                    "To leave no doubt, label each week by its Monday or its Friday",
+                    which="last" if sundays else "first",
+                )
             )
         self.interval_ns = report.interval_ns
         self._rows = batch.table.select([ROW, "key", "number"])

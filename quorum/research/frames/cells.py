@@ -15,6 +15,7 @@ from quorum.market.frame import EVERY_INSTRUMENT, Floats, Ints
 from quorum.research.frames.tables import Labels, array_of, fields_of, is_pandas, table_of
 from quorum.schemas.base import base_of
 from quorum.schemas.errors import BookError
+from quorum.strategies.columns.periods import ends_by_frequency
 
 MAX_NAMED = 8
 UNTRADED = -2
@@ -32,6 +33,8 @@ class Cells(NamedTuple):
     """Of each number's instrument in the book, or EVERY_INSTRUMENT."""
     values: Floats
     known_at: Labels | None = None
+    are_ends: bool | None = None
+    """Whether the labels end their periods, if pandas has recorded their frequency."""
 
     def refuse(self, is_wrong: Mask, sentence: str) -> None:
         """Raise BookError with `sentence` if `is_wrong` marks any value. Their earliest timestamp replaces `LABEL`."""
@@ -131,11 +134,12 @@ class CellReader(NamedTuple):
         )
         if not columns or (columns[1:] and (symbol or "symbol" in fields)):
             raise BookError(f"{name} needs one column of numbers beside its times; call that `value`")
+        are_ends = ends_by_frequency(frame.index) if is_pandas(frame) else None
         for column in columns:
             is_ticker = column.isupper() and name in ("signal", "weights") and self.names.symbols[1:]
             if columns[1:] or is_ticker or self.names.find(column) is not None:
                 places = np.full(len(table), self.names.place(column, name))
-            yield Cells(labels, places, _numbers(table[column], name), dated.get("observed_at"))
+            yield Cells(labels, places, _numbers(table[column], name), dated.get("observed_at"), are_ends)
 
     def _of_rows(self, given: Any, name: str, symbol: str) -> tuple[Labels, Ints]:
         """Return the labels and places of numbers without times: by their index if they have one, else in order."""

@@ -16,6 +16,7 @@ from quorum.archive.importers.column_types import ZONED, has_dates, is_text, mos
 from quorum.market.frame import Ints
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import BookError
+from quorum.strategies.columns.periods import times_of_index
 
 _CLOSES = "close", "adj_close"
 
@@ -27,13 +28,15 @@ class Labels(NamedTuple):
     local: Ints
     """As their own clock shows them. Without a zone, that is UTC's."""
     has_zone: bool
+    zone: str | None = None
+    """The zone's name. Text with offsets has none."""
 
     @classmethod
     def of(cls, column: pa.ChunkedArray) -> Labels:
         """Read a column of times. One that is missing or unreadable is 0."""
         utc = times(column, "").fill_null(0).to_numpy()
-        if getattr(column.type, "tz", None):
-            return cls(utc, times(pc.local_timestamp(column), "").fill_null(0).to_numpy(), has_zone=True)
+        if zone := getattr(column.type, "tz", None):
+            return cls(utc, times(pc.local_timestamp(column), "").fill_null(0).to_numpy(), has_zone=True, zone=zone)
         if is_text(column.type) and mostly(column, f":.*{ZONED}"):
             return cls(utc, cls.of(pc.replace_substring_regex(column, ZONED, "")).utc, has_zone=True)
         return cls(utc, utc, has_zone=False)
@@ -45,7 +48,11 @@ class Labels(NamedTuple):
 
     def at(self, rows: Ints | Mask) -> Labels:
         """Return the timestamps of the selected rows."""
-        return Labels(self.utc[rows], self.local[rows], self.has_zone)
+        return self._replace(utc=self.utc[rows], local=self.local[rows])
+
+    def in_zone(self, zone: str) -> Labels:
+        """Return the same moments on the clock of another time zone."""
+        return Labels.of(pa.chunked_array([self.utc], pa.timestamp("ns", zone)))
 
     def first(self) -> str:
         """Return the earliest timestamp, formatted as a data frame prints it."""
@@ -83,8 +90,7 @@ def _of_pandas(frame: Any) -> pa.Table:
     names = [*map(str, frame.columns)]
     columns = [array_of(column) for _, column in frame.items()]
     for level in map(frame.index.get_level_values, range(frame.index.nlevels)):
-        is_period = hasattr(level, "end_time")  # a month's value is known on its last day
-        column = pa.array(level.end_time.normalize() if is_period else level)
+        column = pa.array(times_of_index(level))
         if level.name is not None or not pa.types.is_integer(column.type):
             is_time = pa.types.is_temporal(column.type) or frame.index.nlevels == 1
             name = str(level.name or ("date" if is_time else "symbol"))

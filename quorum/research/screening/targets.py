@@ -13,6 +13,7 @@ from quorum.research.screening.market import ScreenedBars
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.series.portfolio import ROUNDING
+from quorum.strategies.columns.answers import unmeant_leverage
 
 
 class Targets(NamedTuple):
@@ -57,4 +58,6 @@ def of_weights(book: Book, rows: Ints, weights: Floats, tolerance_pct: float) ->
     breaks_limit |= (percents.sum(axis=1) > (risk.max_exposure_pct or np.inf)).any()
     if breaks_limit or not np.isfinite(weights).all() or (weights[:, is_long_only] < 0).any():
         raise NeedsEngineError("strategy.rule returns weights that the book does not allow")
+    if unmeant_leverage(weights):
+        raise NeedsEngineError("strategy.rule returns weights that look like percents or signals")
     return Targets(rows, weights, are_weights=True, tolerance_pct=tolerance_pct)

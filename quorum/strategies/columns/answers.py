@@ -7,25 +7,14 @@ from typing import Any
 
 import numpy as np
 
-from quorum.display.formats import day, moment
-from quorum.market.frame import Floats, Ints
-from quorum.schemas.base import NS_PER_S
+from quorum.agents.policy.sizing import MAX_LEVERAGE
+from quorum.market.frame import Floats
+from quorum.strategies.columns.labels import ColumnsError, aligned, rows_of, time_columns
 from quorum.strategies.columns.names import FLAGS, FRACTIONS, LEVELS, POSITIONS, TERMS, VECTORBT, meant_by
 from quorum.strategies.columns.rows import StoredBars
 
 Answer = dict[str, Floats]
 """Weights by symbol. Or `position` or all `FLAGS`, with any `LEVELS`, `trail_price` and `size`. NaN states nothing."""
-MAX_LATER_LABELS = 31
-"""Resampling labels the last period by its end, and may fill in the days until then. No frame yields more."""
-
-
-class ColumnsError(Exception):
-    """A vectorized strategy has returned something unusable. The message is written to follow the strategy's name."""
-
-
-def label(table: StoredBars, time: int) -> str:
-    """Format a bar's time, in seconds since 1970, for a message: as a date alone, or with its time in UTC."""
-    return day(int(time) * NS_PER_S) if table.has_dates else f"{moment(int(time) * NS_PER_S)} UTC"
 
 
 def signal_of(returned: Any, table: StoredBars) -> Answer:
@@ -34,7 +23,7 @@ def signal_of(returned: Any, table: StoredBars) -> Answer:
     Raises ColumnsError.
     """
     named = _named(returned)
-    times = _times_of(returned, table)
+    rows = rows_of(returned, table)
 
     def column(name: str, *, is_flag: bool = False) -> Floats:
         given = named.get(name, np.nan)
@@ -44,7 +33,7 @@ def signal_of(returned: Any, table: StoredBars) -> Answer:
                 raise ColumnsError(f"it returned one value as its {name}; return a column, with a row for each bar")
             return np.full(len(table.times), values)
         values = np.where(values == 0, np.nan, values) if is_flag else values
-        return _aligned(values, _times_of(given, table) if times is None else times, table)
+        return aligned(values, rows_of(given, table) if rows is None else rows, table)
 
     flags = next((names for names in (FLAGS, VECTORBT) if names[0] in named or names[2] in named), ())
     signals = flags or (_position_among(named),)
@@ -120,25 +109,25 @@ def weights_of(returned: Any, table: StoredBars, shown: Sequence[str]) -> Answer
         returned = dict(zip(shown, returned.T, strict=True))
     if not (isinstance(returned, Mapping) or hasattr(returned, "columns")):
         raise ColumnsError(f"it returned a {type(returned).__name__}; return a frame of weights, a column per symbol")
-    times = _times_of(returned, table)
+    rows = rows_of(returned, table)
     given = {}
     flags = []
-    of_times = _time_columns(returned)
+    of_times = time_columns(returned)
     for name in [x for x in getattr(returned, "columns", returned) if x not in of_times]:
         if name not in table.symbols:
             raise ColumnsError(f"its column {name!r} names no instrument; use names like {', '.join(shown[:5])}")
         column = returned[name]
         given[name] = np.atleast_1d(_numbers(column, f"weight of {name}"))
         flags.append(np.asarray(column).dtype.kind == "b")
-        if times is None:
-            given[name] = _aligned(given[name], _times_of(column, table), table)
+        if rows is None:
+            given[name] = aligned(given[name], rows_of(column, table), table)
     if not given:
         return {name: np.full(len(table.times), np.nan) for name in table.symbols}
     if all(flags) and (sum(given.values()) > np.int64(1)).any():
         raise ColumnsError("it returned True for several instruments at once; divide by their number to get weights")
     default = np.where(np.isnan([*given.values()]).all(axis=0), np.nan, 0.0)
     filled = {name: np.where(np.isnan(values), default, values) for name, values in given.items()}
-    return {name: _aligned(filled.get(name, default), times, table) for name in table.symbols}
+    return {name: aligned(filled.get(name, default), rows, table) for name in table.symbols}
 
 
 def looks_like_signals(weights: Answer) -> bool:
@@ -147,6 +136,15 @@ def looks_like_signals(weights: Answer) -> bool:
     """
     values = np.nan_to_num([*weights.values()])
     return bool(np.isin(values, (-1, 0, 1)).all() and ((values < 0).any() or (values.sum(axis=0) > 1).any()))
+
+
+def unmeant_leverage(weights: Floats) -> str:
+    """Return `percents` or `flags` if a table of weights, a row per bar, is leveraged by such a mistake; else ""."""
+    values = np.nan_to_num(weights)
+    sides = np.maximum(values.clip(0).sum(axis=1), -values.clip(None, 0).sum(axis=1))
+    if np.isin(values, (-1, 0, 1)).all():
+        return "flags" if (sides > 1).any() else ""
+    return "percents" if (sides > MAX_LEVERAGE).any() else ""
 
 
 def _numbers(column: Any, name: str) -> Floats:
@@ -161,60 +159,7 @@ def _numbers(column: Any, name: str) -> Floats:
     raise ColumnsError(f"it returned a {type(column).__name__} without numbers as its {name}; return one per row")
 
 
-def _time_columns(returned: Any) -> list[str]:
-    """Return the columns that take the place of an index in Polars, or in a dict of arrays."""
-    if isinstance(returned, Mapping):
-        return ["time"] if "time" in returned else []
-    return [name for name, kind in getattr(returned, "schema", {}).items() if kind.is_temporal()]
-
-
-def _times_of(returned: Any, table: StoredBars) -> Ints | None:
-    """Return the labels of a series or a frame in s, or None if its rows are only numbered."""
-    index = getattr(returned, "index", None)
-    if hasattr(index, "tz"):
-        times = returned.index
-        times = times.tz_convert(None) if times.tz and not table.has_dates else times.tz_localize(None)
-    elif names := _time_columns(returned):
-        times = returned[names[0]]
-        times = times.dt.date() if table.has_dates and hasattr(times, "dt") else times
-    elif hasattr(index, "dtype") and not (returned.index.dtype.kind in "iu" and returned.index.is_monotonic_increasing):
-        raise ColumnsError(f"its answer has a {type(index).__name__} that holds no times; keep the index of the frame")
-    else:
-        return None
-    return np.asarray(times).astype("datetime64[s]").astype(np.int64)
-
-
-def _aligned(values: Floats, times: Ints | None, table: StoredBars) -> Floats:
-    """Return a value for each row of a table. A label on a closed day belongs to the bar before it."""
-    shape = table.times.shape if times is None else times.shape
-    if values.shape not in (shape, (*shape, 1)):
-        raise ColumnsError(f"it returned shape {values.shape} instead of {shape}; return one value per row")
-    values = values.reshape(shape)
-    if times is None or np.array_equal(times, table.times):
-        return values
-    order = times.argsort()
-    times = times[order]
-    values = values[order]
-    for repeated in times[1:][np.diff(times) == 0]:
-        raise ColumnsError(f"it returned two rows for {label(table, repeated)}; return one")
-    dates = times.astype("datetime64[s]")
-    if table.has_dates and (dates == dates.astype("datetime64[M]")).all():  # months that are labeled by their starts
-        rows = table.times.searchsorted(times)
-    else:
-        rows = table.until.searchsorted(times, "right")
-    aligned = np.full(len(table.times), np.nan)
-    is_due = rows < len(table.times)
-    if (~is_due).sum() > MAX_LATER_LABELS:
-        raise ColumnsError(
-            f"it returned rows until {label(table, times[-1])} for bars until {label(table, table.times[-1])}, so it"
-            " reads data from outside; use only its parameters, or pass a finished column as `signal=` or `weights=`"
-        )
-    stated = is_due & ~np.isnan(values)
-    aligned[rows[stated]] = values[stated]
-    return aligned
-
-
 def carried(values: Floats) -> Floats:
-    """Forward-fill the NaNs of a column. Leading NaNs stay."""
-    filled: Floats = values[np.maximum.accumulate(np.where(np.isnan(values), 0, np.arange(len(values))))]
-    return filled
+    """Forward-fill the NaNs of a column, or of each column of a table. Leading NaNs stay."""
+    newest = np.maximum.accumulate(np.where(np.isnan(values.T), 0, np.arange(len(values))).T)
+    return np.take_along_axis(values, newest, axis=0)

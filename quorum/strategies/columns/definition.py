@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 from quorum.series.define import Bar, Definition, Function, Series
 from quorum.series.parameters import with_settings
+from quorum.strategies.columns.periods import KnownAt, check_known_at
 
 OHLC = "open", "high", "low", "close"
 PRICES = *OHLC, "volume"
@@ -27,6 +28,7 @@ class ColumnsDefinition(Definition):
     weights: bool = False
     frame: Library = "pandas"
     tz: str | None = None
+    known_at: KnownAt | None = None
     warm_up: int = 1
     history: int | None = None
     cuts: int = 32
@@ -47,6 +49,7 @@ class ColumnsDefinition(Definition):
             raise TypeError("@columns needs a function that loads its files, such as `load=joblib.load`")
         if self.frame not in ("pandas", "polars", "numpy"):
             raise ValueError(f'frame cannot be {self.frame!r}; write "pandas", "polars" or "numpy"')
+        check_known_at(self.known_at)
         for name, least in {"warm_up": 1, "history": self.warm_up, "cuts": FEWEST_CUTS}.items():
             if (number := getattr(self, name)) is not None and (type(number) is not int or number < least):
                 raise ValueError(f"{name} must be a whole number from {least} on, not {number!r}")
@@ -110,6 +113,7 @@ def columns(
     series: Sequence[str] = (),
     frame: Library = "pandas",
     tz: str | None = None,
+    known_at: KnownAt | None = None,
     warm_up: int = 1,
     history: int | None = None,
     cuts: int = 32,
@@ -130,6 +134,8 @@ def columns(
         series: Names of external series to add as columns, each as it was known at the bar's close.
         frame: The library of the frame: `"pandas"`, `"polars"`, or `"numpy"` for a dict of arrays.
         tz: Time zone of the frame's times. By default they are naive times in UTC.
+        known_at: `"period_end"` if the function returns labels that start periods, as `resample("4h")` makes them, with
+            values that use the whole period. By default a value must be known at its label.
         warm_up: Number of bars that the function needs. It is not called with fewer, and its signals for earlier rows
             are ignored.
         history: Number of bars that are kept for the function in live trading. Default: 5,000.
@@ -161,6 +167,7 @@ def columns(
             series=[series] if isinstance(series, str) else series,
             frame=frame,
             tz=tz,
+            known_at=known_at,
             warm_up=warm_up,
             history=history,
             cuts=cuts,

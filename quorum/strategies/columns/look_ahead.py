@@ -11,7 +11,8 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.market.frame import Floats, Ints
-from quorum.strategies.columns.answers import Answer, ColumnsError, label
+from quorum.strategies.columns.answers import Answer
+from quorum.strategies.columns.labels import ColumnsError, label
 from quorum.strategies.columns.rows import StoredBars
 
 NOISE = 1e-6
@@ -83,7 +84,8 @@ class Truncations:
         end = "there" if found.last == found.row else f"at {self._label(found.last)}"
         raise ColumnsError(
             f"it looks ahead: {self._stated(found)} with all bars, but {found.value:.7g} when they end {end};"
-            " compute each row from that row and earlier ones (docs/guides/columns.md lists the usual causes)"
+            ' compute each row from that row and earlier ones, or pass `known_at="period_end"` if its labels start'
+            " periods (docs/guides/columns.md lists the usual causes)"
         )
 
     def check_window(self, bars: int, every: int = 1) -> None:

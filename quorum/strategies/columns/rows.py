@@ -18,8 +18,11 @@ from quorum.series.dates import date_fields, trading_days
 from quorum.series.graph import OWN, NodeInput
 from quorum.series.streaming import Bars, Indicators
 from quorum.strategies.columns.definition import DATES, OHLC, PRICES, ColumnsDefinition
+from quorum.strategies.columns.periods import KnownAt
 
 MAX_WARM_UP_BARS = 5_000
+CLOSED_UNTIL = "closed_until"
+"""Among the `dates` of the last intraday bar of a session: when the next session opens, in s. Other bars have 0."""
 _DIVIDENDS = "dividends"
 
 
@@ -39,6 +42,10 @@ class StoredBars(NamedTuple):
     """Whether the times stand for dates, which are the same in every time zone."""
     dividends: dict[str, Floats]
     """For each column of prices with a dividend, in its shape: the factor that each row applies to all earlier ones."""
+    bar_s: int = DAY_S
+    zone: str | None = None
+    known_at: KnownAt | None = None
+    """How the strategy's labels are read: on this zone's clock, and with this meaning if they start periods."""
 
     def cut(self, lo: int, hi: int) -> StoredBars:
         """Return the rows [lo, hi)."""
@@ -78,6 +85,7 @@ class BarStore:
         self.definition = definition
         self._indicators = indicators
         self._series = series
+        self._reading = desk.bar_s, definition.tz, definition.known_at
         self.most_live = definition.history or max(MAX_WARM_UP_BARS, definition.warm_up)
         self.most = self.most_live if desk.began_at else definition.history
         """Number of rows to keep. Only a replay keeps all."""
@@ -160,17 +168,23 @@ class BarStore:
         length_s = period_of_bars(self._desk.bar_s)
         days = trading_days(self._desk.listed[k].calendar)
         dates = dict(zip(DATES, date_fields(days, times, np.full(len(times), length_s)).T, strict=True))
+        dates[CLOSED_UNTIL] = np.zeros(len(times))
+        if length_s < DAY_S and (dates["minutes_since_open"] > 0).all():  # or else bars also come between sessions
+            _, opens, closes, *_ = days
+            next_opens = opens[np.minimum(closes.searchsorted(times, "right") + 1, len(opens) - 1)]
+            dates[CLOSED_UNTIL] = np.where(dates["minutes_to_close"] > 0, 0.0, next_opens)
         until = times + length_s * (dates["days_to_next_session"].astype(np.int64) if length_s == DAY_S else 1)
         until = until if length_s % MONTH_S else first_dates(until + WEEK_S, MONTH_S)
         has_dates = length_s >= DAY_S and not (times % DAY_S).any()
-        return StoredBars(times, _before_next(until, times), columns, dates, {symbol: -np.inf}, has_dates, {})
+        until = before_next(until, times)
+        return StoredBars(times, until, columns, dates, {symbol: -np.inf}, has_dates, {}, *self._reading)
 
     def panel(self, symbols: Sequence[str]) -> StoredBars:
         """Return the rows of all instruments side by side, in alphabetical order. A missing bar is NaN."""
         tables = {symbol: self._table(symbols.index(symbol), symbol) for symbol in sorted(symbols)}
         times = np.unique(np.concatenate([each.times for each in tables.values()]))
         columns = {name: np.full((len(times), len(tables)), np.nan) for name in (*PRICES, *self._series)}
-        dates = {name: np.full(len(times), np.inf) for name in DATES}
+        dates = {name: np.full(len(times), np.inf) for name in (*DATES, CLOSED_UNTIL)}
         until = np.full(len(times), np.iinfo(np.int64).max)
         for n, table in enumerate(tables.values()):
             rows = times.searchsorted(table.times)
@@ -180,10 +194,12 @@ class BarStore:
             for name, field in dates.items():  # a month ends when it has ended in all these markets
                 field[rows] = np.minimum(field[rows], table.dates[name])
         columns |= {name: np.fmax.reduce(columns[name], 1) for name, x in self._series.items() if x.instrument >= 0}
+        if len({each.calendar for each in self._desk.listed}) > 1:  # another market may still have bars to come
+            dates[CLOSED_UNTIL][:] = 0
         is_hidden = self._desk.book.has_members
         has_dates = all(each.has_dates for each in tables.values())
         since = {name: min(x.times[:1], default=np.inf) if is_hidden else -np.inf for name, x in tables.items()}
-        whole = StoredBars(times, _before_next(until, times), columns, dates, since, has_dates, {})
+        whole = StoredBars(times, before_next(until, times), columns, dates, since, has_dates, {}, *self._reading)
         whole = self._with_dividends(whole, [symbols.index(symbol) for symbol in tables])
         return whole.cut(-(self.most or 0), len(times))
 
@@ -205,7 +221,7 @@ class BarStore:
         self._dividends[k] = array("d", saved.get(_DIVIDENDS, b""))
 
 
-def _before_next(until: Ints, times: Ints) -> Ints:
+def before_next(until: Ints, times: Ints) -> Ints:
     """Let each bar keep its own label, even on a day that the calendar does not expect."""
     until[:-1] = np.minimum(until[:-1], times[1:])
     return until

@@ -29,9 +29,17 @@ from quorum.schemas.events.targets import Target
 from quorum.series.define import FLAT, LONG, SHORT, Bar, Want
 from quorum.series.graph import NodeInput
 from quorum.series.portfolio import Day, PortfolioDefinition
-from quorum.strategies.columns.answers import Answer, ColumnsError, carried, looks_like_signals, signal_of, weights_of
+from quorum.strategies.columns.answers import (
+    Answer,
+    carried,
+    looks_like_signals,
+    signal_of,
+    unmeant_leverage,
+    weights_of,
+)
 from quorum.strategies.columns.definition import FEWEST_CUTS, ColumnsDefinition
 from quorum.strategies.columns.frames import FrameBuilder, library_of
+from quorum.strategies.columns.labels import ColumnsError
 from quorum.strategies.columns.look_ahead import NOISE, Truncations
 from quorum.strategies.columns.names import FLAGS, LEVELS, PRICE_LEVELS
 from quorum.strategies.columns.rows import BarStore, StoredBars
@@ -81,7 +89,7 @@ class ColumnsCaller:
         self.foreseen: dict[int, Foreseen] = {}
         """The signals that were computed in advance, by instrument index or for `ALL`."""
         self.doubted: set[str] = set()
-        """What may not do what its author expects: `weights`, `history`, or a level that has changed in vain."""
+        """What may not do what its author expects: `weights`, `flags`, `history`, or a level that changed in vain."""
 
     def foresee(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> None:
         """Compute a backtest's signals in advance.
@@ -110,7 +118,7 @@ class ColumnsCaller:
                 row_at = {time: row for row, time in enumerate(table.times.tolist())}
                 self.foreseen[index] = Foreseen(table, answer, rows, row_at, counts)
                 if is_wide and looks_like_signals(answer):
-                    self.doubted.add("weights")
+                    self.doubted.add(unmeant_leverage(np.column_stack([*answer.values()])) or "weights")
         except ColumnsError as error:
             raise StrategyAnswerError(f"{self.file}, on the bars{name}: {error}") from error.__cause__
         except (Exception, SystemExit) as error:
@@ -180,7 +188,7 @@ class ColumnsCaller:
             tried = starts[:: ceil(len(starts) / SCALES_TRIED)]
             scaled = (_standing(self._compute(table.adjusted(row))) for row in tried)
             has_prices = not self.definition.weights and not whole.keys().isdisjoint(PRICE_LEVELS)
-            if not has_prices and all(_are_close(whole, each) for each in scaled):
+            if not has_prices and all(are_close(whole, each) for each in scaled):
                 return whole
 
             # The others are called once for each stretch between two dividends.
@@ -253,7 +261,7 @@ class ColumnsCaller:
         return answer
 
 
-def _are_close(one: Answer, other: Answer) -> bool:
+def are_close(one: Answer, other: Answer) -> bool:
     """Return whether two answers differ by no more than rounding."""
     if one.keys() != other.keys():
         return False

@@ -24,6 +24,14 @@ LEVEL = 0.05
 MIN_DAYS = 60
 MIN_TRADES = 30
 """Minimum number of round trips, and of days with a gain or loss. Fewer say nothing about the rare large loss."""
+MIN_DAYS_HELD = 250
+"""Days with a gain or loss that make up for too few round trips, as in a portfolio that never closes a position."""
+HOLDING_BIAS = 1.25
+"""Standard errors by which the edge of such a run is lowered.
+
+Whoever rebalances holds more after a fall than after a rise. On a random walk, the t-value of that edge has Dickey and
+Fuller's distribution, whose 5 % point lies at up to 2.86 and not at 1.64.
+"""
 IMPLAUSIBLE_SHARPE = 8
 """An annual Sharpe ratio above this is more often a mistake than an edge."""
 ASSUMPTION = (
@@ -127,7 +135,8 @@ def judge(
         sentence = f"Too little data to tell luck from skill: {subject} {lack}."
         return Significance(finding="unknown", sentence=sentence, days=days, trials=trials)
     edges = returns if benchmark is None else edges_of(returns, benchmark)
-    figures = _figures(own, edges[:, chosen], edges[:, distinct], trials - len(distinct), periods_per_year)
+    bias = HOLDING_BIAS if trades is not None and trades < MIN_TRADES else 0.0
+    figures = _figures(own, edges[:, chosen], edges[:, distinct], trials - len(distinct), periods_per_year, bias)
     finding, sentence = _conclude(own, growth, figures, subject, trials)
     if finding == "skill":
         sentence += f" {ASSUMPTION}"
@@ -150,9 +159,13 @@ def _lack(own: Floats, trades: int | None) -> str:
     """Return what a run has too little of, or "" if it can be judged."""
     if len(own) < MIN_DAYS:
         return f"covers {_counted(len(own), 'day')}, and it takes at least {MIN_DAYS}"
-    if trades is not None and trades < MIN_TRADES:
-        return f"closed {_counted(trades, 'trade')}, and it takes at least {MIN_TRADES}"
-    if (active := int(np.count_nonzero(own))) < MIN_TRADES:
+    active = int(np.count_nonzero(own))
+    if trades is not None and trades < MIN_TRADES and active < MIN_DAYS_HELD:
+        return (
+            f"closed {_counted(trades, 'trade')}, and it takes at least {MIN_TRADES}, or {MIN_DAYS_HELD} days in the"
+            " market"
+        )
+    if active < MIN_TRADES:
         return f"gained or lost on {_counted(active, 'day')}, and it takes at least {MIN_TRADES}"
     return ""
 
@@ -165,14 +178,18 @@ def _record(returns: Floats) -> ReturnStatistics:
     return record._replace(periods=sharpe.independent_periods(returns), skew=min(record.skew, 0.0))
 
 
-def _figures(own: Floats, edge: Floats, edges: Floats, other_trials: int, periods_per_year: int) -> Figures:
+def _figures(
+    own: Floats, edge: Floats, edges: Floats, other_trials: int, periods_per_year: int, bias: float
+) -> Figures:
+    """Compute the statistics of an edge. `bias` is what a run like this gets for nothing, in standard errors."""
     record = _record(edge)
     annual = sqrt(periods_per_year)
     trials = selection.independent_trials(edges) + other_trials
     variance = 1 / (record.periods - 1)  # of a Sharpe ratio without skill
     days_per_period = len(edge) / record.periods
-    confidence = sharpe.probabilistic_sharpe(record)
-    track_days = sharpe.minimum_track_record(record) * days_per_period
+    tested = record._replace(sharpe=record.sharpe - bias * sqrt(variance))
+    confidence = sharpe.probabilistic_sharpe(tested)
+    track_days = sharpe.minimum_track_record(tested) * days_per_period
     years = sharpe.minimum_backtest_years(trials, record.sharpe * annual) * days_per_period
     return Figures(
         sharpe=_record(own).sharpe * annual,
@@ -182,7 +199,7 @@ def _figures(own: Floats, edge: Floats, edges: Floats, other_trials: int, period
         independent_trials=trials,
         p_value=1 - confidence**trials,
         probabilistic_sharpe=confidence,
-        deflated_sharpe=sharpe.deflated_sharpe(record, trials, variance),
+        deflated_sharpe=sharpe.deflated_sharpe(tested, trials, variance),
         spa_p_value=selection.superior_predictive_ability(edges),
         overfitting_probability=selection.overfitting_probability(edges) if edges.shape[1] > 1 else None,
         minimum_track_record_days=ceil(track_days) if isfinite(track_days) else None,

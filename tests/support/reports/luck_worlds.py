@@ -68,3 +68,35 @@ def claims(world: World, strength: float, days: int, seed: int) -> tuple[bool, b
     deflated = verdict.figures.deflated_sharpe if verdict.figures else 0.0
     naive = probabilistic_sharpe(ReturnStatistics.of(returns[:, best]))
     return verdict.finding == "skill", deflated >= 1 - LEVEL, naive >= 1 - LEVEL
+
+
+HOLDERS = "rebalanced", "inverse volatility", "buys dips", "bought once", "few trades"
+"""Ways to stay invested for long, with fewer than 30 round trips."""
+
+
+def held(holder: str, strength: float, days: int, seed: int) -> tuple[Floats, Floats]:
+    """Return the daily returns of such a portfolio of three assets, with an edge of this strength, and of the market."""
+    random = np.random.default_rng(seed)
+    volatility = np.array([0.006, 0.012, 0.018]) * np.exp(0.3 * _persistent(random.standard_normal((days, 1)), 0.95))
+    changes = volatility * random.standard_t(4, (days, 3)) / sqrt(2)
+    if holder == "buys dips":  # the worst case: a single asset, of which it holds more the lower its price is
+        changes = changes[:, [1, 1, 1]]
+    prices = np.vstack((np.ones(3), np.cumprod(1 + changes, axis=0)))[:-1]
+    market = (prices * changes).sum(axis=1) / prices.sum(axis=1)
+
+    drifted = prices * random.dirichlet(np.ones(3))
+    weights = {
+        "rebalanced": np.full((days, 3), 1 / 3),
+        "inverse volatility": np.full((days, 3), [6 / 11, 3 / 11, 2 / 11]),
+        "buys dips": np.clip(0.5 - 0.4 * np.log(prices), 0.05, 1) / 3,
+        "bought once": drifted / drifted.sum(axis=1, keepdims=True),
+        "few trades": np.repeat(random.choice([-1 / 3, 1 / 3], (days // 200 + 1, 3)), 200, axis=0)[:days],
+    }[holder]
+    returns = (weights * changes).sum(axis=1, keepdims=True)
+    return returns + strength / sqrt(YEAR) * edges_of(returns, market).std(), market
+
+
+def finds_skill_in(holder: str, strength: float, days: int, seed: int) -> bool:
+    """Return whether the test claims skill for a portfolio that has closed no trade."""
+    returns, market = held(holder, strength, days, seed)
+    return judge(returns, 0, 1, YEAR, market, trades=0).finding == "skill"

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 from quorum.agents.consensus.chart import PromptCharts
 from quorum.agents.desk import Desk
@@ -19,6 +19,7 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.lead_in import ClosedTrades, alone
 from quorum.replay.ports import Exchange, Gateway, Strategy
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_S, Event
@@ -31,6 +32,7 @@ from quorum.storage.log import JOURNAL, Log, NoLog
 from quorum.storage.rundir import RunDir
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.published import require_series
+from quorum.strategies.host.strategy import StrategyHost
 
 if TYPE_CHECKING:
     from quorum.replay.warm_up import Past
@@ -103,6 +105,8 @@ class Backtest(Engine):
         strategy = host(desk)
         self.warmed = data.past.warm(desk, strategy) if data.past else False
         """Whether the earlier data sufficed to warm the indicators."""
+        if data.past and (reader := _reader(strategy)):
+            _lead_in(reader, data.past, host)
         self.earlier_texts = data.past.vet_texts(desk) if data.past else []
         """Texts from before the start, each followed by the decisions on it. They are not logged."""
         verdicts = ReplayGateway(book, RecordedVerdicts(), {}) if verdicts is None else verdicts
@@ -125,7 +129,7 @@ class Backtest(Engine):
 
     def foresee(self) -> None:
         """Compute a vectorized strategy's signals for all data at once. Raises QuorumError if it looks ahead."""
-        reader = self.strategy.strategy if isinstance(self.strategy, CodeHost) else None
+        reader = _reader(self.strategy)
         data = self._data
         if not (reader and reader.columns) or reader.columns.foreseen:
             return
@@ -139,7 +143,7 @@ class Backtest(Engine):
 
     def _with_series(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         """Yield the frames. Raises ArchiveError unless they come with the series that the book reads."""
-        reader = self.strategy.strategy if isinstance(self.strategy, CodeHost) else None
+        reader = _reader(self.strategy)
         names = (*self.desk.derived(PromptCharts).series, *(reader.inputs.graph.series if reader else ()))
         unquoted = [name for name in names if name in QUOTED]
         for n, frame in enumerate(frames):
@@ -171,7 +175,7 @@ class Backtest(Engine):
 
         Each name maps to the time of the first such rebalance, in ns.
         """
-        reader = self.strategy.strategy if isinstance(self.strategy, CodeHost) else None
+        reader = _reader(self.strategy)
         return reader.inputs.published.missed if reader else {}
 
     def doubted_columns(self) -> list[str]:
@@ -180,7 +184,7 @@ class Backtest(Engine):
         `weights` means that its weights look like signals. `history` means that it fails on the limited history that it
         gets live. The name of a level, such as `stop`, means that its value changed during a trade without effect.
         """
-        reader = self.strategy.strategy if isinstance(self.strategy, CodeHost) else None
+        reader = _reader(self.strategy)
         return sorted(reader.columns.doubted) if reader and reader.columns else []
 
     def complete(self) -> None:
@@ -188,6 +192,28 @@ class Backtest(Engine):
         with gc_paused():
             for _ in self:
                 pass
+
+
+def _reader(strategy: Strategy) -> StrategyHost | None:
+    """Return what runs the book's rule or portfolio, if it has one and its code runs."""
+    return strategy.strategy if isinstance(strategy, CodeHost) else None
+
+
+def _lead_in(reader: StrategyHost, past: Past, host: Callable[[Desk], Strategy]) -> None:
+    """Trade a strategy on the data before the start, and let `reader` go on from there. Raises as a backtest does."""
+    earlier = None
+    for stretch in past.lead_ins(reader):
+        closed = ClosedTrades()
+        data = Data(stretch.frames(), stretch.actions, stretch.past)
+        run = Backtest(alone(reader.inputs.desk.book), data, sink=NoLog(closed.follow), host=host)
+        earlier = cast("StrategyHost", _reader(run.strategy))
+        if earlier.columns:
+            earlier.columns.is_tested = False  # the backtest itself tests these rows for look-ahead
+        run.complete()
+        if closed.settle(earlier):
+            break
+    if earlier:
+        reader.follow_lead_in(earlier)
 
 
 def _journaled_passages(run: Path) -> Callable[[PassagesRequested], Event]:

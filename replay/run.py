@@ -76,7 +76,7 @@ class RunningReplay:
 
     @cached_property
     def _past(self) -> Past:
-        return Past(self.settings.archive, self.book, self.settings.start_ns)
+        return Past(self.settings.archive, self.book, self.settings.start_ns, leads_in=self.settings.leads_in)
 
     def cautions(self) -> list[str]:
         """Return the reasons known in advance why this run will not trade, or will be measured badly."""

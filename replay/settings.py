@@ -29,6 +29,8 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
     archive: Place
     start_ns: int | None = None
     end_ns: int | None = None
+    leads_in: bool = True
+    """Whether the positions from before `start_ns` are taken over. A stored run is repeated as it was made."""
     verdicts: Place | None = None
     """Recorded verdicts: a run's folder, a cassette or an archive. None means that voters are asked."""
     cassette: Path | None = None
@@ -62,6 +64,7 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
             archive=str(self.archive),
             start_ns=self.start_ns,
             end_ns=self.end_ns,
+            leads_in=self.leads_in and self.start_ns is not None,
             verdicts="" if self.verdicts is None else str(self.verdicts),
             verdicts_sha256="" if self.verdicts is None else log_sha256_of(Path(self.verdicts)),
             cassette="" if self.cassette is None else str(self.cassette),

@@ -6,12 +6,14 @@ very next row, so its indicators are set directly, and it keeps the bars that ar
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from copy import copy
 from functools import cached_property
 from hashlib import sha256
 from itertools import compress
-from typing import cast
+from typing import NamedTuple, cast
 
+import msgspec
 import numpy as np
 from msgspec.structs import replace
 
@@ -21,12 +23,13 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import REGIME_BARS, bars_needed, learn
 from quorum.agents.ingestion.texts import vet
+from quorum.agents.state.snapshot import pack, unpack
 from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive
 from quorum.archive.reader.corporate_actions import confirmed
 from quorum.archive.reader.files import Place
 from quorum.market.bars import Candle
 from quorum.market.calendar import clocks
-from quorum.market.frame import Floats
+from quorum.market.frame import Floats, Frame
 from quorum.replay.ports import Strategy
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -38,18 +41,39 @@ from quorum.series.warmup import SETTLED
 from quorum.storage.replay_inputs import WarmUp
 from quorum.storage.warm_up_events import last_split_at, less_dividends, tables_of
 from quorum.strategies.host.host import CodeHost
-from quorum.strategies.host.inputs import StrategyInputs
-from quorum.strategies.host.warm_up import learned
+from quorum.strategies.host.inputs import SavedInputs, StrategyInputs
+from quorum.strategies.host.strategy import StrategyHost
+from quorum.strategies.host.warm_up import in_latest_shares, learned
 
 TOOL_TEXTS_NS = 30 * NS_PER_DAY
 """How far before the start a voter with tools finds texts."""
+LEAD_IN_BARS = 512, 2_048, 8_192, 32_768
+"""Lengths of the lead-ins that are tried in turn, as multiples of the bar length."""
+REMEMBERED = 64
+"""Number of warmed strategies that are kept for the next rows of a sweep."""
+MAX_ROWS_KEPT = 200_000
+
+
+class LeadIn(NamedTuple):
+    """The data just before a backtest's start, in the shares of that start, and the data before that."""
+
+    archive: Archive
+    actions: list[CorporateActionTaken]
+    past: Past
+
+    def frames(self) -> Iterator[Frame]:
+        """Yield the market data."""
+        return self.archive.unsplit_frames(in_latest_shares=True)
 
 
 class Past:
     """The market data from `from_ns` until a backtest's `start_ns`, on which its indicators warm up."""
 
-    def __init__(self, archive: Place, book: Book, start_ns: int | None, from_ns: int = 0) -> None:
-        """Find where the data begins. There may be none."""
+    def __init__(
+        self, archive: Place, book: Book, start_ns: int | None, from_ns: int = 0, *, leads_in: bool = True
+    ) -> None:
+        """Find where the data begins. There may be none. Without `leads_in`, the strategy starts flat."""
+        self._leads_in = leads_in
         self._archive = archive
         self._book = book
         self._end = start_ns or 0
@@ -61,6 +85,9 @@ class Past:
         """By bar length: the bars that are forming at the start."""
         self._texts_since: dict[int, list[Event]] = {}
         self._wanted_from = self._end
+        self._lead_ins: dict[int, LeadIn | None] = {}
+        self._frames: dict[Archive | None, list[Frame]] = {}
+        self._learned: dict[object, bytes] = {}
 
     def __bool__(self) -> bool:
         """Return whether there is any data."""
@@ -68,7 +95,9 @@ class Past:
 
     def used(self, *, is_enough: bool) -> WarmUp:
         """Return the time range and digest of the warm-up data, for the summary. `is_enough` is `warm`'s result."""
-        return WarmUp(self._first, self._wanted_from, self._digest(self._wanted_from), is_enough)
+        pasts = self, *(each.past for each in self._lead_ins.values() if each)
+        read_from = min(each._wanted_from for each in pasts)  # noqa: SLF001 - of the same class
+        return WarmUp(self._first, read_from, self._digest(read_from), is_enough)
 
     def equals(self, used: WarmUp | None) -> bool:
         """Return whether this warm-up data has the digest that a run recorded in `used`.
@@ -130,18 +159,71 @@ class Past:
         kept = inputs.bars_of_history
         if inputs.rows and not inputs.rows.most:  # its answers may depend on every earlier bar
             kept = (self._end - self._first) // (bar_s * NS_PER_S)
-        source, _ = self._latest(bar_s, max(*inputs.bars_needed(), kept // SETTLED))
-        frames = source.unsplit_frames(in_latest_shares=True) if source else ()
-        self._continue_bars(inputs.desk)
         try:
-            past = learned(inputs, frames, self._actions, self._end)
+            past = unpack(self._learned_by(inputs, kept), SavedInputs)
             inputs.restore(past)
         except ValueError as error:
             raise ArchiveError(
                 f"{self._archive}: an indicator of {self._book.name} fails in warm-up: {error}"
             ) from None
+        self._continue_bars(inputs.desk)
         listed = (each for each in compress(inputs.desk.listed, self._members) if each.name in past.instruments)
         return all(inputs.is_warm(each.index) for each in listed)
+
+    def _learned_by(self, inputs: StrategyInputs, kept: int) -> bytes:
+        """Return the packed state of a strategy's inputs at the start. Rows that have the same indicators share it."""
+        book = inputs.desk.book
+        indicators = tuple(inputs.graph.keys), tuple(inputs.read), tuple(each.most for each in inputs.histories)
+        key = book.strategy.code, indicators, book.features.bar_s, msgspec.json.encode(book.instruments)
+        if key not in self._learned:
+            if len(self._learned) == REMEMBERED:
+                self._learned.clear()
+            source, _ = self._latest(book.features.bar_s, max(*inputs.bars_needed(), kept // SETTLED))
+            self._learned[key] = pack(learned(inputs, self._read(source), self._actions, self._end))
+        return self._learned[key]
+
+    def _read(self, source: Archive | None) -> Iterator[Frame]:
+        """Yield the frames of some earlier data. They are kept if they are few, as bars are and ticks are not."""
+        if source in self._frames or source is None:
+            yield from self._frames.get(source, ())
+            return
+        frames = []
+        rows = 0
+        for frame in source.unsplit_frames(in_latest_shares=True):
+            rows += len(frame)
+            if rows <= MAX_ROWS_KEPT:
+                frames.append(frame)
+            yield frame
+        if rows <= MAX_ROWS_KEPT:
+            self._frames[source] = frames
+
+    def lead_ins(self, host: StrategyHost) -> Iterator[LeadIn]:
+        """Yield ever longer stretches before the start, on which to find out what a strategy holds at the start.
+
+        The caller stops at the first that settles it. A strategy with a long memory gets only the longest.
+        """
+        if not (self._leads_in and host.remembers):
+            return
+        for bars in LEAD_IN_BARS[-1:] if host.has_long_memory else LEAD_IN_BARS:
+            start = max(self._first, self._end - bars * host.inputs.desk.bar_s * NS_PER_S)
+            self._wanted_from = min(self._wanted_from, start if start > self._first else 0)
+            if start not in self._lead_ins:
+                self._lead_ins[start] = self._lead_in(start)
+            if lead_in := self._lead_ins[start]:
+                yield lead_in
+            if start == self._first:
+                return
+
+    def _lead_in(self, start_ns: int) -> LeadIn | None:
+        source = self._open(start_ns)
+        if source is None or not any(map(len, source.frames())):
+            return None
+        actions = [each for each in self._actions if each.observed_at >= start_ns]
+
+        # The prices before a stretch with a split would be those of other shares.
+        warm_from = start_ns if any(each.action == "split" for each in actions) else self._first
+        past = Past(self._archive, self._book, start_ns, warm_from, leads_in=False)
+        return LeadIn(source, [*in_latest_shares(actions)][::-1], past)
 
     @cached_property
     def _actions(self) -> list[CorporateActionTaken]:
@@ -184,7 +266,7 @@ class Past:
             start = max(self._first, self._end - length)
             source = self._open(start)
             table = BarTable(replace(self._book, features=replace(self._book.features, bar_s=bar_s)))
-            found = tables_of(table, source.unsplit_frames(in_latest_shares=True)) if source else []
+            found = tables_of(table, self._read(source)) if source else []
             is_enough = min(map(len, compress(found, self._members)), default=0) >= count
             if start == self._first or is_enough:
                 self._wanted_from = min(self._wanted_from, max(0, self._end - length) if is_enough else 0)

@@ -23,6 +23,8 @@ class Replayed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, fo
     archive: str
     start_ns: int | None = None
     end_ns: int | None = None
+    leads_in: bool = False
+    """Whether the run took over the positions that its strategy wanted before `start_ns`."""
     verdicts: str = ""
     """Place of recorded verdicts, which are searched before the cassette."""
     verdicts_sha256: str = ""

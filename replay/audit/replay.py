@@ -194,7 +194,7 @@ class Repeated:
         archived = self._count(*ARCHIVED) + self._outside_targets
         self._texts = opened.enter_context(closing(archived_inputs(self._source)))
         inputs = self._texts if self._stated is None else islice(self._texts, archived)
-        data = Data(self._frames(), inputs, self._past(book, start_ns), run.root)
+        data = Data(self._frames(), inputs, self._past(book, replayed), run.root)
         host = partial(CodeHost, load=code.load) if self._runs_code else partial(JournaledAnswers, run)
         self._engine = Backtest(book, data, self._gateway, sink=self, host=host)
         self._prices = PriceSampler(book, report=(run.root / REPORT).is_file())
@@ -207,14 +207,16 @@ class Repeated:
         self._left_out = False
         """Whether the archive contains more than the run read."""
 
-    def _past(self, book: Book, start_ns: int | None) -> Past | None:
+    def _past(self, book: Book, replayed: Replayed | None) -> Past | None:
         """Return the data on which the run warmed up, without older data that has been added since."""
+        if replayed is None:
+            return None
         archive = self._source.root
         if self._stated is None:
-            return Past(archive, book, start_ns)
+            return Past(archive, book, replayed.start_ns, leads_in=replayed.leads_in)
         if (used := self._stated.run.warm_up) is None:
             return None
-        past = Past(archive, book, start_ns, used.first_ns)
+        past = Past(archive, book, replayed.start_ns, used.first_ns, leads_in=replayed.leads_in)
         if not past.equals(used):
             raise DivergedError(
                 f"{archive}: the prices or texts on which the run warmed up have changed; use --archive to name the"

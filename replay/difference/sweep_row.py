@@ -45,10 +45,14 @@ class RowReplay(NamedTuple):
         if not (archive := archive or own):
             advice = f"name it with `quorum replay SWEEP --row {rank} --archive PLACE`"
             raise ArchiveError(f"{sweep}: its archive has moved, or is in a bucket; {advice}")
-        start = inputs.start_ns
-        end = inputs.end_ns
         settings = BacktestOptions(
-            archive=archive, start_ns=start, end_ns=end, verdicts=verdicts, cassette=cassette, out=out
+            archive=archive,
+            start_ns=inputs.start_ns,
+            end_ns=inputs.end_ns,
+            leads_in=inputs.leads_in,
+            verdicts=verdicts,
+            cassette=cassette,
+            out=out,
         )
         return cls(changed_book(book, WhatIfChange()), settings, row)
 

@@ -109,6 +109,7 @@ def _sources(run: Finished, archive: Place | None) -> Sources:
         archive=archive or _own_archive(run, replayed),
         start_ns=replayed.start_ns,
         end_ns=replayed.end_ns,
+        leads_in=replayed.leads_in,
         verdicts=verdicts,
         cassette=_recording(replayed.cassette, folder),
         passages=folder,

@@ -81,7 +81,7 @@ class Replays:
         self._run = run
         self._book = changed_book(run.book, WhatIfChange(), named=named)
         self._sources = sources = same_sources(run, archive)
-        self._past = Past(sources.archive, self._book, sources.start_ns)
+        self._past = Past(sources.archive, self._book, sources.start_ns, leads_in=sources.leads_in)
         self._answers = _SameAnswers(SharedAnswers(sources.verdicts, sources.cassette).for_run(self._book))
 
     def reproduce(self) -> tuple[FrictionSetup, FrictionLog]:

@@ -267,7 +267,7 @@ def _edge(edge: significance.Figures | None) -> str:
     if edge is None:
         return (
             f"The edge over the market cannot be told from zero: that takes at least {significance.MIN_DAYS} days and"
-            f" {significance.MIN_TRADES} closed trades."
+            f" {significance.MIN_TRADES} closed trades, or {significance.MIN_DAYS_HELD} days in the market."
         )
     if edge.edge_sharpe <= 0:
         return "There is no edge over the market: holding the average position would have done as well."
@@ -284,8 +284,8 @@ def restart_caveats(runner: Runner, folds: Folds, found: Findings) -> Iterator[s
     """
     if dropped := sum(found.tested[each][0].ends_open for path in folds.paths for each in path[:-1]):
         yield (
-            f"Test windows that ended with an open position: {dropped:,}. The next one starts flat, so the book misses"
-            " any gap before its first fill there, which buy and hold does not."
+            f"Test windows that ended with an open position: {dropped:,}. The next one enters anew, so the book pays"
+            " for that entry and misses any gap before it, which buy and hold does not."
         )
     if stops := [stop for path in folds.paths if (stop := _first_stop(runner, found, path))]:
         at, growth = min(stops)

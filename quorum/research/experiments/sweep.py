@@ -177,7 +177,7 @@ class SharedData:
         """Read the archive for the instruments of `book`. Indicators may warm up on data since `warm_from_ns`."""
         source = open_archive(sources.archive, book, sources.start_ns, sources.end_ns)
         self.frames = list(source.frames())
-        past = Past(sources.archive, book, sources.start_ns, warm_from_ns)
+        past = Past(sources.archive, book, sources.start_ns, warm_from_ns, leads_in=sources.leads_in)
         self.data = Data(self.frames, list(archived_inputs(source)), past, sources.passages)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)
         self._check_bars = cache(partial(check_bars, sources.archive, self.frames))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from bisect import bisect_right
 from math import inf, isnan
-from typing import Any
+from typing import Any, Self
 
 import numpy as np
 
@@ -38,6 +38,8 @@ class ScreenedAnswers(ABC):
         self._standing: Want | None = None
         self._last = 0.0
         self._locked = 0
+        self._carried: Want | None = None
+        """What stands from a lead-in, until the first answer."""
         self.shares = 1.0
         """How many shares one has become. A strategy names its prices per share of the start."""
 
@@ -59,10 +61,19 @@ class ScreenedAnswers(ABC):
         self._last = 0.0
         self._locked = 0 if self._reenters else side
 
+    def follow_lead_in(self, earlier: Self, entry: Want | None) -> None:
+        """Go on from the end of a lead-in. `entry` opens the trade that was open then, if there was one."""
+        self._standing = entry or earlier._standing
+        self._carried = self._standing
+        self._last = earlier._last
+        self._locked = earlier._locked
+
     def _if_new(self, answer: Any) -> Want | None:
+        carried = self._carried
+        self._carried = None
         if answer is None or (isinstance(answer, NUMBERS) and answer == self._last):
             self._locked = 0
-            return None
+            return carried
         if type(answer) in (list, tuple):
             raise NeedsEngineError("strategy.rule returns several orders")
         want = checked(answer)
@@ -76,7 +87,7 @@ class ScreenedAnswers(ABC):
         if want.position < 0.0 and not self._is_shortable:
             want = Want(0.0)
         if want == self._standing:
-            return None
+            return carried
         self._standing = want
         self._last = want.position
         return want
@@ -125,12 +136,17 @@ class RuleAnswers(ScreenedAnswers):
             answered = n + first
             if rule.is_ready or rule.becomes_ready():
                 answer = rule.call(newest[0][2], self._last)
-                if answer is not self._last or self._locked:
+                if answer is not self._last or self._locked or self._carried:
                     want = self._if_new(answer)
                     if want:
                         break
         self._newest = newest
         return answered, want
+
+    def follow_lead_in(self, earlier: Self, entry: Want | None) -> None:
+        """Also take the state that the rule declares."""
+        super().follow_lead_in(earlier, entry)
+        self._rule.state = earlier._rule.state
 
     def follow(self, action: Action) -> None:
         """Adjust the rule's indicators for a split or a dividend."""

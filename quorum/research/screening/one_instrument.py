@@ -93,6 +93,18 @@ class OneInstrument(ScreenedAccount):
         equity = cash[latest] + held[latest] * self._terms.units * market.price[market.mark_rows, 0]
         return self.result(equity, ends_open=bool(self._held))
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether a lead-in that has run this far is long enough, as in `replay.lead_in`."""
+        return bool(self.trades or (self._held and (self._below, self._above) == (-inf, inf)))
+
+    def as_entry(self) -> Want | None:
+        """Return what opens the present trade in another account, as `RuleCaller` does; None if there is none."""
+        if self._held * self._side <= 0:
+            return None
+        stop, take_profit = (x if isfinite(x) else None for x in (self._below, self._above)[:: self._side])
+        return Want(self._side * self._size, stop=stop if self._stop != NO_LEVEL else None, take_profit=take_profit)
+
     # The venue
 
     def _pass_bar(self, row: int) -> None:

@@ -9,6 +9,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.desk import Desk
+from quorum.archive.reader.archive import Archive
 from quorum.market.frame import Floats, Frame
 from quorum.replay.backtest import Data
 from quorum.research.screening import targets
@@ -42,6 +43,8 @@ class Screen:
         self._frames = cast("Sequence[Frame]", data.frames)
         self._market: tuple[bytes, ScreenedBars | str] = b"", ""
         self._tables: tuple[object, dict[int, StoredBars]] = None, {}
+        self._earlier: dict[Archive, Screen] = {}
+        """The screens of the lead-ins, by their data."""
 
     def market_of(self, book: Book) -> ScreenedBars:
         """Return the tables of the market as a book sees them. Raises NeedsEngineError."""
@@ -61,12 +64,29 @@ class Screen:
         market = self.market_of(book)
         if trades_as_portfolio(book):
             return ScreenedPortfolio(book, market, self._targets(book, market)).run()
-        return OneInstrument(book, market, self._answers(book, market)).run()
-
-    def _answers(self, book: Book, market: ScreenedBars) -> ScreenedAnswers:
         if _follows(book, "signal"):
-            return ColumnAnswers(book, market, {"position": _signal(book, market)[:, 0]}, reenters=True)
+            signal = ColumnAnswers(book, market, {"position": _signal(book, market)[:, 0]}, reenters=True)
+            return OneInstrument(book, market, signal).run()
         host = self._host(book)
+        answers = self._answers(book, market, host)
+        self._lead_in(book, host, answers)
+        return OneInstrument(book, market, answers).run()
+
+    def _lead_in(self, book: Book, host: StrategyHost, answers: ScreenedAnswers) -> None:
+        """Screen a book on the data before the start, and let `answers` go on from there."""
+        for stretch in self._data.past.lead_ins(host) if self._data.past else ():
+            if stretch.archive not in self._earlier:
+                self._earlier[stretch.archive] = Screen(Data(list(stretch.frames()), stretch.actions, stretch.past))
+            screen = self._earlier[stretch.archive]
+            market = screen.market_of(book)
+            earlier = screen._answers(book, market, screen._host(book))
+            account = OneInstrument(book, market, earlier)
+            account.run()
+            answers.follow_lead_in(earlier, account.as_entry())
+            if account.is_settled:
+                return
+
+    def _answers(self, book: Book, market: ScreenedBars, host: StrategyHost) -> ScreenedAnswers:
         if host.columns:
             columns = self._columns(host.columns, market)[0]
             return ColumnAnswers(book, market, columns, reenters=host.definition.reenters)

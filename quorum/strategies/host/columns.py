@@ -88,6 +88,8 @@ class ColumnsCaller:
 
         self.foreseen: dict[int, Foreseen] = {}
         """The signals that were computed in advance, by instrument index or for `ALL`."""
+        self.is_tested = True
+        """Whether `foresee` tests the function for look-ahead."""
         self.doubted: set[str] = set()
         """What may not do what its author expects: `weights`, `flags`, `history`, or a level that changed in vain."""
 
@@ -158,6 +160,8 @@ class ColumnsCaller:
 
     def _tested(self, table: StoredBars, cuts: int) -> Answer:
         """Return the function's output for a table, after testing it for look-ahead on `cuts` truncated copies."""
+        if not self.is_tested:
+            return self._compute(table)
         truncations = Truncations(self._compute, table, cuts)
         with catch_warnings(action="ignore"):  # libraries warn of short frames, which the user has not passed
             truncations.check()

@@ -153,6 +153,8 @@ class StrategyInputs:
         """Dividends that have come after a bar which still waits in `moments`: instrument, amount, that bar's start."""
         self._pending_dividends: dict[int, PendingDividend] = {}
         """By instrument, the dividend for which the earlier prices are not yet adjusted."""
+        self._shown_once: dict[int, Position] = {}
+        """By slot, the position from a backtest's lead-in, which the rule sees at its first bar."""
         self._estimate: tuple[object, list[int]] | None = None
         """What `bars_needed` was last estimated from, and the result. A live book asks at every bar."""
 
@@ -362,7 +364,8 @@ class StrategyInputs:
             if node.timeframe == timeframe:
                 slot = self.indicators.slot(series, index)
                 if node.kind == "position":
-                    values[slot] = self._position(instrument.trading, self.shares[index], values[slot], bar)
+                    held = self._position(instrument.trading, self.shares[index], values[slot], bar)
+                    values[slot] = self._shown_once.pop(slot, held)
                 elif node.kind == "tone":  # `tone` returns the number of texts, and then their sentiment
                     values[slot] = float(tone(self.desk, instrument.name)[node.name == "sentiment"])
                 else:
@@ -372,6 +375,17 @@ class StrategyInputs:
             for each in self.histories:
                 if self.indicators.is_member[index] or self.symbols[index] in each:  # never a future member
                     each.of(self.symbols[index]).append(bar)
+
+    def position_of(self, index: int) -> Position:
+        """Return the position in an instrument that the rule last saw; an empty one if it reads none."""
+        return next((self.indicators.values[slot] for slot in self._position_slots(index)), Position())
+
+    def show_once(self, index: int, position: Position) -> None:
+        """Let the rule see this position at an instrument's next bar, in place of what the book holds."""
+        self._shown_once |= dict.fromkeys(self._position_slots(index), position)
+
+    def _position_slots(self, index: int) -> list[int]:
+        return [self.indicators.slot(series, index) for series, node in self._given_nodes if node.kind == "position"]
 
     def _position(self, instrument: InstrumentState, shares: float, before: Position, bar: Bar) -> Position:
         """Return the `Position` that a rule sees at a bar's close. `before` is what it saw at the bar before."""
@@ -465,11 +479,8 @@ class StrategyInputs:
         The peak is shifted by `spread`, the new contract's price minus the old one's.
         """
         values = self.indicators.values
-        slot = self.indicators.slot
-        for series, node in self._given_nodes:
-            if node.kind == "position":
-                held = values[slot(series, old)]
-                values[slot(series, new)] = held._replace(peak=held.peak + spread)
+        for source, target in zip(self._position_slots(old), self._position_slots(new), strict=True):
+            values[target] = values[source]._replace(peak=values[source].peak + spread)
 
     # Snapshots
 

@@ -52,16 +52,27 @@ class PortfolioCaller:
 
         count = definition.count
         self._period_s = {"bar": 0, "session": DAY_S, "week": count * WEEK_S, "month": count * MONTH_S}[definition.unit]
-        self._every = count if definition.unit in ("bar", "session") else 1
+        self.every = count if definition.unit in ("bar", "session") else 1
         """Bars and sessions are counted. Weeks and months follow the calendar, so three months are quarters."""
         self.schedule = RebalanceSchedule()
         self.state = deepcopy(declared(inputs.arguments))
+        self._wanted: dict[InstrumentState, Want] = {}
+        self._carried: dict[InstrumentState, Want] = {}
+        """The weights from a backtest's lead-in, until they are stated."""
         self._order = sorted(desk.listed, key=lambda each: inputs.symbols[each.index])
 
         # A weight may name an instrument by its base, its pair or its whole id, if no other has that name.
         names = {each: {base_of(each.name), each.name.partition("@")[0], each.name} for each in desk.listed}
         uses = Counter(name for own in names.values() for name in own)
         self._named = {name: instrument for instrument, own in names.items() for name in own if uses[name] == 1}
+
+    def follow_lead_in(self, earlier: PortfolioCaller) -> None:
+        """Go on with the schedule, the state and the weights that the function had at the end of a lead-in."""
+        self.schedule = earlier.schedule
+        self.state = earlier.state
+        self._carried = {
+            self._desk.listed[each.index]: want for each, want in earlier._wanted.items() if each.trading.goal.side
+        }
 
     def answer(self, closed: Closed) -> list[Target] | None:
         """Call the portfolio function if these bars end a rebalancing period, and return its weights as targets.
@@ -81,7 +92,14 @@ class PortfolioCaller:
 
         self.schedule.newest = bar.start
         self.schedule.periods_left -= self._ends_period(closed)
-        if self.schedule.periods_left > 0 or not (members := self._members()):
+        carried = self._carried
+        self._carried = {}
+        targets = self._called(closed) if self.schedule.periods_left <= 0 else None
+        return self._targets(carried) if carried and targets is None else targets
+
+    def _called(self, closed: Closed) -> list[Target] | None:
+        """Call the function if any instrument is ready, and return the targets for its weights if it gives any."""
+        if not (members := self._members()):
             return None
 
         answer = self.definition.function(self._day(closed, members), *self._arguments(members))
@@ -89,7 +107,7 @@ class PortfolioCaller:
             if type(answer) is tuple and is_record(each) and has_state(answer, each):
                 answer, self.state[name] = answer
         targets = None if answer is None else self._targets(self._wants(answer))
-        self.schedule.periods_left = self._every  # only now, so that a call that fails is repeated with the next bar
+        self.schedule.periods_left = self.every  # only now, so that a call that fails is repeated with the next bar
         return targets
 
     def _ends_period(self, closed: Closed) -> bool:
@@ -199,6 +217,7 @@ class PortfolioCaller:
         if 100 * gross > most * ROUNDING:
             raise StrategyAnswerError(f"the weights add up to {_beyond(gross, 'max_exposure_pct', most)}")
 
+        self._wanted = wants
         targets = []
         before = self.schedule.last
         self.schedule.last = {}

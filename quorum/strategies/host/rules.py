@@ -8,7 +8,7 @@ from __future__ import annotations
 from copy import deepcopy
 from math import ceil
 from operator import attrgetter
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 from msgspec import Struct
@@ -19,12 +19,12 @@ from quorum.agents.goals.adoption import SAME, contradiction
 from quorum.agents.goals.auctions import size_of
 from quorum.agents.goals.sizer import largest_size
 from quorum.agents.policy.rejections import NOT_SHORTABLE
-from quorum.agents.state.goals import SignalEnd
+from quorum.agents.state.goals import SignalEnd, Trade
 from quorum.ledger.position import sign
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from quorum.schemas.events.targets import Target
+from quorum.schemas.events.targets import Levels, Target
 from quorum.schemas.fields import LATEST_NS, MAX_NOTE_CHARS, MIN_PRICE, as_name
-from quorum.series.define import Bar, Definition, Function, Want
+from quorum.series.define import Bar, Definition, Function, Position, Want
 from quorum.series.graph import ALL, NodeInput, is_record
 from quorum.series.score import in_words
 from quorum.strategies.host.declared_state import declared, has_state
@@ -303,6 +303,43 @@ class RuleCaller:
         self.memory = replace(before)
         self._follow_desk()
         return bool(self._declared and side and spread and not is_same)
+
+    def follow_lead_in(self, earlier: RuleCaller) -> None:
+        """Go on from what the rule wanted at the end of a lead-in. Its first answer states that, or replaces it."""
+        instrument = earlier._instrument
+        if instrument.filled_at != earlier.memory.filled_at or instrument.ending != earlier.memory.ending:
+            earlier._follow_desk()
+        memory = replace(earlier.memory, ending=self.memory.ending, filled_at=self.memory.filled_at, must_state=True)
+        if instrument.ending.why not in ENDS_OF_A_TRADE:  # a refusal concerned the other account
+            memory.locked = 0
+        self.memory = memory
+        self.state = earlier.state
+
+        # The first bar comes before the entry, but the rule must see what it would hold by then.
+        if earlier._held() * memory.last > 0.0:
+            memory.standing = earlier._as_entry()
+            self._inputs.show_once(instrument.index, earlier._inputs.position_of(instrument.index))
+        elif memory.last and instrument.goal.market_leg:
+            price = instrument.market.price
+            entered = Position(side=float(sign(memory.last)), fraction=abs(memory.last), entry=price, peak=price)
+            self._inputs.show_once(instrument.index, entered)
+
+    def _as_entry(self) -> list[StandingWant]:
+        """Return what opens the present trade in another account: an entry with its levels, and its resting orders.
+
+        A stop that the book's settings give is left out, because the desk sets that at each entry.
+        """
+        trade = cast("Trade", self._instrument.trade)
+        own = self._instrument.goal.levels or Levels()
+        resting = [each for each in self._unfinished() if each.want.limit or each.want.trigger]
+        stop = trade.stop if own.stop or own.stop_pct or own.trail_pct else None
+        entry = Want(
+            self._held() if resting else self.memory.last,
+            stop=float(stop) if stop else None,
+            take_profit=float(trade.take_profit) if trade.take_profit else None,
+            trail_pct=own.trail_pct or None,
+        )
+        return [StandingWant(entry), *resting]
 
     # A new answer
 

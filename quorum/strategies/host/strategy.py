@@ -32,6 +32,7 @@ from quorum.strategies.host.moments import Closed, closed_of
 from quorum.strategies.host.portfolios import PortfolioCaller, RebalanceSchedule
 from quorum.strategies.host.rules import RuleCaller, RuleMemory
 from quorum.strategies.host.warm_up import adopt
+from quorum.strategies.library import FOLLOWERS, built_in_name
 
 Journal = Callable[[TargetsStated], None]
 
@@ -244,6 +245,29 @@ class StrategyHost:
         id = f"{book}/warning/{self._desk.seq}"
         self._warnings = []
         return [StrategyWarned(id=id, key=book, book=book, occurred_at=now, observed_at=now, text=text)]
+
+    # The lead-in of a backtest
+
+    @property
+    def remembers(self) -> bool:
+        """Whether what the strategy wants can depend on its earlier answers, and not only on its inputs."""
+        code = self._desk.book.strategy.code
+        follows = code is not None and built_in_name(code) in FOLLOWERS.values()
+        return not (follows or isinstance(self._portfolio, WeightsPortfolio))
+
+    @property
+    def has_long_memory(self) -> bool:
+        """Whether the strategy remembers more than its last trade: it declares state, or counts its periods."""
+        counts = self._portfolio is not None and self._portfolio.every > 1
+        return counts or any(each.state for each in self._owners.values())
+
+    def follow_lead_in(self, earlier: StrategyHost) -> None:
+        """Go on where the same strategy has ended on the data before the start, with a desk that holds nothing yet."""
+        self._note_rolls(earlier._rolled_into)
+        for rule, before in zip(self.rules, earlier.rules, strict=True):
+            rule.follow_lead_in(before)
+        if self._portfolio and earlier._portfolio:
+            self._portfolio.follow_lead_in(earlier._portfolio)
 
     # Futures
 

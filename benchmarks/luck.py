@@ -16,7 +16,7 @@ from rich.progress import track
 from rich.table import Table
 
 from quorum.reports.measures.confidence_intervals import wilson
-from tests.support.reports.luck_worlds import TRIALS, WORLDS, YEAR, claims
+from tests.support.reports.luck_worlds import HOLDERS, TRIALS, WORLDS, YEAR, claims, finds_skill_in
 
 STRENGTHS = (1.0, 2.0, 3.0, 4.0)
 
@@ -53,6 +53,13 @@ def main() -> None:
         table.add_row(*_line(name, [right for group in groups.values() for right in group]), style="bold")
         for part, group in groups.items():
             table.add_row(*_line(f"  {part}", group))
+    Console(width=120).print(table)
+
+    seeds = range(options.experiments // 2)
+    table = Table("portfolio", "no edge", "Sharpe ratio 2", title="Skill found in five years without a closed trade")
+    for holder in HOLDERS:
+        shares = (np.mean([finds_skill_in(holder, edge, 1260, seed) for seed in seeds]) for edge in (0.0, 2.0))
+        table.add_row(holder, *(f"{share:.1%}" for share in shares))
     Console(width=120).print(table)
 
 

@@ -7,7 +7,7 @@ from quorum.market.frame import Floats
 from quorum.reports.luck.significance import judge
 from quorum.reports.measures.trading_days import changes
 from tests.support.reports.luck import run
-from tests.support.reports.luck_worlds import WORLDS, claims
+from tests.support.reports.luck_worlds import HOLDERS, WORLDS, claims, finds_skill_in
 
 
 def test_the_same_result_is_skill_at_the_first_try_and_luck_at_the_hundredth() -> None:
@@ -49,7 +49,7 @@ def test_smoothed_returns_gain_nothing() -> None:
     [
         (run(20, 59), 500, "covers 59 days"),
         (np.empty((0, 1)), 0, "covers 0 days"),
-        (run(5), 29, "closed 29 trades"),
+        (run(5, 249), 29, "closed 29 trades"),
         (np.vstack((run(30, 20), np.zeros((300, 1)))), 500, "on 20 days"),
     ],
 )
@@ -57,6 +57,12 @@ def test_too_little_data_cannot_tell(returns: Floats, trades: int, reason: str) 
     significance = judge(returns, 0, 1, 365, trades=trades)
     assert (significance.finding, significance.figures) == ("unknown", None)
     assert reason in significance.sentence
+
+
+@pytest.mark.parametrize("holder", HOLDERS)
+def test_a_portfolio_that_stays_invested_is_judged_without_leniency(holder: str) -> None:
+    assert sum(finds_skill_in(holder, 0, 300, seed) for seed in range(60)) <= 3
+    assert sum(finds_skill_in(holder, 5, 700, seed) for seed in range(5)) >= 4
 
 
 def test_an_implausible_result_is_questioned() -> None:

@@ -39,7 +39,7 @@ def test_holding_a_rising_market_is_set_beside_buy_and_hold() -> None:
     held = percent(100 * (float(np.prod(1 + MARKET)) - 1))
     assert f"Sharpe ratio of {sharpe} (standard error 1.01)" in text
     assert f"buy and hold on the same days returned {held} with a Sharpe ratio of {sharpe}." in text
-    assert "cannot be told from zero" in text
+    assert "There is no edge over the market" in text
 
 
 @pytest.mark.parametrize(

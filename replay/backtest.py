@@ -105,8 +105,8 @@ class Backtest(Engine):
         strategy = host(desk)
         self.warmed = data.past.warm(desk, strategy) if data.past else False
         """Whether the earlier data sufficed to warm the indicators."""
-        if data.past and (reader := _reader(strategy)):
-            _lead_in(reader, data.past, host)
+        if data.past and isinstance(strategy, CodeHost) and strategy.strategy:
+            _lead_in(strategy.strategy, data.past, strategy.beside)
         self.earlier_texts = data.past.vet_texts(desk) if data.past else []
         """Texts from before the start, each followed by the decisions on it. They are not logged."""
         verdicts = ReplayGateway(book, RecordedVerdicts(), {}) if verdicts is None else verdicts

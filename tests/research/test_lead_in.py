@@ -1,34 +1,18 @@
 """A backtest with a start holds what its strategy would hold if it had been running."""
 
+# ruff: noqa: ANN001, ANN201, ANN202, B008
 import json
-from datetime import date, timedelta
+from datetime import timedelta
 
 import numpy as np
-import pyarrow as pa
 import pytest
 
 import quorum
 from quorum import FLAT, LONG, Want, columns, portfolio, rule
 from quorum.indicators import across, crosses, position, roc, sma
+from tests.support.research.daily_bars import CLIMB, FIRST, FREE, bars_of, walk
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
-FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}
-FIRST = date(2015, 1, 1)
-
-
-def bars_of(closes):
-    opens = np.r_[closes[0], closes[:-1]]
-    days = [FIRST + timedelta(n) for n in range(len(closes))]
-    prices = {"open": opens, "high": np.maximum(opens, closes), "low": np.minimum(opens, closes), "close": closes}
-    return pa.table({"date": days, **prices, "volume": np.full(len(closes), 1e9)})
-
-
-def walk(seed, days=900):
-    return bars_of(np.round(100 * np.exp(np.random.default_rng(seed).normal(0.0005, 0.015, days).cumsum()), 2))
-
-
-STEPS = np.arange(900)
-CLIMB = bars_of(np.round(np.where(STEPS < 60, 60 - 0.1 * STEPS, 54 * 1.002 ** (STEPS - 60.0)), 2))
 
 
 @rule

@@ -94,4 +94,4 @@ def test_a_function_is_replayed_swept_and_debugged(tmp_path: Path, monkeypatch: 
     options: dict[str, Any] = {"rule": cell, "start": "2024-01-02", "end": "2024-01-02T01:00"}
     assert len(quorum.backtest(SAMPLE, out=tmp_path / "run", report=False, **options).trades)
     quorum.sweep(SAMPLE, {"strategy.with.size": [0.5, 1]}, out=tmp_path / "sweep", **options)
-    assert lengths == [300] * 180
+    assert lengths == [300] * 3 * (512 + 60)  # the lead-in, and the hour

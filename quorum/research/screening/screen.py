@@ -21,6 +21,7 @@ from quorum.research.screening.one_instrument import OneInstrument
 from quorum.research.screening.portfolio import ScreenedPortfolio
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
+from quorum.series.define import Definition
 from quorum.series.portfolio import PortfolioDefinition
 from quorum.strategies.columns.answers import Answer
 from quorum.strategies.columns.rows import StoredBars
@@ -77,14 +78,18 @@ class Screen:
         for stretch in self._data.past.lead_ins(host) if self._data.past else ():
             if stretch.archive not in self._earlier:
                 self._earlier[stretch.archive] = Screen(Data(list(stretch.frames()), stretch.actions, stretch.past))
-            screen = self._earlier[stretch.archive]
-            market = screen.market_of(book)
-            earlier = screen._answers(book, market, screen._host(book))
-            account = OneInstrument(book, market, earlier)
-            account.run()
+            earlier, account = self._earlier[stretch.archive].traded_as_lead_in(book, host.definition)
             answers.follow_lead_in(earlier, account.as_entry())
             if account.is_settled:
                 return
+
+    def traded_as_lead_in(self, book: Book, strategy: Definition) -> tuple[ScreenedAnswers, OneInstrument]:
+        """Screen a book with one instrument, and return its strategy and its account as they are at the end."""
+        market = self.market_of(book)
+        answers = self._answers(book, market, self._host(book, strategy))
+        account = OneInstrument(book, market, answers)
+        account.run()
+        return answers, account
 
     def _answers(self, book: Book, market: ScreenedBars, host: StrategyHost) -> ScreenedAnswers:
         if host.columns:
@@ -113,11 +118,11 @@ class Screen:
             raise NeedsEngineError("strategy.rule returns more than positions for several instruments")
         return targets.of_signals(book, market, np.column_stack([each["position"] for each in found.values()]))
 
-    def _host(self, book: Book) -> StrategyHost:
+    def _host(self, book: Book, loaded: Definition | None = None) -> StrategyHost:
         """Load a book's strategy beside a desk that never trades."""
         desk = Desk(book)
         desk.series = self._frames[0].series
-        host = cast("StrategyHost", CodeHost(desk).strategy)
+        host = cast("StrategyHost", CodeHost(desk, strategy=loaded).strategy)
         require_series(host.inputs.graph, host.inputs.read, self._frames[0])
         return host
 

@@ -92,6 +92,10 @@ class CodeHost:
         if self.risk_file and watched:
             self.risk_file.state = watched
 
+    def beside(self, desk: Desk) -> CodeHost:
+        """Return a host that runs the same function for another desk. It can hand its state on to this one."""
+        return CodeHost(desk, self._load, self.strategy.definition if self.strategy else None)
+
     def continued(self, desk: Desk) -> CodeHost:
         """Return a host for the book's new settings, with the state that still applies. Raises BookError."""
         host = CodeHost(desk, self._load)

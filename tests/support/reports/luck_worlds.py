@@ -75,7 +75,7 @@ HOLDERS = "rebalanced", "inverse volatility", "buys dips", "bought once", "few t
 
 
 def held(holder: str, strength: float, days: int, seed: int) -> tuple[Floats, Floats]:
-    """Return the daily returns of such a portfolio of three assets, with an edge of this strength, and of the market."""
+    """Return the daily returns of a portfolio of three assets, with an edge of this strength, and of the market."""
     random = np.random.default_rng(seed)
     volatility = np.array([0.006, 0.012, 0.018]) * np.exp(0.3 * _persistent(random.standard_normal((days, 1)), 0.95))
     changes = volatility * random.standard_t(4, (days, 3)) / sqrt(2)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from decimal import Decimal
 from functools import cached_property
@@ -14,6 +14,7 @@ from weakref import finalize
 
 import numpy as np
 import pyarrow as pa
+from pyarrow import csv
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.connectors.files.parquet import read_parquet
@@ -34,7 +35,6 @@ from quorum.reports.pages.tables import (
     TIME,
     Columns,
     attributes,
-    valued_trades,
 )
 from quorum.reports.pages.tear_sheet import remarks_of
 from quorum.reports.pages.voter_earnings import EarningsRow
@@ -43,12 +43,15 @@ from quorum.research.books import Location
 from quorum.research.charts import Figure, run_chart
 from quorum.research.earnings.shares import earnings_of
 from quorum.research.sketch import Sketch
+from quorum.research.strategy_file import strategy_file
 from quorum.research.table import Daily, Displayed, Html, Metrics, Naming, Returns, Table
 from quorum.schemas.base import NS_PER_DAY, base_of
+from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
 from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
+from quorum.storage.rundir import TRIPS, RunDir
+from quorum.strategies.host.loading import function_of, is_function
 from quorum.streams.workers.lake.source import open_source
 
 PARTS: Columns[tuple[str, ProfitGroup]] = {
@@ -98,6 +101,7 @@ class Run(Displayed):
             finalize(self, opened.pop_all().close)
         self.folder, self.book, self.summary = finished
         self.caveats = tuple(map(CaveatSentence.of, self.summary.all_caveats))
+        self._function_file = _function_file(self.book)  # now, because a notebook's variables go on changing
 
     @cached_property
     def metrics(self) -> Metrics:
@@ -116,8 +120,9 @@ class Run(Displayed):
         `entry_reason`, `exit_reason`, `entry_order_ids` and `exit_order_ids`. While the position is open, `net_pnl` is
         null, and `open_pnl` is its profit so far, at the last price and after fees.
         """
-        trading = self._results.trading
-        return Table.of(ROUND_TRIPS, valued_trades(trading.trips(), trading, self._results.prices))
+        types = {name: kind for name, (kind, _) in ROUND_TRIPS.items()}
+        options = csv.ConvertOptions(column_types=types, include_columns=[*types], null_values=[""])
+        return Table(self._table(TRIPS, lambda data, _: csv.read_csv(pa.BufferReader(data), convert_options=options)))
 
     @cached_property
     def fills(self) -> Table:
@@ -260,6 +265,28 @@ class Run(Displayed):
             raise BookError(f"{instrument} is not an instrument of this run; use one of {', '.join(traded)}")
         return run_chart(self._results, instrument or traded[0])
 
+    def save_book(self, folder: Location) -> Path:
+        """Save the run as a book for the command line: its settings, its strategy's file and the data of its frames.
+
+        A function is written to `strategy.py` with the imports, helpers and values that it used when it ran. The book
+        is then replayed once, to check that it has the run's result. See docs/guides/frames.md.
+
+        Args:
+            folder: A new folder, such as `"momentum"`.
+
+        Returns:
+            The path of `book.yaml` in that folder, for `quorum replay` and `quorum paper`.
+
+        Raises:
+            QuorumError: The folder exists, the function uses something that no file can hold, such as a data frame, or
+                the saved book would trade otherwise. Nothing is written then.
+        """
+        from quorum.research.saved_book import save_book  # noqa: PLC0415 - loads the engine
+
+        if isinstance(self._function_file, BookError):
+            raise self._function_file
+        return save_book(self._finished(), self._function_file, Path(folder))
+
     def __fspath__(self) -> str:
         return str(self.folder)
 
@@ -294,9 +321,12 @@ class Run(Displayed):
 
     @cached_property
     def _marks(self) -> pa.Table:
-        path = self._finished().folder / "equity.parquet"
+        return self._table("equity.parquet", read_parquet)
+
+    def _table(self, name: str, read: Callable[[bytes, Path], pa.Table]) -> pa.Table:
+        path = self._finished().folder / name
         try:
-            return read_parquet(path.read_bytes(), path)
+            return read(path.read_bytes(), path)
         except (OSError, pa.ArrowException) as error:
             raise ArchiveError(f"{path}: cannot be read ({error}); replay the book again") from None
 
@@ -322,6 +352,19 @@ class Run(Displayed):
         if finished.summary.log_sha256 != self.summary.log_sha256:
             raise ArchiveError(f"{self.folder}: a later run has replaced this one; give each run its own `out`")
         return finished
+
+
+def _function_file(book: Book) -> str | BookError:
+    """Return a file with the strategy of a book if that is a function, or why there can be none; otherwise ""."""
+    code = book.strategy.code
+    if not (code and is_function(code)):
+        return ""
+    if not (function := function_of(code)):
+        return BookError("the strategy was a function in another session; run that backtest again, and save it there")
+    try:
+        return strategy_file(function)
+    except Exception as error:  # noqa: BLE001 - a function may hold anything, and its run is good all the same
+        return BookError(f"{function.name} cannot be saved: {error}")
 
 
 def _orders(run: RunDir) -> Table:

@@ -11,6 +11,7 @@ import msgspec
 import yaml
 
 from quorum.connectors.files.code import read_code
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code, with_code_as
 from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import BookError
@@ -41,7 +42,12 @@ def settings_of_run(run: Path, folder: Path) -> dict[str, Any]:
     replayed = Replayed.read(run)
     places = local_places(replayed.archive, run) if replayed else []
     archive = Path(os.path.relpath(places[0], folder.resolve())).as_posix() if places else ""
-    book = msgspec.structs.replace(book, archive=archive, operators={}, accounts={})
+    return settings_of(msgspec.structs.replace(book, archive=archive), folder)
+
+
+def settings_of(book: Book, folder: Path) -> dict[str, Any]:
+    """Return the fewest settings that give a book, without its operators and accounts. Its code must be in `folder`."""
+    book = msgspec.structs.replace(book, operators={}, accounts={})
     short, full = (
         msgspec.json.decode(msgspec.json.encode(with_code_as(each, lambda code: _file_of(code, folder))))
         for each in (_without_defaults(book), msgspec.to_builtins(book))

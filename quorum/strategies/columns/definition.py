@@ -119,6 +119,9 @@ def columns(
     cuts: int = 32,
     files: Sequence[str] = (),
     load: Function | None = None,
+    spelling: Mapping[str, str] | None = None,
+    flags: Collection[str] = (),
+    takes_closes: bool = False,
 ) -> Any:
     """Mark a function as a vectorized strategy, which turns a data frame of bars into a signal for each row.
 
@@ -143,6 +146,9 @@ def columns(
         files: Paths of a trained model's files, relative to the strategy's Python file.
         load: A function such as `joblib.load`, called once with the paths of `files`. The strategy receives the result
             in its parameter `fitted`.
+        spelling: What the frame calls the prices, the time and the instruments, as in `{"close": "Close"}`.
+        flags: Those of the `series` that hold True or False.
+        takes_closes: If true, the function takes one instrument's closes as a series, and not a frame.
 
     Returns:
         The marked strategy, or a decorator if `function` is left out.
@@ -173,6 +179,9 @@ def columns(
             cuts=cuts,
             files=files,
             load=load,
+            spelling=spelling or {},
+            flags=flags,
+            takes_closes=takes_closes,
         )
 
     return mark if function is None else mark(function)

@@ -60,6 +60,11 @@ def is_function(code: Code) -> bool:
     return code.source.startswith(_ONLY_A_RECORD)
 
 
+def function_of(code: Code | None) -> Definition | None:
+    """Return the function that was last passed to this process as this code, if any was."""
+    return _FUNCTIONS.get(code) if code else None
+
+
 def code_of(function: Function) -> Code:
     """Wrap a Python function as a book's strategy. The log records its source, but only this process can run it."""
     strategy = as_strategy(function)

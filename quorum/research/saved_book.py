@@ -1,0 +1,106 @@
+"""Saves a run as a book that the command line can replay and trade: its settings, its strategy file and its data."""
+
+from __future__ import annotations
+
+import os
+from math import isclose
+from pathlib import Path
+from shutil import copytree, rmtree
+
+from msgspec.structs import replace
+
+from quorum.connectors.files.code import read_code
+from quorum.connectors.files.consent import claiming, gets_keys
+from quorum.connectors.store.protocol import S3_PREFIX, place_of
+from quorum.display.formats import iso
+from quorum.replay.difference.whatif import same_sources
+from quorum.replay.settings import Sources
+from quorum.reports.pages.compare import Finished
+from quorum.research.experiments.sweep import SharedData
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.errors import BookError, FileAccess
+from quorum.storage.book.copying import settings_of, settings_yaml
+from quorum.storage.book.files import load_book
+from quorum.storage.book.starter import write_book
+from quorum.storage.replay_inputs import Replayed
+from quorum.strategies.host.loading import has_run, is_function
+from quorum.strategies.library import built_in_name
+
+BOOK = "book.yaml"
+STRATEGY = "strategy.py"
+DATA = "data"
+
+
+def save_book(run: Finished, function_file: str, folder: Path) -> Path:
+    """Write a run's book into a new folder, check that it repeats the run, and return the book's file.
+
+    `function_file` is the text that stands for a strategy that was a function. Raises QuorumError, and leaves nothing.
+    """
+    replayed = Replayed.read(run.folder)
+    is_in_bucket = replayed is not None and replayed.archive.startswith(S3_PREFIX)
+    sources = same_sources(run, place_of(replayed.archive) if replayed and is_in_bucket else None)
+    with FileAccess(folder, "written", BookError):
+        if folder.exists():
+            raise BookError(f"{folder}: already exists; name a new folder for the book")
+        folder.mkdir(parents=True)
+    try:
+        with claiming([folder]), FileAccess(folder, "written", BookError):
+            book = _with_files(run.book, function_file, folder)
+            period = replace(book.replay, start=_time(sources.start_ns), end=_time(sources.end_ns))
+            book = replace(book, archive=_archive(sources, folder), replay=period)
+            write_book({folder / BOOK: settings_yaml(settings_of(book, folder))}, force=False)
+            _check_repeats(run, sources, folder / BOOK)
+    except BaseException:
+        rmtree(folder)
+        raise
+    return folder / BOOK
+
+
+def _with_files(book: Book, function_file: str, folder: Path) -> Book:
+    """Write a book's Python files, and return the book with a file in place of a function."""
+    for code in book.code:
+        if not (is_function(code) or built_in_name(code)):
+            _copy(code, folder)
+    if not any(map(is_function, book.code)):
+        return book
+    (folder / STRATEGY).write_text(function_file, encoding="utf-8")
+    return replace(book, strategy=replace(book.strategy, rule=read_code(folder / STRATEGY)))
+
+
+def _copy(code: Code, folder: Path) -> None:
+    if code.files:
+        raise BookError(f"{code.file} loads a model's files; name it where it is, with `quorum new BOOK.yaml --rule`")
+    if not (has_run(code) and gets_keys(code)):  # the new folder is trusted, and the run may be a stranger's
+        raise BookError(
+            f"{code.file} has not run here as trusted code; backtest your own copy of it, and save that run"
+        )
+    (folder / Path(code.file).name).write_bytes(code.source.encode())
+
+
+def _archive(sources: Sources, folder: Path) -> str:
+    """Return what the book calls its archive. One that was made from frames is copied, and any other stays."""
+    if not isinstance(sources.archive, Path):
+        return str(sources.archive)
+    if not sources.archive.name.startswith("data-"):
+        return Path(os.path.relpath(sources.archive, folder.resolve())).as_posix()
+    copytree(sources.archive, folder / DATA)
+    return DATA
+
+
+def _time(ns: int | None) -> str:
+    return "" if ns is None else iso(ns).removesuffix(".000Z").removesuffix("T00:00:00")
+
+
+def _check_repeats(run: Finished, sources: Sources, path: Path) -> None:
+    """Raise BookError unless a saved book has the fills and the end equity of its run."""
+    book = load_book(path)
+    saved = Sources.of(book, path, None, (None, None), None)
+    outcome = SharedData(replace(saved, verdicts=sources.verdicts, passages=sources.passages), book).outcome(book, {})
+    if outcome.failure:
+        raise BookError(f"the book was not saved, because it fails when it runs from its files: {outcome.failure}")
+    if outcome.fills != run.summary.metrics.get("fills") or not isclose(outcome.end_equity, run.summary.end_equity):
+        raise BookError(
+            "the book was not saved, because it trades otherwise than the run; its strategy must not draw random"
+            " numbers, or read anything that has changed since"
+        )

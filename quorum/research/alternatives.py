@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
+
+import msgspec
 
 from quorum.research.books import plain
+from quorum.research.experiments.matrix_schema import Matrix, RankBy
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.errors import BookError
@@ -35,6 +38,22 @@ def read_vary(vary: object) -> tuple[dict[str, list[Scalar]], dict[str, dict[str
         is_parameter = place not in followed and str(place).partition(".")[0] not in _SECTIONS
         varied[f"strategy.with.{place}" if is_parameter else place] = values
     return varied, followed
+
+
+def read_choosing(validation: object, rank_by: object) -> Matrix | None:
+    """Parse `validation` and `rank_by` of `quorum.sweep` as in a matrix; None without both. Raises BookError."""
+    given = {name: plain(x) for name, x in (("validation", validation), ("rank_by", rank_by)) if x is not None}
+    if not given:
+        return None
+    if rank_by is not None and rank_by not in get_args(RankBy):
+        raise BookError(f"rank_by cannot be {rank_by!r}; use one of {', '.join(get_args(RankBy))}")
+    try:
+        return msgspec.convert(given | {"books": [""], "timeout_s": None}, Matrix)
+    except msgspec.ValidationError as error:
+        example = '{"method": "walk_forward", "train_days": 500, "test_days": 125}'
+        raise BookError(
+            f"{str(error).replace(' - at `$.', ', at `')}; write for example validation={example}"
+        ) from None
 
 
 def _has_columns(given: Any) -> bool:

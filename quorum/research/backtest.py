@@ -19,9 +19,10 @@ from quorum.replay.progress import run_with_progress
 from quorum.replay.run import RunningReplay as Replay
 from quorum.replay.settings import BacktestOptions, Sources
 from quorum.reports.measures.caveat import Caveat, marked, refusals_for_python, refuse_unconfirmed, with_allowed
-from quorum.research.alternatives import build_alternative, read_vary
+from quorum.research.alternatives import build_alternative, read_choosing, read_vary
 from quorum.research.books import BookLike, Location, changed_settings, keyword_hints
 from quorum.research.comparison import Sweep
+from quorum.research.experiments.matrix_schema import RankBy
 from quorum.research.experiments.sweep import settings_of
 from quorum.research.experiments.sweep_runner import TABLE, Sweeper, local_pool
 from quorum.research.run import Run
@@ -33,7 +34,7 @@ from quorum.series.define import Function
 from quorum.storage.atomic_folder import move_result
 from quorum.storage.book.files import build_book, parse_settings
 from quorum.storage.rundir import RUN_FILES, newest_run
-from quorum.storage.study import STUDY_FILES, newest_study
+from quorum.storage.study import STUDY, STUDY_FILES, newest_study
 from quorum.storage.time_span import parse_span
 from quorum.strategies.columns.definition import ColumnsDefinition
 from quorum.strategies.columns.periods import KnownAt
@@ -167,6 +168,8 @@ def sweep(
     cassette: Location | None = None,
     out: Location | None = None,
     workers: int | None = None,
+    validation: Mapping[str, object] | None = None,
+    rank_by: RankBy | None = None,
     **changes: object,
 ) -> Sweep:
     """Backtest every combination of the given values (a grid search), and rank the results.
@@ -195,6 +198,10 @@ def sweep(
         out: Folder in which to keep the results. Without it, they are deleted when Python exits.
         workers: Number of processes. Each loads the whole archive into memory. Default: this one, and two others if
             the sweep takes more than a few seconds.
+        validation: How to test the choice out of sample, as in a matrix. With `{"method": "walk_forward",
+            "train_days": 500, "test_days": 125}`, the best of each 500 trading days trades the next 125.
+        rank_by: `"sharpe"`, `"sortino"`, `"calmar"`, `"cagr_pct"`, `"total_return_pct"` or `"max_drawdown_pct"`.
+            Default: the Sharpe ratio with `validation`, and otherwise the total return.
         **changes: Settings that override the book's in all combinations.
 
     Returns:
@@ -214,7 +221,8 @@ def sweep(
     if vary is None and bars is not None and isinstance(book, Mapping):
         vary = book
         book = None
-    varied, alternatives = read_vary(vary)
+    matrix = read_choosing(validation, rank_by)
+    varied, alternatives = read_vary(vary) if vary or validation is None else ({}, {})
     settings = settings_of(varied)
     followed = _followed(signal, weights)
     followed += [(kind, {suffix_of(name): x for name, x in named.items()}) for kind, named in alternatives.items()]
@@ -222,22 +230,25 @@ def sweep(
         changes |= {place: values[0] for place, values in varied.items() if place.startswith("strategy.with.")}
     given = _Given(bars, followed, series or {}, known_at)
     with keyword_hints(changes):
-        data, path, archive, caveats, _ = _prepared(book, rule, params, changes, archive, given, out)
+        data, path, archive, caveats, naming = _prepared(book, rule, params, changes, archive, given, out)
         data = with_allowed(data, allow)
         built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
-    folder = _folder(f"{built.name}-sweep", built, sources, varied) if out is None else Path(out)
+    folder = _folder(f"{built.name}-sweep", built, sources, varied, matrix) if out is None else Path(out)
     sweeper = Sweeper(data, settings, sources, partial(build_alternative, path=path))
     with refusals_for_python(has_frames=bars is not None), closing(local_pool(workers)) as pool:
         refuse_unconfirmed(built, caveats or ())
-        outcomes, significance, is_interrupted = sweeper.run_into(folder, pool)
+        done = sweeper.experiment_into(folder, pool, matrix) if matrix else sweeper.run_into(folder, pool)
+    outcomes, significance, is_interrupted, experiment = done
     written = newest_study(folder)
     if is_interrupted:
         raise KeyboardInterrupt(f"{len(outcomes)} of {len(settings)} settings are complete, in {written / TABLE}")
     moved = [] if written == folder else [f"This sweep is in {written}; the more complete one is still in {folder}."]
     if out is None and callable(rule):
-        written = _renamed(written, f"{built.name}-sweep", (written / TABLE).read_bytes(), STUDY_FILES["sweep"])
-    swept = Sweep(written, outcomes, significance, None if caveats is None else marked(built, caveats))
+        files = STUDY_FILES["experiment" if matrix else "sweep"]
+        written = _renamed(written, f"{built.name}-sweep", (written / STUDY).read_bytes(), files)
+    of_frames = None if caveats is None else marked(built, caveats)
+    swept = Sweep(written, outcomes, significance, of_frames, experiment, naming.zone if naming else None)
     _warn((*moved, *swept.caveats))
     return swept
 

@@ -18,6 +18,10 @@ from quorum.reports.pages.sweep import outcome_columns
 from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, attributes
 from quorum.research.books import Location
 from quorum.research.charts import Figure, returns_chart, sweep_chart
+from quorum.research.experiments.outputs import Experiment
+from quorum.research.experiments.scoring import winner
+from quorum.research.experiments.summary import HOW_RANKED as CANNOT_WIN
+from quorum.research.out_of_sample import OutOfSample
 from quorum.research.run import Run
 from quorum.research.table import Displayed, Table
 from quorum.schemas.errors import BookError
@@ -94,11 +98,14 @@ class Sweep(Displayed):
     """The results of a grid search, as `quorum.sweep` returns them.
 
     Attributes:
-        folder: Path of the folder with `sweep.csv`, `sweep.html` and `daily_returns.parquet`.
+        folder: Path of the folder with `sweep.csv`, `sweep.html` and `daily_returns.parquet`. With `validation` or
+            `rank_by`, it has the files of a matrix instead, such as `experiment.html`.
         significance: A `Significance` on whether the best combination is more than luck.
         results: A `Table` with the settings and metrics of each combination, the best first. Combinations that failed
             are last and have no metrics.
         caveats: Sentences on failures, on runs that stopped trading early, and on settings that changed nothing.
+        out_of_sample: With `validation`, an `OutOfSample` with what the winners of the training days earned on the test
+            days; otherwise None. All other attributes are about the whole period, and so flatter the best combination.
     """
 
     def __init__(
@@ -107,13 +114,25 @@ class Sweep(Displayed):
         outcomes: Sequence[SweepOutcome],
         significance: Significance = NO_RESULT,
         of_frames: Sequence[Caveat] | None = None,
+        experiment: Experiment | None = None,
+        zone: str | None = None,
     ) -> None:
         self.significance = significance
         self._outcomes = outcomes
         self.folder = folder.absolute()
         columns = {**outcome_columns(outcomes), "stopped_at": (TIME, lambda x: x.stopped and parse_iso(x.stopped.at))}
-        self.results = Table.of(columns, [*ranked(outcomes), *(outcome for outcome in outcomes if outcome.failure)])
-        caveats = list(_caveats(outcomes))
+        if experiment:
+            self._ranked = list(outcomes)
+            self._how_ranked = f"Ranked by {experiment.summary.matrix.rank_by} over the whole period. {CANNOT_WIN}"
+            self._has_winner = winner(experiment.findings.ranking) is not None
+            caveats = list(experiment.caveats)
+        else:
+            self._ranked = [*ranked(outcomes), *(outcome for outcome in outcomes if outcome.failure)]
+            self._how_ranked = HOW_RANKED
+            self._has_winner = any(each.traded_to_the_end and not each.failure for each in outcomes)
+            caveats = list(_caveats(outcomes))
+        self.results = Table.of(columns, self._ranked)
+        self.out_of_sample = OutOfSample(experiment, zone) if experiment and experiment.folds.paths else None
         if of_frames is not None:
             caveats = [each.for_frames() for each in (*of_frames, *caveats)]
         self.caveats = tuple(map(CaveatSentence.of, caveats))
@@ -124,10 +143,9 @@ class Sweep(Displayed):
 
         Reading this raises BookError if no combination traded to the end of the period.
         """
-        done = ranked(self._outcomes)
-        if not done or not done[0].traded_to_the_end:
+        if not self._has_winner:
             raise BookError("no combination traded to the end, so none is the best; `results` has the reasons")
-        return dict(done[0].setting)
+        return dict(self._ranked[0].setting)
 
     def plot(self) -> Figure:
         """Draw the results: lines if one setting was varied, and heat maps if several were.
@@ -138,7 +156,10 @@ class Sweep(Displayed):
         return sweep_chart([outcome for outcome in self._outcomes if not outcome.failure])
 
     def _parts(self) -> Sequence[str | Table]:
-        return self.significance.sentence, *self.significance.caveats, HOW_RANKED, *self.caveats, self.results
+        tested = self.out_of_sample
+        unseen = (tested.sentence, tested.splits) if tested else ()
+        judged = self.significance.sentence, *self.significance.caveats
+        return *unseen, *judged, self._how_ranked, *self.caveats, self.results
 
 
 def _caveats(outcomes: Sequence[SweepOutcome]) -> Iterator[Caveat]:

@@ -22,8 +22,6 @@ from quorum.schemas.errors import BookError
 from quorum.storage.study import newest_study
 
 SHOWN = 10
-MAX_ROWS = 200_000
-"""All outcomes are in memory, about 40 kB for a year."""
 
 
 def run_matrix(
@@ -37,8 +35,7 @@ def run_matrix(
     folds = folds_of(plan)
     folder = out or Path("runs") / f"{matrix.stem}-experiment"
     cassette = matrix.parent / plan.matrix.cassette if plan.matrix.cassette else folder / "cassette"
-    if (rows := count_rows(plan, folds)) > MAX_ROWS:
-        raise BookError(f"{matrix}: {rows:,} rows exceed the limit of {MAX_ROWS:,}; use fewer values, or a search")
+    count_rows(plan, folds)  # refuses too many
     if estimate:
         _estimate(plan, folds, cassette)
         return

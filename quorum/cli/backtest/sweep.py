@@ -110,7 +110,7 @@ def sweep(
     sweeper = Sweeper(data, settings, sources, partial(build_book, path=file))
     pool = pool_of(ray, None) if ray else local_pool(workers)
     with interruptible(f"nothing was written to {folder}"), closing(pool):
-        outcomes, significance, is_interrupted = sweeper.run_into(folder, pool, _print_screened)
+        outcomes, significance, is_interrupted, _ = sweeper.run_into(folder, pool, _print_screened)
 
     _print(outcomes, significance)
     say(newest_study(folder) / PAGE)

@@ -32,6 +32,9 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.storage.trial_log import record_trials
 
+MAX_ROWS = 200_000
+"""All outcomes are in memory, about 40 kB for a year."""
+
 
 class Findings(NamedTuple):
     """The results of an experiment: its ranked configurations, and their tests out of sample."""
@@ -44,11 +47,14 @@ class Findings(NamedTuple):
 
 
 def count_rows(plan: ExperimentPlan, folds: Folds) -> int:
-    """Return the largest number of backtests that an experiment may need."""
+    """Return the largest number of backtests that an experiment may need. Raises BookError if they are too many."""
     matrix = plan.matrix
     candidates = plan.count_candidates()
     windows = len(plan.periods) + sum(map(len, folds.training))
-    return (candidates * windows + sum(map(len, folds.paths))) * matrix.seeds * matrix.samples
+    rows = (candidates * windows + sum(map(len, folds.paths))) * matrix.seeds * matrix.samples
+    if rows > MAX_ROWS:
+        raise BookError(f"{plan.name}: {rows:,} rows exceed the limit of {MAX_ROWS:,}; use fewer values, or a search")
+    return rows
 
 
 def run_experiment(runner: Runner, folds: Folds) -> Findings:

@@ -15,6 +15,7 @@ from uuid import uuid4
 
 from msgspec.structs import replace
 
+from quorum.archive.reader.files import Place
 from quorum.connectors.models.budget import CappedBudget
 from quorum.replay.cassette.ask_models import InterruptedRecordingError, Recording
 from quorum.replay.cassette.find_questions import MOSTLY, ArchiveSpan, record_span, unanswered, unusable
@@ -44,10 +45,15 @@ def left_to_ask(book: Book, requests: Iterable[VerdictRequested], recorded: Reco
 class Asker:
     """Asks the models before an experiment's backtests, within one budget, and saves their answers in the cassette."""
 
-    verdicts = None
+    def __init__(
+        self, store: ResultStore, cassette: Path, budget_usd: Decimal | None, verdicts: Place | None = None
+    ) -> None:
+        """Raise BookError if the experiment began with another cassette, because that one knows what was spent.
 
-    def __init__(self, store: ResultStore, cassette: Path, budget_usd: Decimal | None) -> None:
-        """Raise BookError if the experiment began with another cassette, because that one knows what was spent."""
+        What `verdicts` has recorded is not asked again.
+        """
+        self.verdicts = verdicts
+        self._recorded = RecordedVerdicts.load(verdicts) if verdicts else RecordedVerdicts()
         self.cassette = cassette.resolve()
         folder = store.folder.resolve()
         place = os.path.relpath(self.cassette, folder)
@@ -113,6 +119,6 @@ class Asker:
         stopping = threading.Event()
         with asking_progress(stopping.set) as show:
             asked = record_span(
-                book, span, self.cassette, RecordedVerdicts(), lambda _: None, show, stopping, run=self._run, ends=False
+                book, span, self.cassette, self._recorded, lambda _: None, show, stopping, run=self._run, ends=False
             )
         return "; ".join(unanswered(asked) + unusable(asked, MOSTLY))

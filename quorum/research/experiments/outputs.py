@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
+from decimal import Decimal
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
@@ -14,6 +15,7 @@ import pyarrow.parquet as pq
 from msgspec.structs import replace
 
 from quorum.replay.process_pool import Pool
+from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.choice import write_choice
 from quorum.reports.pages.figures import Line, LineKind
@@ -27,7 +29,7 @@ from quorum.research.experiments.plan import SEEDED, ExperimentPlan, PlannedRun
 from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import Runner, progress
 from quorum.research.experiments.scoring import winner
-from quorum.research.experiments.summary import SUMMARY, ExperimentSummary, choice_of, summarize
+from quorum.research.experiments.summary import SUMMARY, ExperimentSummary, caveats_of, choice_of, summarize
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import BookError
 from quorum.storage.atomic_folder import NewFolder
@@ -128,11 +130,25 @@ def run_into(
     with closing(ResultStore(folder)) as store, progress(count_rows(plan, folds)) as advance:
         asker = Asker(store, cassette, plan.matrix.budget_usd)
         runner = Runner(plan, store, pool, asker, advance)
-        found = run_experiment(runner, folds)
-        if not runner.books:  # probably a misspelled setting
-            raise BookError(next(iter(runner.outcomes.values())).failure)
-        summary = summarize(runner, folds, found, asker.spent())
-        with NewFolder(folder, STUDY_FILES["experiment"]) as new:
-            write_outputs(new.path, runner, folds, found, summary)
-            publish_study(new)
-    return summary, runner.replayed
+        return conduct(folder, runner, folds, asker.spent).summary, runner.replayed
+
+
+class Experiment(NamedTuple):
+    """A finished experiment."""
+
+    folds: Folds
+    findings: Findings
+    summary: ExperimentSummary
+    caveats: list[Caveat]
+
+
+def conduct(folder: Path, runner: Runner, folds: Folds, spent_usd: Callable[[], Decimal]) -> Experiment:
+    """Run an experiment's backtests, and write its results to a folder."""
+    found = run_experiment(runner, folds)
+    if not runner.books:  # probably a misspelled setting
+        raise BookError(next(iter(runner.outcomes.values())).failure)
+    summary = summarize(runner, folds, found, spent_usd())
+    with NewFolder(folder, STUDY_FILES["experiment"]) as new:
+        write_outputs(new.path, runner, folds, found, summary)
+        publish_study(new)
+    return Experiment(folds, found, summary, [*caveats_of(runner, folds, found)])

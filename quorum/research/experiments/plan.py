@@ -57,8 +57,8 @@ class Configuration(NamedTuple):
     @property
     def setting(self) -> Setting:
         """The configuration's value of each thing that the experiment varies."""
-        models = [("models", self.models)] if self.models else []
-        return dict([("book", self.book), *models, *self.parameters])
+        named = {"book": self.book, "models": self.models}
+        return {axis: name for axis, name in named.items() if name} | dict(self.parameters)
 
 
 class PlannedRun(NamedTuple):

@@ -17,8 +17,9 @@ from quorum.display.formats import day, number, parse_iso, percent
 from quorum.market.frame import Floats
 from quorum.reports.luck import significance
 from quorum.reports.luck.significance import Significance
+from quorum.reports.measures.caveat import Caveat, Remedy
 from quorum.reports.measures.caveats import of_intervals
-from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome, sweep_caveats
+from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome, sweep_caveat_records
 from quorum.reports.measures.trading_days import returns_per_year
 from quorum.reports.pages.choice import Choice, Chosen, hindsight_caveats
 from quorum.research.experiments.experiment import Findings
@@ -95,10 +96,7 @@ def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal)
         out_of_sample=out_of_sample(paths, median),
         caveats=[
             *(significance.caveats if significance else ()),
-            *_caveats(runner, found.ranking),
-            *_test_caveats(found),
-            *restart_caveats(runner, folds, found),
-            *_cold_caveats(runner, folds, found),
+            *map(str, caveats_of(runner, folds, found)),
             *runner.caveats(),
         ],
         significance=significance,
@@ -161,24 +159,37 @@ def _measured(tests: Sequence[Sequence[SweepOutcome]], periods_per_year: int) ->
     return mean_of([chained(repeat, periods_per_year) for repeat in zip(*tests, strict=True)])
 
 
-def _caveats(runner: Runner, ranking: Sequence[CombinedScore]) -> Iterator[str]:
-    if failed := sum(bool(outcome.failure) for outcome in runner.outcomes.values()):
-        yield f"{failed:,} of {len(runner.outcomes):,} rows failed, and the choice was made without their candidates."
+def caveats_of(runner: Runner, folds: Folds, found: Findings) -> Iterator[Caveat]:
+    """Yield what to know before quoting an experiment."""
+    yield from _caveats(runner, found.ranking)
+    yield from _test_caveats(found)
+    yield from restart_caveats(runner, folds, found)
+    yield from _cold_caveats(runner, folds, found)
+
+
+def _caveats(runner: Runner, ranking: Sequence[CombinedScore]) -> Iterator[Caveat]:
+    if failures := sorted(outcome.failure for outcome in runner.outcomes.values() if outcome.failure):
+        finding = "{count:,} of {rows:,} rows failed, and the choice was made without their candidates. One says: {why}"
+        why = failures[0].removesuffix(".")
+        yield Caveat.of("rows_failed", finding, count=len(failures), rows=len(runner.outcomes), why=why)
     runs = [(one.candidate, runner.as_written(one.candidate)) for one in ranking if one.metrics]
     if len({tuple(outcome.days for outcome in run) for _, run in runs}) > 1:
-        yield "The candidates have prices on different days; set `periods` to days that all of them cover."
+        remedy = "set `periods` to days that all of them cover"
+        yield Caveat.of("different_days", "The candidates have prices on different days", remedy)
     if runner.plan.matrix.samples > 1 and all(drawn(book, 0, 1) is book for book in runner.books.values()):
-        yield "samples changed nothing: built-in voters always give the same answer."
-    yield from sweep_caveats(
+        yield Caveat.of("same_samples", "samples changed nothing: built-in voters always give the same answer")
+    yield from sweep_caveat_records(
         [replace(outcome, setting=one.setting | {"periods": n}) for one, run in runs for n, outcome in enumerate(run)]
     )
 
 
-def _cold_caveats(runner: Runner, folds: Folds, found: Findings) -> Iterator[str]:
+def _cold_caveats(runner: Runner, folds: Folds, found: Findings) -> Iterator[Caveat]:
     cold = {row.window for row, outcome in runner.outcomes.items() if outcome.warmed is False}
     training = cold & {window for split in folds.training for window in split}
     tests = {each.window for each, outcomes in found.tested.items() if any(one.warmed is False for one in outcomes)}
-    earlier = "add earlier data, or start `periods` later"
+    earlier = Remedy(
+        "add earlier data, or start `periods` later", for_frames="add earlier bars, or pass a later `start`"
+    )
     for kind, windows, advice in (
         ("training windows", {each for each in training if not each.warm_from}, earlier),
         ("training windows that follow test days", {each for each in training if each.warm_from}, "raise `purge_days`"),
@@ -186,23 +197,22 @@ def _cold_caveats(runner: Runner, folds: Folds, found: Findings) -> Iterator[str
     ):
         if dates := sorted(map(_dates, windows)):
             more = f" and {len(dates) - MAX_WINDOWS_NAMED} more" if len(dates) > MAX_WINDOWS_NAMED else ""
-            yield (
-                f"Indicators could not be warmed for some {kind} ({', '.join(dates[:MAX_WINDOWS_NAMED])}{more}), so"
-                f" slow rules start late there; {advice}."
-            )
+            finding = "Indicators could not be warmed for some {kind} ({windows}), so slow rules start late there"
+            named = ", ".join(dates[:MAX_WINDOWS_NAMED]) + more
+            yield Caveat.of("cold_windows", finding, advice, kind=kind, windows=named)
 
 
-def _test_caveats(found: Findings) -> Iterator[str]:
+def _test_caveats(found: Findings) -> Iterator[Caveat]:
     if empty := [ranking[0] for ranking in found.training if ranking[0].excluded and ranking[0].metrics]:
-        yield (
-            f"{len(empty)} of {len(found.training)} splits had no winner in training (the first candidate"
-            f" {empty[0].excluded}), and stayed in cash."
-        )
+        finding = "{count} of {splits} splits had no winner in training (the first candidate {why}), and stayed in cash"
+        yield Caveat.of("no_winner", finding, count=len(empty), splits=len(found.training), why=empty[0].excluded)
     tests = [outcomes for each, outcomes in found.tested.items() if winner(found.training[each.split])]
     if stopped := sum(any(outcome.stopped for outcome in test) for test in tests):
-        yield f"The book stopped early in {stopped} of {len(tests)} test windows; each next window starts it again."
+        finding = "The book stopped early in {count} of {windows} test windows; each next window starts it again"
+        yield Caveat.of("windows_stopped", finding, count=stopped, windows=len(tests))
     if idle := sum(not any(outcome.fills or outcome.failure for outcome in test) for test in tests):
-        yield f"Nothing was traded in {idle} of {len(tests)} test windows."
+        finding = "Nothing was traded in {count} of {windows} test windows"
+        yield Caveat.of("windows_idle", finding, count=idle, windows=len(tests))
 
 
 class MedianPath(msgspec.Struct, frozen=True):
@@ -278,22 +288,22 @@ def _edge(edge: significance.Figures | None) -> str:
     )
 
 
-def restart_caveats(runner: Runner, folds: Folds, found: Findings) -> Iterator[str]:
-    """Yield warnings on how chained test periods differ from continuous trading: positions and halts end with each
-    period.
-    """
+def restart_caveats(runner: Runner, folds: Folds, found: Findings) -> Iterator[Caveat]:
+    """Yield how chained test windows differ from unbroken trading: each enters anew, and ends all halts."""
     if dropped := sum(found.tested[each][0].ends_open for path in folds.paths for each in path[:-1]):
-        yield (
-            f"Test windows that ended with an open position: {dropped:,}. The next one enters anew, so the book pays"
-            " for that entry and misses any gap before it, which buy and hold does not."
+        finding = (
+            "Test windows that ended with an open position: {count:,}. The next one enters anew, so the book pays for"
+            " that entry and misses any gap before it, which buy and hold does not"
         )
+        yield Caveat.of("windows_reenter", finding, count=dropped)
     if stops := [stop for path in folds.paths if (stop := _first_stop(runner, found, path))]:
         at, growth = min(stops)
         where = f" in {len(stops)} of {len(folds.paths)} chains of test windows, first" if len(folds.paths) > 1 else ""
-        yield (
+        finding = (
             "Each test window resets the breakers and the peak for `max_drawdown_pct`. A book that ran without a break"
-            f" would have stopped{where} by {day(at * NS_PER_DAY)}, at a return of {percent(100 * (growth - 1))}."
+            f" would have stopped{where} by {{day}}, at a return of {{result}}"
         )
+        yield Caveat.of("windows_reset", finding, day=day(at * NS_PER_DAY), result=percent(100 * (growth - 1)))
 
 
 def _first_stop(runner: Runner, found: Findings, path: Sequence[Holdout]) -> tuple[int, float] | None:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import dataclasses
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
+from decimal import Decimal
 from pathlib import Path
 from shutil import rmtree
 from typing import Any, NamedTuple
@@ -24,7 +26,11 @@ from quorum.reports.pages.sweep import outcome_columns
 from quorum.reports.pages.sweep_page import write_sweep_page
 from quorum.reports.pages.tables import write_csv
 from quorum.research.experiments import worker
+from quorum.research.experiments.experiment import count_rows
+from quorum.research.experiments.folds import folds_of
 from quorum.research.experiments.matrix_schema import Matrix
+from quorum.research.experiments.model_answers import Asker
+from quorum.research.experiments.outputs import Experiment, conduct
 from quorum.research.experiments.plan import BookFile, ExperimentPlan, PlannedRun, Window
 from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import PROVED_BEST, Advance, Runner, progress
@@ -50,6 +56,8 @@ class Swept(NamedTuple):
     significance: Significance
     is_interrupted: bool
     """If so, some settings have no outcome, or the best are not proved."""
+    experiment: Experiment | None = None
+    """Set if it was ranked and validated as a matrix is. The outcomes are then in the order of that ranking."""
 
 
 class _Asked(NamedTuple):
@@ -60,6 +68,9 @@ class _Asked(NamedTuple):
 
     def ask(self, _book: Book, _span: ArchiveSpan, /) -> str:
         return ""
+
+    def spent(self) -> Decimal:
+        return Decimal(0)
 
 
 def local_pool(workers: int | None) -> Pool:
@@ -170,6 +181,27 @@ class Sweeper:
             publish_study(new)
         return swept
 
+    def experiment_into(self, folder: Path, pool: Pool, matrix: Matrix) -> Swept:
+        """Run the settings as the candidates of a matrix, with its ranking and validation, and write to `folder`."""
+        first = self.books[0]
+        plan = dataclasses.replace(self._plan, name=first.name, matrix=matrix, periods_per_year=first.periods_per_year)
+        folds = folds_of(plan)
+        rows = count_rows(plan, folds)
+        sources = self._sources
+        with closing(ResultStore(folder)) as store, progress(rows) as advance:
+            asker = sources.cassette and Asker(store, sources.cassette, first.budget.per_run_usd, sources.verdicts)
+            answers = asker or _Asked(sources.verdicts, None)
+            runner = Runner(plan, store if self._can_resume else None, pool, answers, advance)
+            try:
+                experiment = conduct(folder, runner, folds, answers.spent)
+            finally:
+                worker.unload_data()
+        candidates = [each.candidate for each in experiment.findings.ranking]
+        outcomes = [replace(runner.as_written(each)[0], setting=each.setting) for each in candidates]
+        judged = experiment.summary.significance or replace(NO_RESULT, sentence=experiment.summary.conclusion)
+        significance = replace(judged, caveats=(*judged.caveats, *runner.caveats()))
+        return Swept(outcomes, significance, is_interrupted=False, experiment=experiment)
+
     def _ask_models(self) -> list[str]:
         if self._sources.cassette is None:
             return []
@@ -181,13 +213,18 @@ class Sweeper:
     def _has_function(self) -> bool:
         return any(map(is_function, self.books[0].code))
 
+    @property
+    def _can_resume(self) -> bool:
+        """Whether stored results are reused. No digest tells whether a function or recorded verdicts have changed."""
+        return not (self._has_function or self._sources.verdicts)
+
     @contextmanager
     def _store_in(self, folder: Path) -> Iterator[ResultStore | None]:
         """Keep finished backtests until the sweep is complete, so that it can resume if it is cut short.
 
         A later sweep computes everything anew, because a strategy may import files that have changed since.
         """
-        if self._has_function or self._sources.verdicts:  # no digest tells whether these have changed
+        if not self._can_resume:
             yield None
             return
         is_new = not folder.exists()

@@ -35,6 +35,7 @@ from quorum.reports.pages.tables import (
     TIME,
     Columns,
     attributes,
+    valued_trades,
 )
 from quorum.reports.pages.tear_sheet import remarks_of
 from quorum.reports.pages.voter_earnings import EarningsRow
@@ -120,6 +121,9 @@ class Run(Displayed):
         `entry_reason`, `exit_reason`, `entry_order_ids` and `exit_order_ids`. While the position is open, `net_pnl` is
         null, and `open_pnl` is its profit so far, at the last price and after fees.
         """
+        if not (self.folder / TRIPS).is_file():  # the log has them too, but takes a hundred times as long
+            trading = self._results.trading
+            return Table.of(ROUND_TRIPS, valued_trades(trading.trips(), trading, self._results.prices))
         types = {name: kind for name, (kind, _) in ROUND_TRIPS.items()}
         options = csv.ConvertOptions(column_types=types, include_columns=[*types], null_values=[""])
         return Table(self._table(TRIPS, lambda data, _: csv.read_csv(pa.BufferReader(data), convert_options=options)))

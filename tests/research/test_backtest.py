@@ -118,6 +118,7 @@ def test_tables_equal_the_files_at_any_decimal_precision_and_reading_writes_noth
         assert pa.table(table) == csv.read_csv(run.folder / name, convert_options=options)
     assert opened.marks.to_arrow() == pq.read_table(run.folder / "equity.parquet").cast(opened.marks.schema)
     assert list(copy.glob("*.csv")) == []
+    assert run.trades.to_arrow() == opened.trades.to_arrow()
 
 
 def test_orders_and_trades_agree_with_the_metrics(run: quorum.Run) -> None:

@@ -1,6 +1,6 @@
 """A backtest with a start holds what its strategy would hold if it had been running."""
 
-# ruff: noqa: ANN001, ANN201, ANN202, B008
+# ruff: noqa: B008
 import json
 from datetime import timedelta
 

@@ -1,6 +1,5 @@
 """A run from a notebook is saved as a book that repeats it, or is refused."""
 
-# ruff: noqa: ANN001, ANN201, ANN202
 import linecache
 import sys
 from types import ModuleType
@@ -95,7 +94,7 @@ def notebook(monkeypatch):
 
 @pytest.mark.parametrize("kind", CELLS)
 def test_the_saved_book_repeats_the_run(notebook, tmp_path, kind):
-    run = quorum.backtest(bars=BARS, rule=notebook(CELLS[kind]).strategy, start="2015-02-10", end="2015-07-01")
+    run = quorum.backtest(bars=BARS, rule=notebook(CELLS[kind]).strategy, start="2015-02-10", end="2015-07-01T12:00")
     notebook("DAYS = SETTINGS = GAIN = None")
     run.save_book(tmp_path / "saved")
     (tmp_path / "saved").rename(tmp_path / "moved")

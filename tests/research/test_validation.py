@@ -1,6 +1,5 @@
 """`quorum.sweep` ranks and validates as a matrix does."""
 
-# ruff: noqa: ANN001, ANN201
 from datetime import timedelta
 
 import numpy as np

@@ -20,6 +20,7 @@ from deploy.kafka.demo.programs import OUT, background, isolate, output_of, run,
 from quorum.schemas.errors import QuorumError
 
 BOOK = "deploy/kafka/demo/book.yaml"
+HEADLINE = "Quillmere wins a record order, and profit surges"
 BUCKET = "demo"
 LAKE = f"s3://{BUCKET}/lake"
 
@@ -36,11 +37,13 @@ def demo(scratch: Path) -> None:
         say(f"  Starting a Kafka broker at {broker.bootstrap}. The first time, Maven downloads it.")
         with broker:
             os.environ["QUORUM_KAFKA_BOOTSTRAP"] = broker.bootstrap
-            with background("quorum", f"quorum live {BOOK} --executor none --yes"):
-                trade(broker.bootstrap)
+            boto3.client("s3").create_bucket(Bucket=BUCKET)
+            with background("archiver", f"quorum ops worker archiver --lake {LAKE} --every 3"):
+                with background("quorum", f"quorum live {BOOK} --executor none --yes"):
+                    trade(broker.bootstrap)
 
-            say("\n4. The topics are archived to S3, and a backtest replays them from there at full speed")
-            archive()
+                say("\n4. The topics are archived to S3, and a backtest replays them from there at full speed")
+                wait_for_the_lake()
             replay()
 
         say("\n5. With the broker stopped, an audit rebuilds the book from S3 alone")
@@ -57,8 +60,9 @@ def trade(bootstrap: str) -> None:
         market.trade_until("BookChanged")
         with background("executor", "python examples/execute_orders.py ferries"):
             say("\n1. A plain Kafka producer sends ticks, tweets and news")
-            say(f"  The stock trades at {market.price:.0f} USD, and passengers praise the new ferry.")
-            report(market, "Tideline Wire", "Quillmere wins a record order, and profit surges")
+            say(f"  The stock trades at {market.price:.0f} USD, and passengers tweet their praise of a new ferry.")
+            market.report("Tideline Wire", HEADLINE)
+            say(f'  Tideline Wire: "{HEADLINE}"')
 
             say("\n2. The Faust agents count the votes, and apply limits and breakers")
             say("  `vader` and `finance` read the texts. `trend` reads prices, and abstains for its first 50 bars.")
@@ -73,7 +77,7 @@ def trade(bootstrap: str) -> None:
             trip = market.trade_until("BreakerTripped")
             say(f"  A ferry catches fire, and the price falls {trip['value']:.0f} %. That trips `{trip['rule']}`.")
             sale = market.trade_until("OrderFilled", side="sell")
-            report(market, "Harbour Ledger", "Broker upgrades Quillmere, and raises its forecast on strong demand")
+            say("  The stop-loss sells. The tweets are still full of praise, and the voters are asked again.")
             show_vote(market, market.trade_until("TradeRejected", reason="breaker"))
             say("  The breaker refuses to buy.")
 
@@ -83,12 +87,6 @@ def trade(bootstrap: str) -> None:
                 position = market.trade_until("PositionChanged", order=fill["order"])
                 traded = f"{fill['side']} {fill['quantity']} at {Decimal(fill['price']):.2f}"
                 say(f"  {order['role']}: {traded}, and the book holds {position['quantity']}")
-
-
-def report(market: Market, source: str, title: str) -> None:
-    """Publish a headline, and show it."""
-    market.report(source, title)
-    say(f'  {source}: "{title}"')
 
 
 def show_vote(market: Market, decision: Event) -> None:
@@ -101,15 +99,13 @@ def show_vote(market: Market, decision: Event) -> None:
     say(f"  {result['agree']} of {result['of']} say {result['action']}.")
 
 
-def archive() -> None:
-    """Run an archiver until the lake has all records."""
-    boto3.client("s3").create_bucket(Bucket=BUCKET)
-    with background("archiver", f"quorum ops worker archiver --lake {LAKE} --every 1"):
-        for _ in waiting_for("the archiver", pause_s=1):
-            status = output_of(f"quorum ops lake status {LAKE}")
-            # The status speaks only of the topics that the archiver has begun.
-            if "Kafka has nothing newer" in status and {"journal", *INPUTS, *OUTPUTS} <= set(status.split()):
-                return
+def wait_for_the_lake() -> None:
+    """Wait until the archiver has copied all records."""
+    for _ in waiting_for("the archiver", pause_s=1):
+        status = output_of(f"quorum ops lake status {LAKE}")
+        # The status speaks only of the topics that the archiver has begun.
+        if "Kafka has nothing newer" in status and {"journal", *INPUTS, *OUTPUTS} <= set(status.split()):
+            return
 
 
 def replay() -> None:

@@ -38,15 +38,19 @@ def _show_cell(page: Page, reader: Reader) -> None:
     page.wait_for_selector("svg")
 
 
+def _login_links(reader: Reader) -> list[str]:
+    return [link for each in reader.running for link in re.findall(r"http\S+/login#\S+", each.screen)]
+
+
 def _show_page(page: Page, reader: Reader, name: str) -> None:
-    """Open the link that the reader's first terminal shows, and go where the tutorial says."""
+    """Open the link that one of the reader's terminals shows, and go where the tutorial says."""
     page.set_viewport_size({"width": 1200, "height": 800})
     if name == "ticker-trade":
         page.get_by_role("region", name="Trades", exact=True).locator("tbody tr").first.click()
         page.mouse.move(0, 0)
     else:
-        wait_for(lambda: "/login#" in reader.running[0].screen)
-        page.goto(re.findall(r"http\S+/login#\S+", reader.running[0].screen)[0])
+        wait_for(lambda: bool(_login_links(reader)))
+        page.goto(_login_links(reader)[0])
         wait_until_drawn(page)
         page.get_by_role("link", name=re.compile("^(nvda|cross|wave)$")).first.press("Enter")
     if reader.is_live:

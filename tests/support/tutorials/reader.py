@@ -29,8 +29,8 @@ from tests.support.patience import is_reached, wait_for
 from tests.support.tutorials.terminal import Terminal
 
 PICTURE = re.compile(r"\]\(\.\./img/tutorials/([\w-]+)\.png\)")
-KEEPS_RUNNING = re.compile(r"quorum (paper|live|serve)\b|python (producer|executor)\.py")
-ONLY_LOOKS = re.compile(r"quorum (status|why|ops letters)\b")
+KEEPS_RUNNING = re.compile(r"quorum (paper|live|serve)\b|moto_server|python (producer|executor)\.py")
+ONLY_LOOKS = re.compile(r"quorum (status|why|ops letters|ops lake status)\b")
 """On a live book, such a command is repeated until the book is in the state that the page shows."""
 ASSIGNMENT = re.compile(r"(\w+)=\$\((.*)\)")
 FAILS = re.compile(r"# exits with code (\d+)")
@@ -89,6 +89,8 @@ class Reader:
     replaced: Mapping[str, str] = field(default_factory=dict)
     """Text of commands and files that cannot be used here, such as an address, and what to use instead."""
     variables: Mapping[str, str] = field(default_factory=dict)
+    done_by: Mapping[str, Callable[[Reader], None]] = field(default_factory=dict)
+    """Commands that cannot be run here, and the functions that have their effect."""
     is_live: bool = False
     """Whether the figures depend on the moment. They are then not compared."""
 
@@ -150,14 +152,16 @@ class Reader:
 
     def _run(self, step: Step) -> None:
         for line in self._adapted(step.code).replace("\\\n", "").splitlines():
-            if line.startswith("export "):
+            if line in self.done_by:
+                self.done_by[line](self)
+            elif line.startswith("export "):
                 self.variables = {**self.variables, **dict(each.split("=") for each in shlex.split(line)[1:])}
             elif found := ASSIGNMENT.match(line):
                 self.variables = {**self.variables, found[1]: self._finish(found[2])}
             elif KEEPS_RUNNING.match(line):
                 self.running.append(self._open(f"exec {line}"))
             elif self.is_live and ONLY_LOOKS.match(line):
-                is_reached(partial(self._prints, line, step.shown or "…"))
+                assert is_reached(partial(self._prints, line, step.shown or "…")), f"{line}\n{self._last.screen}"
             else:
                 self._finish(line)
         if step.shown is not None and KEEPS_RUNNING.match(line):
@@ -170,13 +174,17 @@ class Reader:
         self._terminals.callback(terminal.close)
         return terminal
 
-    def _finish(self, line: str) -> str:
-        """Run a command to its end, agree to its question, and return its output."""
+    def _attempt(self, line: str) -> int:
+        """Run a command to its end, agree to its question, and return its exit code."""
         self._last = terminal = self._open(line)
         wait_for(lambda: terminal.process.poll() is not None or terminal.agree())
+        return terminal.wait()
+
+    def _finish(self, line: str) -> str:
+        """Run a command that must end as the page says, and return its output."""
         expected = int(found[1]) if (found := FAILS.search(line)) else 0
-        assert terminal.wait() == expected, f"{line}\n{terminal.screen}"
-        return terminal.screen
+        assert self._attempt(line) == expected, f"{line}\n{self._last.screen}"
+        return self._last.screen
 
     def _watch(self, shown: str) -> None:
         """Wait until a running command has printed some text, or stop the newest one and compare its last words."""
@@ -195,7 +203,7 @@ class Reader:
         assert is_reached(has_appeared), "\n\n".join((shown, "is not in:", *(each.screen for each in self.running)))
 
     def _prints(self, line: str, shown: str) -> bool:
-        return self._matches(shown, self._finish(line))
+        return self._attempt(line) == 0 and self._matches(shown, self._last.screen)
 
     def _matches(self, shown: str, printed: str) -> bool:
         return is_shown(self._adapted(shown), printed, any_figures=self.is_live)

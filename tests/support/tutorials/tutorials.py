@@ -69,5 +69,19 @@ def kafka(user: User) -> Iterator[Reader]:
     """The reader's programs use topics without a namespace, so they get a new broker, set up like Docker's."""
     settings = NEVER_FENCED | {"auto.create.topics.enable": "true"}
     with storage() as folder, Broker(Path(folder), settings=settings) as broker:
-        replaced = {"docker ": "true ", "127.0.0.1:9092": broker.bootstrap, "--port 8600": "--port 0"}
-        yield Reader(user, "kafka", FASTER | replaced, {"QUORUM_KAFKA_BOOTSTRAP": broker.bootstrap}, is_live=True)
+
+        def stop_all_but_s3(reader: Reader) -> None:
+            while len(reader.running) > 1:
+                terminal = reader.running.pop()
+                terminal.interrupt()
+                terminal.wait()
+            broker.kill()
+
+        replaced = {
+            "docker run": "true",
+            "127.0.0.1:9092": broker.bootstrap,
+            "5555": str(free_port()),
+            "--port 8600": "--port 0",
+        }
+        done_by = {"docker rm --force kafka": stop_all_but_s3}
+        yield Reader(user, "kafka", FASTER | replaced, {"AWS_EC2_METADATA_DISABLED": "true"}, done_by, is_live=True)

@@ -17,7 +17,7 @@ from msgspec import inspect
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
-from quorum.reports.measures.caveat import CONFIRMABLE, with_allowed
+from quorum.reports.measures.caveat import CONFIRMABLE
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, Reset
 from quorum.schemas.book.code import Code
@@ -271,11 +271,9 @@ def changed_book(book: Book, change: WhatIfChange, rule_file: Code | None = None
 
 def _with_settings(data: dict[str, Any], settings: Mapping[str, Scalar | None]) -> dict[str, Any]:
     """Return a book's file with new values. `rag` is a switch. A breaker's null response or reset is its default."""
-    switches = {path.removeprefix(ALLOW): value for path, value in settings.items() if path.startswith(ALLOW)}
-    values = {path: value for path, value in settings.items() if path != "rag" and not path.startswith(ALLOW)}
-    data = with_values(data, values)
-    data["replay"]["allow"] = [code for code in data["replay"]["allow"] if switches.get(code, True) is True]
-    data = with_allowed(data, [code for code, is_on in switches.items() if is_on is True])
+    switches = {path: value for path, value in settings.items() if path.startswith(ALLOW)}
+    data = with_values(data, {path: value for path, value in settings.items() if path not in {"rag", *switches}})
+    data["replay"]["allow"] = allowed_codes(data["replay"]["allow"], switches)
     if "rag" in settings:
         if not isinstance(settings["rag"], bool | None):
             raise BookError(f"rag: {settings['rag']!r} is neither true nor false")
@@ -283,6 +281,16 @@ def _with_settings(data: dict[str, Any], settings: Mapping[str, Scalar | None]) 
     for name in ("responses", "resets"):
         data["breakers"][name] = {rule: value for rule, value in data["breakers"][name].items() if value is not None}
     return data
+
+
+def allowed_codes(own: Collection[str], switches: Mapping[str, object]) -> list[str]:
+    """Return a book's `replay.allow` after switches such as `allow.split` are set. Raises BookError."""
+    is_allowed = dict.fromkeys(own, True)
+    for path, value in switches.items():
+        if not isinstance(value, bool):
+            raise BookError(f"{path}: {value!r} is neither true nor false")
+        is_allowed[path.removeprefix(ALLOW)] = value
+    return [code for code, is_on in is_allowed.items() if is_on]
 
 
 def check_allowed(book: Book, paths: Collection[str]) -> None:

@@ -6,11 +6,12 @@ that it names are never contacted, and no outside model is asked.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from math import isclose
 from pathlib import Path
 from typing import NamedTuple
 
-from quorum.replay.difference.changes import WhatIfChange, changed_book
+from quorum.replay.difference.changes import ALLOW, WhatIfChange, changed_book
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.measures.sweep_outcomes import SCREENING_TOLERANCE
 from quorum.reports.pages.compare import Finished
@@ -28,8 +29,12 @@ class RowReplay(NamedTuple):
     row: SweptRow
 
     @classmethod
-    def of(cls, sweep: Path, rank: int, out: Path, archive: Path | str | None = None) -> RowReplay:
+    def of(
+        cls, sweep: Path, rank: int, out: Path, archive: Path | str | None = None, allow: Collection[str] = ()
+    ) -> RowReplay:
         """Read row `rank` of the sweep in a folder; 1 is the best. `archive` replaces the sweep's own.
+
+        `allow` has codes to confirm, about which an earlier release did not ask.
 
         Raises QuorumError if there is no such row, if it has failed, or if its data or its code cannot be used.
         """
@@ -54,7 +59,7 @@ class RowReplay(NamedTuple):
             cassette=cassette,
             out=out,
         )
-        return cls(changed_book(book, WhatIfChange()), settings, row)
+        return cls(changed_book(book, WhatIfChange(settings={ALLOW + code: True for code in allow})), settings, row)
 
     def is_reproduced_by(self, run: Finished) -> bool:
         """Return whether a run has this row's book, number of fills and end equity."""

@@ -57,6 +57,7 @@ from quorum.replay.exchange.state import (
 )
 from quorum.replay.exchange.trailing import depends_on_path, trailed
 from quorum.replay.exchange.watch import UNBOUNDED
+from quorum.reports.measures.large_fills import MANY_TIMES
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import (
@@ -612,8 +613,7 @@ class Listing:
         if quantity and self._costs.share and not ignores_volume:
             quantity = self._take_volume(quantity, request.side, moment)
         elif is_bar and 0 < moment.values[BAR_VOLUME] < 10 * float(quantity) and self._instrument.has_volume:
-            self.held.outsized += 1  # the run warns of fills of more than a tenth of their bar's volume
-            self.held.first_at = {"outsized": moment.last_at} | self.held.first_at
+            self._note_large_fill(quantity, moment)
 
         if quantity:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
@@ -703,6 +703,13 @@ class Listing:
         bought = quantity if day > held.bought_on else add(held.bought, quantity)
         held.bought = min(bought, max(held.quantity, ZERO))
         held.bought_on = max(day, held.bought_on)
+
+    def _note_large_fill(self, quantity: Decimal, bar: Moment) -> None:
+        """Count a fill of more than a tenth of its bar's volume, for the run's caveats."""
+        self.held.outsized += 1
+        self.held.first_at = {"outsized": bar.last_at} | self.held.first_at
+        if not self._costs.share and float(quantity) > MANY_TIMES * bar.values[BAR_VOLUME]:
+            self.held.beyond_volume += 1
 
     def _take_volume(self, wanted: Decimal, side: Side, moment: Moment) -> Decimal:
         """Return the part of a quantity that the book's share of a row still has room for, and count it as traded."""

@@ -120,6 +120,7 @@ class SimulatedExchange:
         held = dict(zip(self._state.instruments, self._state.held, strict=True))
         facts = {
             "outsized": sum(each.outsized for each in held.values()),
+            "beyond_volume": {name: each.beyond_volume for name, each in held.items() if each.beyond_volume},
             "guessed_trails": sum(each.guessed_trails for each in held.values()),
             "avoided_loss": round(fsum(each.avoided_loss for each in held.values()), 8),
             "liquidated_without": {name: each.unpriced_at for name, each in held.items() if each.unpriced_at},

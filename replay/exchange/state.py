@@ -146,6 +146,8 @@ class InstrumentAccount(BookedPosition, kw_only=True):
     """Number of orders that had to wait, by their first `market_rules.Obstacle`. It is replaced, never changed."""
     outsized: int = 0
     """Number of fills of more than a tenth of their bar's volume, if the book has no cap on that."""
+    beyond_volume: int = 0
+    """Number of those that were many times that volume."""
     guessed_trails: int = 0
     """Number of bars in which the result of a stop that follows ticks rests on the assumed path."""
     first_at: dict[str, int] = msgspec.field(default_factory=dict)

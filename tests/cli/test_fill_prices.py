@@ -32,7 +32,7 @@ def test_a_new_book_pays_the_open_and_its_stated_slippage(tmp_path: Path, first:
     import_bars(tmp_path, STOCK, dates("2024-01-01", 40), [first] * 5 + [last] * 35)
     book = tmp_path / "book.yaml"
     assert quorum("new", book, "--archive", tmp_path / "archive", "--rule", "buy_and_hold").code == 0
-    summary = summary_of(book, "--to", "2024-01-05")
+    summary = summary_of(book, "--to", "2024-01-05", "--allow", "volume")
     assert fill_prices(tmp_path)[0] == pytest.approx(first * 1.0001, rel=1e-11, abs=0)
     assert summary["metrics"]["slippage_bps"] == pytest.approx(1)
 

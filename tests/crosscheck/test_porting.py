@@ -120,11 +120,6 @@ def test_a_resting_entry_that_grows_stays_one_order(term: str, price: int, low: 
         ({"signal": ONE.Close.shift(-1) > ONE.Close}, "foretells the next bar"),
         ({"bars": ONE[::-1], "signal": UP[::-1]}, "newest first"),
         ({"bars": YAHOO, "weights": YAHOO.Close.resample("MS").last() / 200}, "a month ahead"),
-        ({"rule": always(stop=0.03)}, "`stop` is a price"),
-        ({"rule": always(stop_pct=0.03)}, "Every stop began within"),
-        ({"rule": always(trail_pct=0.03)}, "Every stop began within"),
-        ({"rule": always(take_profit_pct=0.1)}, "Every take-profit began within"),
-        ({"signal": UP, "venue": {"taker_bps": 0.001}}, "basis points"),
         ({"weights": -100.0 * UP}, "no equity is left"),
         ({"weights": 60.0 * UP}, "for 60 %, write 0.6"),
     ],
@@ -141,6 +136,22 @@ def test_weeks_that_pandas_labels_by_their_sundays_end_there(zone: str | None) -
     (fill,) = run.fills.to_pylist()
     assert f"{fill['timestamp']:%F}" == "2023-01-09"
     assert "last days of their weeks" in run.caveats[0]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [
+        ({"rule": always(stop=0.03)}, "`stop` is a price"),
+        ({"rule": always(stop_pct=0.03)}, "Every stop began within"),
+        ({"rule": always(trail_pct=0.03)}, "Every stop began within"),
+        ({"rule": always(take_profit_pct=0.1)}, "Every take-profit began within"),
+        ({"signal": UP, "venue": {"taker_bps": 0.001}}, "basis points"),
+    ],
+)
+def test_a_number_in_the_wrong_unit_is_refused(arguments: dict[str, Any], words: str) -> None:
+    with pytest.raises(quorum.QuorumError, match=words):
+        caveats(**arguments)
+    assert 'You confirmed this with `allow=["units"]`' in caveats(**arguments, allow=["units"])
 
 
 def test_crossings_in_place_of_positions_get_a_caveat() -> None:

@@ -267,7 +267,7 @@ def test_an_ex_date_inside_a_bar_is_refused(tmp_path: Path, calendar: str) -> No
     book = write_book(tmp_path, [], instruments=[{"id": STOCK, "calendar": calendar}], features={"bar_s": 604_800})
     for day, told in ((15, "dividend,5"), (7, "split,2")):
         actions(tmp_path, (day, f"ACME,{told}"))
-        summary_of(book)
+        summary_of(book, "--allow", "split")
     for day, told in ((16, "dividend,5"), (17, "split,2")):
         actions(tmp_path, (day, f"ACME,{told}"))
         assert f"{DAYS[day]} lies inside a bar" in refusal("replay", book, "--out", tmp_path / f"refused{day}")

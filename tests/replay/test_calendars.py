@@ -324,7 +324,8 @@ def test_an_order_for_the_open_gets_no_price_from_before_it(
 def test_a_fill_after_a_large_gap_does_not_halt_a_backtest(tmp_path: Path, gapped: int) -> None:
     rows = (f"{at}{f',{100 if n < 2 else gapped}' * 4},1e9\n" for n, at in enumerate(JANUARY[:4]))
     import_text(tmp_path, STOCK, "date,open,high,low,close,volume\n" + "".join(rows))
-    assert [price for _, price in fills_of(book_on(tmp_path, "XNYS", "1 - last"))] == [100, gapped, gapped]
+    book = book_on(tmp_path, "XNYS", "1 - last", replay={"allow": ["split"]})
+    assert [price for _, price in fills_of(book)] == [100, gapped, gapped]
 
 
 def test_a_daily_loss_counts_from_close_to_close(tmp_path: Path) -> None:

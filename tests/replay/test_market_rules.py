@@ -138,7 +138,7 @@ def test_a_close_is_locked_at_the_limit_of_an_ex_date(close: float, waits: bool)
     send(exchange, order("a", "buy"), FIRST.observed_at + NS_PER_DAY // 2)
     assert bool(exchange.on_row(frame_of([day(1, 9, 9.9, 9, close)]), 0)) != waits
     assert exchange.lacking_data.get("waits") == ({COIN: {"price_limit": 1}} if waits else None)
-    assert ("price_limits_pct" in str([*of_exchange(exchange.lacking_data, 1)])) == waits
+    assert ("price_limits_pct" in str([*of_exchange(exchange.lacking_data)])) == waits
 
 
 def test_only_older_shares_are_sold() -> None:

@@ -67,9 +67,10 @@ def with_text(folder: Path, name: str, days: list[str], at: str, tone: str, **ch
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tone", ["great excellent wonderful", "terrible horrible awful"])
-def test_news_after_the_close_is_said_to_look_ahead(tmp_path: Path, tone: str) -> None:
+def test_news_after_the_close_is_refused_as_look_ahead(tmp_path: Path, tone: str) -> None:
     book = with_text(tmp_path, STOCK, WEEKDAYS, "2024-03-07T22:00Z", tone)
-    assert caveat(book, "can look ahead").startswith(f"{STOCK} (2024-03-07")
+    assert "`calendar`" in refusal("replay", book, "--out", tmp_path / "run")
+    assert caveat(book, "can look ahead", "--allow", "look_ahead").startswith(f"{STOCK} (2024-03-07")
 
 
 def test_texts_about_another_company_cause_a_warning_until_keys_are_chosen(tmp_path: Path) -> None:
@@ -102,7 +103,9 @@ def test_a_vote_that_takes_minutes_is_said_to_miss_the_open(tmp_path: Path) -> N
 @pytest.mark.parametrize(("after", "log"), [(14.5, "full"), (1010, "decisions"), (66, "none")])
 def test_a_split_is_named(tmp_path: Path, after: float, log: str) -> None:
     import_bars(tmp_path, STOCK, WEEKDAYS, [100] * 6 + [after] * 4)
-    assert caveat(write_book(tmp_path, [STOCK]), "a split", "--log", log).startswith(f"{STOCK} (2024-03-12)")
+    found = caveat(write_book(tmp_path, [STOCK]), "a split", "--log", log, "--allow", "split")
+    assert found.startswith(f"{STOCK} (")
+    assert "2024-03-12)" in found
 
 
 @pytest.mark.slow
@@ -121,7 +124,8 @@ def test_other_splits_are_named(tmp_path: Path, name: str, times: list[str], bar
     prices = ["100,100,100,100"] * 6 + [after] + [",".join([close] * 4)] * 3
     rows = "".join(f"{at},{bar},1e9\n" for at, bar in zip(times, prices, strict=True))
     import_text(tmp_path, name, f"date,open,high,low,close,volume\n{rows}")
-    assert caveat(write_book(tmp_path, [name], features={"bar_s": bar_days * 86_400}), "a split").startswith(name)
+    book = write_book(tmp_path, [name], features={"bar_s": bar_days * 86_400})
+    assert caveat(book, "a split", "--allow", "split").startswith(name)
 
 
 def test_a_gap_that_closes_on_the_same_day_is_no_split(tmp_path: Path) -> None:
@@ -170,7 +174,8 @@ def test_weeks_that_end_on_different_days_are_named(tmp_path: Path, first: str, 
     import_bars(tmp_path, STOCK, dates("2024-01-01", 10, 7), FLAT, *NO_CALENDAR)
     import_bars(tmp_path, OTHER, dates(first, 10, 7), FLAT, *NO_CALENDAR)
     book = write_book(tmp_path, [STOCK, OTHER], features={"bar_s": 7 * 86_400}, risk={"order_pct": 10})
-    assert any(each.startswith(f"{OTHER}: the bars close") for each in summary_of(book)["caveats"]) == is_offset
+    caveats = summary_of(book, "--allow", "offset_bars")["caveats"]
+    assert any(each.startswith(f"{OTHER}: the bars close") for each in caveats) == is_offset
 
 
 @pytest.mark.parametrize(("name", "first", "periods"), [(STOCK, "2024-01-05", 252), (COIN, "2024-01-01", 365)])
@@ -198,9 +203,9 @@ def test_news_in_a_bar_that_outlasts_the_session_is_named(tmp_path: Path, clock:
     (tmp_path / "text.csv").write_text(f"time,author,text\n2024-03-04T{clock}-05:00,wire,ACME: great excellent\n")
     assert quorum("import", "tweets", tmp_path / "text.csv", "--key", "ACME", "--into", tmp_path / "archive").code == 0
     changes = VOTING | {"features": VOTING["features"] | {"bar_s": 3600}, "mark_every_min": 60}
-    summary = summary_of(write_book(tmp_path, [STOCK], **changes))
+    summary = summary_of(write_book(tmp_path, [STOCK], **changes), "--allow", "look_ahead")
     assert summary["open_trades"]
-    assert any(each.startswith(f"{STOCK} (2024-03-04): orders") for each in summary["caveats"]) == may_look_ahead
+    assert any(each.startswith(f"{STOCK} (2024-03-04): votes") for each in summary["caveats"]) == may_look_ahead
 
 
 def test_a_sweep_has_the_caveats_of_its_runs(tmp_path: Path) -> None:
@@ -367,12 +372,13 @@ def test_a_stop_that_waits_for_its_order_is_named_but_no_resting_exit(
 @pytest.mark.parametrize(
     ("columns", "after", "split", "warning"),
     [
-        ("a,b,c", 50, 0, "as in a split"),
+        ("a,b,c", 50, 0, "split"),
         ("a,b,c", 150, 0, ""),
         ("Adj Close,b,c", 50, 0, ""),
         ("Adj Close,Dividends,Stock Splits", 67, 0, ""),
-        ("Adj Close,Dividends,Stock Splits", 50, 2, "check the data"),
-        ("Adj Close,b,c", 1, 0, "check the data"),
+        ("Adj Close,Dividends,Stock Splits", 50, 2, "split"),
+        ("Adj Close,b,c", 20, 0, "jump"),
+        ("Adj Close,b,c", 1, 0, "split"),
     ],
 )
 def test_a_crash_is_no_split_if_the_splits_are_known(
@@ -380,8 +386,8 @@ def test_a_crash_is_no_split_if_the_splits_are_known(
 ) -> None:
     rows = (f"{at},{f'{100 if n < 6 else after},' * 5}0,{split * (n == 6)},1e9\n" for n, at in enumerate(WEEKDAYS))
     import_text(tmp_path, STOCK, f"Date,Open,High,Low,Close,{columns},Volume\n{''.join(rows)}")
-    jumps = [each for each in summary_of(write_book(tmp_path, [STOCK]))["caveats"] if "price jumps" in each]
-    assert [warning in each for each in jumps] == [True] * bool(warning)
+    records = summary_of(write_book(tmp_path, [STOCK]), "--allow", "split")["caveat_records"]
+    assert [each["code"] for each in records if "price jump" in each["finding"]] == [warning] * bool(warning)
 
 
 @pytest.mark.parametrize(("payers", "is_named"), [("A", True), ("AB", False)])

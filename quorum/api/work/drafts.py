@@ -186,6 +186,8 @@ class Planner:
             if name in self._offered and name not in self._base.models:
                 values[f"models.{name}"] = self._offered[name]
         values |= self.implied() | dict(sorted(draft.settings.items()))
+        if switches := {path: values.pop(path) for path in draft.settings if path.startswith(changes.ALLOW)}:
+            values["replay.allow"] = changes.allowed_codes(self._base.replay.allow, switches)
         if "rag" in values:
             values["rag"] = {} if values["rag"] else None
         for rule, row in BREAKERS.items():

@@ -35,10 +35,12 @@ MISSING_MARKERS = (-1, -9, -99, -99.99, -999, -999.99, -9_999, -99_999, -999_999
 OPEN_WEEKS = 4
 SELDOM = 0.25
 """A weekday with at most this share of the busiest one's bars has only special sessions."""
-SMALL_SPLITS = (5 / 4, 4 / 3, 3 / 2)
-LEAST_REVERSE_SPLIT = 1.75
+SMALL_SPLITS = {5 / 4: 0.01, 4 / 3: 0.01, 3 / 2: 0.02}
+"""Ratios below 2, each with how far an open may be from the price that it implies. Reverse splits are larger."""
+LEAST_LARGE_SPLIT = 1.75
 OVERNIGHT_MOVE = 0.03
-"""How far an open may be from the price that a split implies. A third of that counts for the small splits."""
+LARGE_SPLIT_MOVE = 0.04
+"""How far an open may be from the price that a larger split implies."""
 USUAL_BARS = 20
 CRASH_FACTOR = 3
 """A crash has this many times the median range or volume of the bars before it."""
@@ -77,6 +79,7 @@ def _measure_instruments(batch: ImportBatch) -> None:
     if batch.kind == "bars":
         report.interval_ns = table["interval_ns"][0].as_py()
     may_hide_splits = batch.kind == "bars" and {"adjusted_close", "split"}.isdisjoint(table.column_names)
+    may_hide_splits &= batch.settings.define.get("prices", "").lower() != "adjusted"
     found = []
     for key, rows in by_value(table, "key"):
         if may_hide_splits and (follow := _follow_splits(rows)).any():
@@ -123,12 +126,24 @@ def _follow_splits(table: pa.Table) -> Mask:
     """Return which bars but the first open at a fraction or a multiple of the close before them."""
     gaps = table["open"].to_numpy()[1:] / table["close"].to_numpy()[:-1]
     ratios = np.maximum(gaps, 1 / gaps)
-    is_large = (gaps < 1 / SMALL_SPLITS[-1]) | (gaps > LEAST_REVERSE_SPLIT)
-    found: Mask = is_large & np.isclose(ratios, np.round(2 * ratios) / 2, rtol=OVERNIGHT_MOVE)
-    for split in SMALL_SPLITS:  # reverse splits are larger
-        for before in np.flatnonzero(np.isclose(1 / gaps, split, rtol=OVERNIGHT_MOVE / 3)).tolist():
-            found[before] |= not _is_crash(table[max(before + 1 - USUAL_BARS, 0) : before + 2])
+    found: Mask = (ratios > LEAST_LARGE_SPLIT) & np.isclose(ratios, np.round(2 * ratios) / 2, rtol=LARGE_SPLIT_MOVE)
+    for before in np.flatnonzero(found).tolist():
+        found[before] = not _is_rush(_bars_up_to(table, before + 1), max(1 / gaps[before], 1))
+    for split, tolerance in SMALL_SPLITS.items():
+        for before in np.flatnonzero(np.isclose(1 / gaps, split, rtol=tolerance)).tolist():
+            found[before] = not _is_crash(_bars_up_to(table, before + 1))
     return found
+
+
+def _bars_up_to(table: pa.Table, last: int) -> pa.Table:
+    return table[max(last - USUAL_BARS, 0) : last + 1]
+
+
+def _is_rush(bars: pa.Table, new_shares: float = 1) -> bool:
+    """Return whether the last bar is far busier than those before, even if each share has become `new_shares`."""
+    volumes = bars["volume"].to_numpy()
+    is_daily = bars["interval_ns"][0].as_py() >= NS_PER_DAY  # a session's first minutes are always busy
+    return bool(is_daily and volumes[-1] > CRASH_FACTOR * new_shares * np.median(volumes[:-1]) > 0)
 
 
 def _is_crash(bars: pa.Table) -> bool:
@@ -140,13 +155,11 @@ def _is_crash(bars: pa.Table) -> bool:
     if close > (before + bars["open"][-1].as_py()) / 2:
         return True
     ranges = bars["high"].to_numpy() / bars["low"].to_numpy() - 1
-    volumes = bars["volume"].to_numpy()
     usual_range = float(np.median(ranges[:-1]))
     is_wide = ranges[-1] > max(CRASH_FACTOR * usual_range, OVERNIGHT_MOVE)
-    is_busy = volumes[-1] > CRASH_FACTOR * np.median(volumes[:-1]) > 0
     is_locked = usual_range > 0 and ranges[-1] == 0
-    is_daily = bars["interval_ns"][0].as_py() >= NS_PER_DAY  # a session's first minutes are always busy
-    return bool(is_wide or (is_daily and (is_busy or is_locked)))
+    is_daily = bars["interval_ns"][0].as_py() >= NS_PER_DAY
+    return bool(is_wide or _is_rush(bars) or (is_daily and is_locked))
 
 
 def market_measures(kind: str, table: pa.Table) -> tuple[Gaps | None, Outliers | None]:

@@ -115,8 +115,8 @@ def replay(
     from quorum.connectors.store.protocol import S3_PREFIX
 
     if row:
-        refuse_options(ctx, "a row of a sweep", *_OF_A_BOOK, "overrides", "allow", "without", "added", "rule", "name")
-        _replay_row(Path(source), row, archive, out, as_json, force=force)
+        refuse_options(ctx, "a row of a sweep", *_OF_A_BOOK, "overrides", "without", "added", "rule", "name")
+        _replay_row(Path(source), row, archive, out, as_json, force=force, allow=allow or [])
         return
     if (book := Path(source)).is_dir() or source.startswith(S3_PREFIX):
         from quorum.cli.backtest.whatif import open_original, what_if
@@ -162,7 +162,9 @@ def replay(
     {"local": run_replay, "kafka": _rehearse}[engine](read, settings, as_json)
 
 
-def _replay_row(sweep: Path, rank: int, archive: str | None, out: Path | None, as_json: bool, *, force: bool) -> None:
+def _replay_row(
+    sweep: Path, rank: int, archive: str | None, out: Path | None, as_json: bool, *, force: bool, allow: list[str]
+) -> None:
     """Replay a row of a sweep, by default into a folder beside the sweep's. Raises DivergedError if it differs."""
     with gc_paused(is_lasting=True):
         from quorum.cli.backtest.replay_summary import run_replay
@@ -171,7 +173,7 @@ def _replay_row(sweep: Path, rank: int, archive: str | None, out: Path | None, a
         from quorum.storage.book.files import require_checked
 
     folder = out or sweep.parent / f"{sweep.name}-row-{rank}"
-    row = RowReplay.of(sweep, rank, folder, place_of(archive) if archive else None)
+    row = RowReplay.of(sweep, rank, folder, place_of(archive) if archive else None, allow)
     require_checked(row.book, sweep)
     if out and not force:
         row.settings.check_replaceable(row.book)

@@ -26,6 +26,7 @@ CONFIRMABLE = {
     "split": "The price really moved by the ratio of a split.",
     "volume": "Fills may be many times their bar's volume.",
     "units": "A tiny cost or stop is meant as written.",
+    "offset_bars": "Volatility and Sharpe ratio may be distorted by bars that end on different days.",
 }
 """The codes that refuse a run, each with what a user states by confirming it."""
 _OF_INSTRUMENT = "instruments."

@@ -35,8 +35,6 @@ WARM_UP_SHARE = 0.05
 """Share of a run from which a rule's warm-up distorts its figures."""
 CREDIT_SHARE = 0.01
 """Share of the starting cash below which a negative balance is not worth a warning."""
-OUTSIZED_SHARE = 0.05
-"""Share of the orders from which fills that are large for their bars distort a result."""
 SAMPLED_TEXTS = 1_000
 _HELD_FOR = {
     "injection": "for instructing a model",
@@ -500,7 +498,7 @@ _OBSTACLES = {
 }
 
 
-def of_exchange(facts: Mapping[str, Any], orders: int) -> Iterator[Caveat]:
+def of_exchange(facts: Mapping[str, Any]) -> Iterator[Caveat]:
     """Yield a warning wherever the simulated exchange lacked market data, or a market's rules kept orders waiting."""
 
     def first(kind: str) -> dict[str, str]:
@@ -525,15 +523,6 @@ def of_exchange(facts: Mapping[str, Any], orders: int) -> Iterator[Caveat]:
             " path inside the bar; in all other bars it does not",
             Remedy("Use shorter bars, or set {setting}", "exits.follow", "closes"),
             count=guessed,
-        )
-    if (outsized := facts.get("outsized", 0)) > OUTSIZED_SHARE * orders:
-        yield Caveat.of(
-            "large_fills",
-            "Fills of more than a tenth of their bar's volume: {count:,}" + _FIRST + ". Such orders would move the"
-            " price",
-            Remedy("set {setting} to fill them in parts", "venue.max_volume_pct"),
-            count=outsized,
-            **first("outsized"),
         )
     if avoided := facts.get("avoided_loss"):
         yield Caveat.of(

@@ -27,6 +27,7 @@ _CODE_OF_PHRASE = {
     "but counts as weights": "leverage",
     "the price jumps": "split",
     "a tenth of their bar's volume": "volume",
+    "the bars close on other days": "offset_bars",
     "The unit is basis points": "units",
     "write stop_pct=3": "units",
     "for 3 %, write 3": "units",

@@ -1,8 +1,8 @@
-"""Warns of likely mistakes in a run: settings in the wrong unit."""
+"""Finds likely mistakes in a run: settings in the wrong unit."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from math import inf, sqrt
 
 from quorum.reports.measures.caveat import Caveat
@@ -33,29 +33,43 @@ class Surprises:
         self.largest_side = max(self.largest_side, longs, shorts)
 
     def approve(self, entry: TradeApproved) -> None:
-        """Record an approved entry's stop and take-profit distances."""
-        price = float(entry.price)
-        for name, distance in ("stop", entry.stop_distance), ("take-profit", entry.take_profit_distance):
-            if distance:
-                self._widest_pct[name] = max(self._widest_pct.get(name, 0.0), 100 * float(distance) / price)
+        """Record the distances of an approved entry's stop and take-profit, if they were given as numbers."""
+        for name, distance_pct in ("stop", entry.stop_pct), ("take-profit", entry.take_profit_pct):
+            if distance_pct:
+                self._widest_pct[name] = max(self._widest_pct.get(name, 0.0), float(distance_pct))
         if entry.stop_price:
-            self._nearest_stop_pct = min(self._nearest_stop_pct, 100 * abs(float(entry.stop_price) / price - 1))
+            distance = abs(float(entry.stop_price) / float(entry.price) - 1)
+            self._nearest_stop_pct = min(self._nearest_stop_pct, 100 * distance)
 
     def caveats(self, book: Book) -> Iterator[Caveat]:
-        """Yield a warning for each likely mistake: costs or stops in the wrong unit."""
-        costs = {name: getattr(book.venue, name) for name in ("taker_bps", "maker_bps", "slippage_bps", "spread_bps")}
-        if tiny := [f"venue.{name} is {bps:g}" for name, bps in costs.items() if 0 < bps <= TINY_BPS]:
-            remedy = "The unit is basis points: for 0.1 %, write 10"
-            yield Caveat.of("odd_units", "{costs}, which is next to nothing", remedy, costs=" and ".join(tiny))
-        for name, widest_pct in self._widest_pct.items():
-            if widest_pct < NEAR_PCT * sqrt(book.features.bar_s / DAY_S):
-                yield Caveat.of(
-                    "odd_units",
-                    "Every {level} began within {widest_pct:.2g} % of its entry",
-                    "The unit of stop_pct, trail_pct and take_profit_pct is percent: for 3 %, write 3",
-                    level=name,
-                    widest_pct=widest_pct,
-                )
+        """Yield a refusal for each likely mistake: costs or stops in the wrong unit."""
+        yield from _of_costs(book)
+        yield from _of_levels(book, self._widest_pct)
         if FAR_PCT < self._nearest_stop_pct < inf:
-            remedy = "`stop` is a price: for 3 %, write stop_pct=3"
-            yield Caveat.of("odd_units", "Every stop began over {pct:g} % from its entry", remedy, pct=FAR_PCT)
+            remedy = "`stop` is a price, so for 3 % write stop_pct=3"
+            yield Caveat.of("units", "Every stop began over {pct:g} % from its entry", remedy, pct=FAR_PCT)
+
+
+def of_settings(book: Book) -> Iterator[Caveat]:
+    """Yield the likely mistakes that a book's settings show without a run."""
+    yield from _of_costs(book)
+    yield from _of_levels(book, {"stop": book.exits.stop_pct, "take-profit": book.exits.take_profit_pct})
+
+
+def _of_costs(book: Book) -> Iterator[Caveat]:
+    costs = {name: getattr(book.venue, name) for name in ("taker_bps", "maker_bps", "slippage_bps", "spread_bps")}
+    if tiny := [f"venue.{name} is {bps:g}" for name, bps in costs.items() if 0 < bps <= TINY_BPS]:
+        remedy = "the unit is basis points, so for 0.1 percent write 10"
+        yield Caveat.of("units", "{costs}, which is next to nothing", remedy, costs=" and ".join(tiny))
+
+
+def _of_levels(book: Book, widest_pct: Mapping[str, float | None]) -> Iterator[Caveat]:
+    for name, distance_pct in widest_pct.items():
+        if distance_pct and distance_pct < NEAR_PCT * sqrt(book.features.bar_s / DAY_S):
+            yield Caveat.of(
+                "units",
+                "Every {level} began within {widest_pct:.2g} % of its entry",
+                "the unit of stop_pct, trail_pct and take_profit_pct is percent, so for 3 % write 3",
+                level=name,
+                widest_pct=distance_pct,
+            )

@@ -110,6 +110,7 @@ class PositionHistory:
         """Times of the corporate actions that the book could not apply."""
         self.refused = Counter[str]()
         """Numbers of refused entries, by reason and limit."""
+        self.fills = 0
         self.exit_at = 0
         """When the oldest market exit that is not filled yet was approved; 0 if there is none."""
         self.has_levels = False
@@ -245,6 +246,7 @@ class TradingWatch:
         self._projection.apply(event)
 
     def on_order_filled(self, event: OrderFilled) -> None:
+        self.holdings[event.key].fills += 1
         self._occurred_at[event.id] = event.occurred_at
 
     def on_funding_paid(self, event: FundingPaid) -> None:

@@ -22,6 +22,7 @@ from quorum.market.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_
 from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.caveat import Caveat, Remedy
 from quorum.reports.measures.curves import total_return
+from quorum.reports.measures.price_jumps import Jump, SampledPrices
 from quorum.reports.measures.trading_watch import PositionHistory, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
@@ -43,12 +44,6 @@ LONG_HOLE_DAYS = 5
 """Trading days without a price from which a longer pause is more than a holiday."""
 LONG_HOLD_NS = 30 * NS_PER_DAY
 """Time in a position from which dividends or interest are likely to matter."""
-SPLIT_TOLERANCE = 0.06
-"""How far the ordinary move of a day may take a price from the ratio of a split."""
-LARGEST_USUAL_MOVE = 1.75
-"""Ratio of prices up to which the move of a week or a month is no sign of a split."""
-LARGEST_CRASH = 4.5
-"""Ratio of prices beyond which a move is more often bad data, such as pounds among pence, than real."""
 MAX_NAMED = 3
 MAX_LISTED = 20
 _DAYS_OR_WEEKS = re.compile(r"""["']\d+[dw]["']""")
@@ -98,6 +93,13 @@ class _Market(NamedTuple):
         return value_of(of_instrument(self.instrument.id, {}), "kind") or "stock"
 
     @property
+    def sampled(self) -> SampledPrices:
+        """What it takes to find splits in its prices."""
+        return SampledPrices(
+            self.at, self.prices, self.noted, self.actions, self.closes, self.bar_ns, self.kind == "stock"
+        )
+
+    @property
     def is_held_long(self) -> bool:
         """Whether it is spot, and was held for long enough that dividends or interest matter."""
         held_ns = sum(min(each.until, self.end) - each.since for each in self.holdings.held)
@@ -116,19 +118,37 @@ class _Market(NamedTuple):
 
 
 def unmodeled(
-    book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted
+    book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted, *, has_texts: bool
 ) -> Iterator[Caveat]:
-    """Yield a caveat for each feature of a run's markets that the backtest does not model."""
+    """Yield a caveat for each feature of a run's markets that the backtest does not model.
+
+    `has_texts` says whether the archive has news or tweets, which may tell what a close does not show yet.
+    """
+    reads_texts = has_texts and any(book.models[name].reads_texts for name in book.analysts.models)
     markets = _markets(book, watch, prices, noted)
     found: dict[str, dict[str, str]] = {}
     for market in markets:
         for kind, detail in _faults(market):
-            found.setdefault(kind, {})[market.instrument.id] = detail
+            looks_ahead = reads_texts and kind in ("inside_daily_bar", "inside_last_bar")
+            found.setdefault("look_ahead" if looks_ahead else kind, {})[market.instrument.id] = detail
     for kind, name, detail in _of_currencies(book, watch, prices, markets[0].end) if markets else ():
         found.setdefault(kind, {})[name] = detail
     for code, (consequence, remedy) in _CONSEQUENCES.items():
         if code in found:
             yield Caveat(code, f"{_listed(found[code])}: {consequence}", {"instruments": found[code]}, remedy)
+
+
+def has_clear_jump(
+    book: Book,
+    prices: Mapping[str, tuple[Ints, Floats]],
+    actions: Mapping[str, list[CorporateActionApplied]],
+    noted: Noted,
+) -> bool:
+    """Return whether a run on these prices is refused if it holds a position at the wrong time."""
+    watch = TradingWatch()
+    watch.actions.update(actions)
+    markets = [each for each in _markets(book, watch, prices, noted) if each.instrument.kind == "spot" and len(each.at)]
+    return any(jump.is_clear for each in markets for jump in each.sampled.jumps())
 
 
 def assumed_payments(
@@ -178,14 +198,21 @@ _ACTIONS = Remedy(
 )
 _CHECK = Remedy("check the data")
 _CONSEQUENCES = {
+    "split": _Consequence(
+        "a position was held while the price jumped as in a split, which counts as a real gain or loss",
+        _ACTIONS,
+    ),
+    "look_ahead": _Consequence(
+        "votes on texts were traded at the close of their bar, although the market may have closed before them, so this"
+        " run can look ahead",
+        _CALENDAR,
+    ),
     "inside_daily_bar": _Consequence(
-        "orders inside a daily bar filled at its close, although the market may have closed before them, so this run"
-        " can look ahead",
+        "orders inside a daily bar filled at its close, although the market may have closed before them",
         _CALENDAR,
     ),
     "inside_last_bar": _Consequence(
-        "orders inside the last bar of a session filled at its close, although the market may have closed before them,"
-        " so this run can look ahead",
+        "orders inside the last bar of a session filled at its close, although the market may have closed before them",
         _CALENDAR,
     ),
     "missed_open": _Consequence(
@@ -327,7 +354,9 @@ def _faults(market: _Market) -> Iterator[tuple[str, str]]:
     yield from _of_long_bars(market, closes=closes)
     if market.instrument.kind == "spot":
         yield from _of_borrowing(market)
-        yield from _of_actions(market, closes=closes)
+        yield from _of_jumps(market)
+        if "raw" in market.noted and market.lacks_dividends:
+            yield "no_dividends", ""
     if market.calendar:
         yield from _of_calendar(market, market.calendar)
     elif closes:
@@ -468,37 +497,22 @@ def _of_borrowing(market: _Market) -> Iterator[tuple[str, str]]:
         yield "free_short", f"{fee:,.2f} {market.instrument.quoted_in or market.book.currency}"
 
 
-def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
-    """Yield the signs of splits, and the dividends that prices are known to lack."""
-    if closes or market.bar_ns > NS_PER_DAY:  # weeks and months do not show whether a market closes
-        yield from _of_splits(market, closes=closes)
-    if "raw" in market.noted and market.lacks_dividends:
-        yield "no_dividends", ""
+def _of_jumps(market: _Market) -> Iterator[tuple[str, str]]:
+    """Yield the moves that look like splits or bad data. A clear one is a refusal if a position was held over it."""
+    sampled = market.sampled
+    jumps = sampled.jumps()
+    if held := [each for each in jumps if each.is_clear and _was_held_over(market, each)]:
+        yield "split", f"{held[0].move - 1:+,.0%} on {_days([each.at for each in held])}"
+    if others := [each for each in jumps if each not in held]:
+        may_be_split = not sampled.are_splits_known or any(each.is_clear for each in others)
+        yield "possible_split" if may_be_split else "jump", _days([each.at for each in others])
 
 
-def _of_splits(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
-    """Yield the moves that look like splits. Where the splits are known, a fall by half is just a crash."""
-    moves = market.prices[1:] / market.prices[:-1]
-    ratios = np.maximum(moves, 1 / moves)
-    are_known = "jumps" in market.noted
-    if are_known:
-        is_odd = ratios > LARGEST_CRASH
-    else:
-        nearest = np.maximum(np.where(ratios < 3, np.round(2 * ratios) / 2, np.round(ratios)), 1.5)  # noqa: PLR2004
-        is_large = (ratios > LARGEST_USUAL_MOVE) | (closes & (moves < 1))  # no reverse split is 2 for 3
-        is_odd = is_large & np.isclose(ratios, nearest, rtol=SPLIT_TOLERANCE) & np.isfinite(ratios)
-    jumps = market.at[1:][is_odd].tolist()
-    gaps = [each for each in market.noted.get("jumps" if are_known else "splits", ()) if market.at[0] < each]
-    if not (jumps or gaps):
-        return
-    for action in market.actions:  # it explains the gap before the next price, and a delisting all later ones
-        following = market.at[market.at > action.observed_at][: None if action.action == "delisting" else 1]
-        explained = range(action.observed_at, int(following.max(initial=0)) + NS_PER_DAY)
-        gaps = [each for each in gaps if each not in explained]
-        jumps = [each for each in jumps if each not in explained or action.action != "delisting"]
-    by_day = {(each - 1) // NS_PER_DAY: each for each in sorted(jumps + gaps)}
-    if by_day:
-        yield "jump" if are_known else "possible_split", _days(list(by_day.values()))
+def _was_held_over(market: _Market, jump: Jump) -> bool:
+    """Return whether a position met a jump. A bar's fills may be booked a little after its close."""
+    was_held = market.holdings.was_held
+    is_inside_bar = market.bar_ns > NS_PER_DAY
+    return was_held(min(jump.before + NS_PER_MIN, jump.at - 1)) or (is_inside_bar and was_held(jump.at + NS_PER_MIN))
 
 
 @lru_cache(1)

@@ -16,6 +16,7 @@ from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks, Priced, curve_of
 from quorum.reports.measures.exposure import PositionChanges
+from quorum.reports.measures.large_fills import of_volume
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, PESSIMISTIC, measure
 from quorum.reports.measures.open_trades import OpenTrades
 from quorum.reports.measures.pessimistic import pessimistic_caveat, pessimistic_return_pct
@@ -245,6 +246,7 @@ def _ended(
     questions, models = (votes.questions, votes.models) if votes else (None, None)
     pessimistic_pct = pessimistic_return_pct(book, equity, facts.get("fill_doubt") or 0.0)
     noted = facts.get("unmodeled", {})
+    has_texts = any(each["kind"] in ("news", "tweets") for each in facts.get("archive", ()))
     found: Iterable[Caveat] = (
         *[PARTIAL] * bool(facts.get("interrupted")),
         *pessimistic_caveat(100 * (equity / float(book.cash) - 1), pessimistic_pct),
@@ -253,7 +255,7 @@ def _ended(
         *first_caveats,
         *caveats.of_columns(facts.get("doubted_columns", ())),
         *caveats.of_trading(book, watch, orders, questions, span),
-        *unmodeled(book, watch, prices, noted),
+        *unmodeled(book, watch, prices, noted, has_texts=has_texts),
         *assumptions.caveats(book, facts.get("unused", {})),
         *caveats.of_failures(book, questions, models, facts),
         *caveats.of_cutoffs(book, facts.get("coverage") or (), start),
@@ -262,7 +264,8 @@ def _ended(
         *caveats.of_lake(facts),
         *caveats.of_series(book, facts.get("ended_series", {})),
         *caveats.of_missed_rebalances(facts.get("missed_series", {})),
-        *caveats.of_exchange(facts, orders),
+        *caveats.of_exchange(facts),
+        *of_volume(watch, facts),
     )
     notes: Iterable[Caveat] = (
         *assumptions.notes(book, facts.get("unused", {})),

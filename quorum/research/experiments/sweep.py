@@ -35,13 +35,15 @@ from quorum.reports.measures.caveat import marked
 from quorum.reports.measures.caveats import of_columns, of_fallback, of_percents, of_trained, of_web_search
 from quorum.reports.measures.curves import buy_and_hold, total_return
 from quorum.reports.measures.equity_marks import Marking, curve_of
+from quorum.reports.measures.large_fills import of_volume
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
 from quorum.reports.measures.pessimistic import pessimistic_return_pct
 from quorum.reports.measures.price_samples import PriceSampler
+from quorum.reports.measures.surprises import of_settings
 from quorum.reports.measures.sweep_outcomes import Setting, SettingsWatch, SweepOutcome
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.measures.trading_watch import TradingWatch
-from quorum.reports.measures.unmodeled import unmodeled
+from quorum.reports.measures.unmodeled import has_clear_jump, unmodeled
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.screen import Screen
 from quorum.runtime.garbage_collection import gc_paused
@@ -55,6 +57,7 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import NOTHING
 from quorum.storage.rundir import Prices
 from quorum.storage.trial_log import trial_of
@@ -182,9 +185,11 @@ class SharedData:
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)
         self._check_bars = cache(partial(check_bars, sources.archive, self.frames))
         self._noted = source.unmodeled
+        self._has_texts = any(isinstance(each, NewsPublished | TweetPosted) for each in self.data.inputs)
         self._sampled: dict[tuple[int, ...], tuple[Prices, TradingDays]] = {}
         self._screen = Screen(self.data)
         self._screened_days: tuple[object, _Days] | None = None
+        self._has_clear_jump = False
 
     def outcome(self, book: Book, setting: Setting, log: SweepLog | None = None) -> SweepOutcome:
         """Backtest a book with the full engine, and return its results, labeled with the varied values in `setting`.
@@ -217,8 +222,10 @@ class SharedData:
         caveats = (
             *of_percents(book, watch),
             *of_columns(run.doubted_columns()),
-            *unmodeled(book, watch, prices, self._noted),
+            *unmodeled(book, watch, prices, self._noted, has_texts=self._has_texts),
             *watch.unfunded(book, end).values(),
+            *of_volume(watch, run.exchange.lacking_data),
+            *watch.surprises.caveats(book),
             *of_trained(book, start),
             *of_fallback(book),
             *of_web_search(book),
@@ -255,6 +262,13 @@ class SharedData:
         if self._screened_days is None or self._screened_days[0] != key:
             prices, trading_days = self._prices(book)
             self._screened_days = key, _Days(book, trading_days, market.marks, total_return(prices, market.applied))
+            self._has_clear_jump = has_clear_jump(book, prices, market.applied, self._noted)
+
+        # Only the engine refuses a run.
+        if self._has_clear_jump and "split" not in book.replay.allow:
+            raise NeedsEngineError("a price jumps as in a split")
+        if any(of_settings(book)) and "units" not in book.replay.allow:
+            raise NeedsEngineError("a setting seems to be in the wrong unit")
 
         stopped, stopped_at = traded.stop(market.marks.item(0), market.marks.item(-1))
         return replace(

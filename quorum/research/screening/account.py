@@ -5,9 +5,12 @@ from __future__ import annotations
 from math import copysign, floor, inf
 from typing import NamedTuple
 
+import numpy as np
+
 from quorum.agents.risk.cash import FULLY_INVESTED
 from quorum.display.formats import iso
 from quorum.market.frame import Floats, Ints
+from quorum.reports.measures.large_fills import MANY_TIMES, RARE_SHARE
 from quorum.reports.measures.trading_watch import IDLE_SHARE, Stop
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.market import ScreenedBars
@@ -33,6 +36,9 @@ class TradingTerms(NamedTuple):
     sell_fee: float
     lot_fee: float
     lowest_side: int
+    lot_volume: float
+    lot_volume_per_price: float
+    """What a lot adds to a bar's volume, if that counts units, and if it counts money. Otherwise 0."""
     full_lots: float
     """A full position if the book states a quantity, and otherwise 0."""
     volume_lots: float
@@ -55,6 +61,8 @@ class TradingTerms(NamedTuple):
             sell_fee=(taker_bps + fees.sell_tax_bps) / 10_000,
             lot_fee=float(fees.per_unit(instrument)) * lot,
             lowest_side=-instrument.shortable,
+            lot_volume=lot if instrument.volume == "units" else 0.0,
+            lot_volume_per_price=lot * float(instrument.multiplier) if instrument.volume == "notional" else 0.0,
             full_lots=float((book.risk.order_quantity or 0) / instrument.lot_size),
             volume_lots=volume_pct / 100 / lot if volume_pct else inf,
         )
@@ -114,6 +122,11 @@ class ScreenedAccount:
         if was_flat and self._last_fill_at:
             self._longest_pause = max(self._longest_pause, at - self._last_fill_at)
         self._last_fill_at = at
+
+    def check_volume(self, beyond_volume: Ints | int, fills: Ints | int) -> None:
+        """Raise NeedsEngineError if the engine may refuse the book, given these counts of each instrument's fills."""
+        if np.any(beyond_volume > RARE_SHARE * fills) and "volume" not in self.book.replay.allow:
+            raise NeedsEngineError(f"fills are over {MANY_TIMES} times their bar's volume")
 
     def note_payout(self, at: int, row: int, gain: float) -> None:
         """Record what a delisting at `at` has paid beyond the last price. The account shows that from `row` on."""

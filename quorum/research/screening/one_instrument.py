@@ -15,6 +15,7 @@ from quorum.agents.policy.rejections import retry_bars
 from quorum.ledger.money import PRICE_DIGITS
 from quorum.ledger.position import sign
 from quorum.replay.exchange.costs import usual_overrun_pct
+from quorum.reports.measures.large_fills import MANY_TIMES
 from quorum.research.screening.account import ROUNDING, ScreenedAccount, ScreenResult, TradingTerms, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.answers import ScreenedAnswers
@@ -35,6 +36,7 @@ class OneInstrument(ScreenedAccount):
         super().__init__(book, market)
         self._answers = answers
         self._terms = TradingTerms.of(book, book.instruments[0])
+        self._beyond_volume = 0
         self._opens, self._highs, self._lows, self._closes, self._can_fill = market.lists
         self._max_share = min(book.risk.max_position_pct or inf, book.risk.max_exposure_pct or inf) / 100
         self._price = 0.0
@@ -91,6 +93,7 @@ class OneInstrument(ScreenedAccount):
         rows, cash, held = np.array(self._history).T
         latest = rows.searchsorted(market.mark_rows, "right") - 1
         equity = cash[latest] + held[latest] * self._terms.units * market.price[market.mark_rows, 0]
+        self.check_volume(self._beyond_volume, self.fills)
         return self.result(equity, ends_open=bool(self._held))
 
     @property
@@ -215,8 +218,11 @@ class OneInstrument(ScreenedAccount):
 
     def _fill(self, row: int, lots: float, price: float) -> None:
         terms = self._terms
-        if terms.volume_lots < inf and 0 < self.market.volume.item(row, 0) * terms.volume_lots < abs(lots) * ROUNDING:
+        volume = self.market.volume.item(row, 0)
+        if terms.volume_lots < inf and 0 < volume * terms.volume_lots < abs(lots) * ROUNDING:
             raise NeedsEngineError("venue.max_volume_pct has limited a fill")
+        if 0 < MANY_TIMES * volume < abs(lots) * (terms.lot_volume + terms.lot_volume_per_price * price):
+            self._beyond_volume += 1
         notional = lots * terms.units * price
         fee = abs(notional) * (terms.buy_fee if lots > 0 else terms.sell_fee) + abs(lots) * terms.lot_fee
         self.fills += 1

@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from quorum.agents.policy.rejections import retry_bars
 from quorum.market.frame import Floats
+from quorum.reports.measures.large_fills import MANY_TIMES
 from quorum.research.screening.account import ROUNDING, ScreenedAccount, ScreenResult, TradingTerms, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.market import Action, ScreenedBars
@@ -36,7 +37,9 @@ class ScreenedPortfolio(ScreenedAccount):
         self._targets = targets
         columns = np.array([TradingTerms.of(book, each) for each in book.instruments]).T
         self._units, self._ticks, self._min_notional, self._buy_fee, self._sell_fee, self._lot_fee = columns[:6]
-        self._full_lots, self._volume_lots = columns[-2:]
+        self._lot_volume, self._lot_volume_per_price, self._full_lots, self._volume_lots = columns[-4:]
+        self._fills_of = np.zeros(count, np.int64)
+        self._beyond_volume = np.zeros(count, np.int64)
         self._price = np.zeros(count)
         self._is_listed = np.ones(count, np.bool_)
 
@@ -79,6 +82,7 @@ class ScreenedPortfolio(ScreenedAccount):
         self._value_until(len(market))
         self._price = market.price[-1].copy()
         self._follow_actions(len(market), market.actions_before.get(len(market), []))
+        self.check_volume(self._beyond_volume, self._fills_of)
         return self.result(self._equity[market.mark_rows], ends_open=bool(self._held.any()))
 
     def _pass_row(self, row: int, sizes: Floats | None, *, is_busy: bool) -> bool:
@@ -206,6 +210,9 @@ class ScreenedPortfolio(ScreenedAccount):
         volume = self.market.volume[row]
         if self.book.venue.max_volume_pct and ((volume > 0) & (size * ROUNDING / self._volume_lots > volume)).any():
             raise NeedsEngineError("venue.max_volume_pct has limited a fill")
+        traded = size * (self._lot_volume + self._lot_volume_per_price * buy_price)
+        self._beyond_volume += (volume > 0) & (traded > MANY_TIMES * volume)
+        self._fills_of += size > 0
 
         is_buy = lots > 0
         notional = lots * self._units * np.where(is_buy, buy_price, sell_price)

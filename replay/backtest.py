@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 from quorum.agents.consensus.chart import PromptCharts
 from quorum.agents.desk import Desk
 from quorum.agents.settings import started
+from quorum.agents.state.snapshot import NEVER
 from quorum.archive.reader.archive import Archive, archived_inputs
 from quorum.market.frame import BAR, QUOTE, TRADE, Frame, Published
 from quorum.replay.cassette.gateway import ReplayGateway
@@ -33,6 +34,7 @@ from quorum.storage.rundir import RunDir
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.published import require_series
 from quorum.strategies.host.strategy import StrategyHost
+from quorum.strategies.library import followed_signal
 
 if TYPE_CHECKING:
     from quorum.replay.warm_up import Past
@@ -158,6 +160,13 @@ class Backtest(Engine):
             yield frame
         if unquoted:
             raise ArchiveError(f"the archive has no quotes for the series {unquoted[0]!r}; see `quorum import ticks`")
+
+    def first_signal_at(self) -> int:
+        """Return when the strategy had warmed up or gave its first signal, in ns; 0 if it never did, or was not run."""
+        if signal := self._published.get(followed_signal(self.desk.book.strategy.code)):
+            return int(signal.observed_at.min(initial=NEVER))  # its rule reads 0 before that
+        reader = self.strategy.strategy if isinstance(self.strategy, CodeHost) else None
+        return reader.first_signal_at if reader else 0
 
     def ended_series(self) -> Iterator[tuple[str, int]]:
         """Yield the name and last publication time, in ns, of each data series that seems to have stopped.

@@ -31,6 +31,7 @@ from quorum.replay.settings import BacktestOptions, Progress, Reached
 from quorum.replay.warm_up import Past
 from quorum.reports.measures import caveats
 from quorum.reports.measures.caveat import RefusedRunError, refuse_unconfirmed
+from quorum.reports.measures.own_time import signal_facts
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish, write_summary
@@ -206,15 +207,14 @@ class RunningReplay:
         facts = {"interrupted": engine.is_partial, "log_sha256": log_sha256, **run_facts(engine, gateway, source)}
         facts |= self._facts_of_inputs(engine)
         facts["timing"] = timing(engine.seq, time.perf_counter() - began)
+        sampled = prices.prices() if isinstance(log, NoLog) else prices.write(out / "prices.parquet")
+        facts |= signal_facts(self.book, sampled, engine.first_signal_at())
         if isinstance(log, NoLog):
             if log.started_at is None:
                 raise ArchiveError(f"{settings.out}: {NO_EVENT}")
-            summary = unlogged(
-                self.book, log, tally.watch, prices.prices(), engine.now, float(engine.desk.equity()), facts
-            )
+            summary = unlogged(self.book, log, tally.watch, sampled, engine.now, float(engine.desk.equity()), facts)
             write_summary(summary, out)
             return summary
-        sampled = prices.write(out / "prices.parquet")
         candles = prices.candles
         del prices
         pa.default_memory_pool().release_unused()  # the figures of a large run need the room

@@ -9,9 +9,11 @@ from typing import Any, Self
 
 import msgspec
 
+from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import place_of
 from quorum.reports.measures.caveat import Caveat
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.book.files import archive_of, cassette_of, period_of
@@ -51,6 +53,8 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
         if not (recorded or rest.get("cassette")) and (own := cassette_of(book, path)) and is_cassette(own):
             recorded = own
         start_ns, end_ns = period_of(book, span)
+        if not all(each.traded for each in book.instruments):
+            end_ns = _end_of_trading(book, place, start_ns, end_ns)
         return cls(archive=place, start_ns=start_ns, end_ns=end_ns, verdicts=recorded, **rest)
 
     def resolved(self) -> Self:
@@ -69,6 +73,19 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
             verdicts_sha256="" if self.verdicts is None else log_sha256_of(Path(self.verdicts)),
             cassette="" if self.cassette is None else str(self.cassette),
         )
+
+
+def _end_of_trading(book: Book, archive: Place, start_ns: int | None, end_ns: int | None) -> int | None:
+    """Return an earlier end for a run if only instruments that it does not trade have prices after that."""
+    try:
+        source = open_archive(archive, book, start_ns, end_ns)
+    except ArchiveError:  # the run says what is wrong
+        return end_ns
+
+    # The exchange rate of the last day may close a little after the last traded price.
+    last = source.actions.last_traded_at()
+    end = -(-last // NS_PER_DAY) * NS_PER_DAY + NS_PER_S
+    return end if last and end < source.span[1] else end_ns
 
 
 class BacktestOptions(Sources, frozen=True, kw_only=True):

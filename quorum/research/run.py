@@ -22,6 +22,7 @@ from quorum.ledger.money import add, multiply
 from quorum.market.frame import Ints
 from quorum.reports.measures.caveat import CaveatSentence
 from quorum.reports.measures.metrics import METRICS
+from quorum.reports.measures.own_time import days_of_curve
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.attribution import ProfitGroup, attribute
 from quorum.reports.pages.compare import Finished
@@ -344,7 +345,7 @@ class Run(Displayed):
 
     @cached_property
     def _days(self) -> TradingDays:
-        return TradingDays.of(self.book, RunDir(self._finished().folder).prices())
+        return days_of_curve(self.book, RunDir(self._finished().folder).prices(), self._times)
 
     @cached_property
     def _results(self) -> Results:

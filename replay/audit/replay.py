@@ -29,6 +29,7 @@ from quorum.replay.run import run_facts
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.reports.measures.caveat import Caveat
+from quorum.reports.measures.own_time import FIRST_SIGNAL
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.voter_earnings import with_kept_earnings
@@ -71,6 +72,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
     missed_series: dict[str, int] = {}
     doubted_columns: list[str] = []
     warm_up: WarmUp | None = None
+    first_signal_at: int | None = None
     frame_caveats: list[Caveat | str] | None = None
     refused: dict[str, int] = {}
     has_session: bool = False
@@ -331,6 +333,11 @@ class Repeated:
             self._trusted.append(
                 "whether the strategy had enough earlier data, and which of its series ended early or came late"
             )
+
+        if stated.run.first_signal_at is not None:
+            facts[FIRST_SIGNAL] = self._engine.first_signal_at() if self._runs_code else stated.run.first_signal_at
+        if stated.run.first_signal_at and not self._runs_code:
+            self._trusted.append("when the strategy gave its first signal, with which the figures begin")
 
         if stated.run.frame_caveats is not None:
             facts["frame_caveats"] = stated.run.frame_caveats

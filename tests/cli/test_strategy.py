@@ -105,7 +105,7 @@ def test_a_run_says_that_it_warmed_up_for_long_and_that_entries_stayed_small() -
     Path("rsi.py").write_text(RULES[0].replace("buy=30.0", "slow=rsi(500), buy=30.0"))
     Path("rsi.yaml").write_text(BOOK + "venue: {max_volume_pct: 0.01}\n")
     caveats = str(replay()["caveats"])
-    assert re.search(r"warmed up until 2024-01-01 08:21.*only in part.*: [1-9].*counts ticks", caveats)
+    assert re.search(r"only in part.*: [1-9].*counts ticks", caveats)
 
 
 def test_a_run_counts_the_shorts_and_the_sizes_that_the_rule_did_not_get() -> None:

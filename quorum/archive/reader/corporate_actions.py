@@ -383,6 +383,16 @@ class ArchivedActions:
                     end = max(end, int(rows.observed_at.max(initial=0)))
         return end, silent_at
 
+    def last_traded_at(self) -> int:
+        """Return the time of a traded instrument's last price, or of a later delisting that was imported; 0 if none."""
+        is_traded = np.array([each.traded for each in self._book.instruments])
+        delisted = (each.observed_at for own in self._found.values() for each in own if each.action in DELISTINGS)
+        end = max(delisted, default=0)
+        for file in self._files(*self._span)[::-1]:
+            for rows in self._rows(file, *self._span) if file.hi > end else ():
+                end = max(end, int(rows.observed_at[is_traded[rows.instrument]].max(initial=0)))
+        return end
+
     def _assumed(self, kept: list[CorporateActionTaken]) -> Iterator[CorporateActionTaken]:
         """Yield a delisting for each instrument whose imported daily bars end while those of the others go on."""
         instruments = self._book.instruments

@@ -27,12 +27,9 @@ from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_tex
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.book.web_search import web_searches
-from quorum.schemas.zones import utc_minute
 from quorum.strategies.library import FOLLOWERS, built_in_name
 
 NO_MARGIN_CALL = "no margin call is simulated; a broker would have closed the position earlier"
-WARM_UP_SHARE = 0.05
-"""Share of a run from which a rule's warm-up distorts its figures."""
 CREDIT_SHARE = 0.01
 """Share of the starting cash below which a negative balance is not worth a warning."""
 SAMPLED_TEXTS = 1_000
@@ -62,7 +59,7 @@ def of_trading(
     yield from watch.forced_closes(book.currency)
     yield from watch.unfunded(book, end).values()
     if not isinstance(book.strategy.rule, str):
-        yield from _of_own_rule(watch, start, end)
+        yield from _of_own_rule(watch)
     if book.votes_on_weights or not isinstance(book.strategy.rule, str):
         yield from _of_entries(book, watch)
     yield from _of_portfolio(watch)
@@ -253,7 +250,7 @@ def of_versions(covered: Mapping[str, AnswerCoverage]) -> Iterator[Caveat]:
             )
 
 
-def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[Caveat]:
+def _of_own_rule(watch: TradingWatch) -> Iterator[Caveat]:
     """Yield where a rule may not have done what its author expects."""
     if watch.vetoed:
         yield Caveat.of(
@@ -265,15 +262,6 @@ def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[Caveat]:
         )
     if watch.stop_waits:
         yield Caveat("stop_waits", watch.stop_waits)
-    if watch.answered_at - start > WARM_UP_SHARE * (end - start):
-        yield Caveat.of(
-            "warm_up",
-            "The strategy warmed up until {until}, for {share:.0%} of the run. That time counts in all figures, buy and"
-            " hold included",
-            "a later start leaves it out",
-            until=utc_minute(watch.answered_at),
-            share=(watch.answered_at - start) / (end - start),
-        )
 
 
 def _of_unfilled(book: Book, watch: TradingWatch) -> Iterator[Caveat]:

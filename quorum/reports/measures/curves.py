@@ -141,8 +141,8 @@ def _rolled(first: Instrument, prices: Mapping[str, tuple[Ints, Floats]], book: 
     return at, value
 
 
-def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book) -> Floats:
-    """Return the value, at each of `times`, of a book's cash split equally over its instruments and held.
+def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book, cash: float | None = None) -> Floats:
+    """Return the value, at each of `times`, of `cash` or the book's, split equally over its instruments and held.
 
     Each instrument is bought at its first price with one taker fee, and its part stays in cash until then. Its value is
     cash/n / (1 + fee) · price / first price. The first of `times` is before any purchase. As in the book, an exchange
@@ -152,7 +152,7 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
     instrument without any price in the run is left out. A chain of futures counts as one instrument, which rolls
     without a fee.
     """
-    cash = float(book.cash)
+    cash = float(book.cash) if cash is None else cash
     start = max([*times[:1].tolist(), min(each.member_times[0] for each in book.instruments if each.traded) * NS_PER_S])
     members = [(k, each) for k, each in enumerate(book.instruments) if each.traded and each.is_member(start)]
     successors = {each.roll_to for _, each in members}

@@ -152,7 +152,7 @@ CURVE_METRICS = (
         "CAGR",
         "%",
         "The compound annual growth rate: (last equity / first equity)^(365 / days) - 1, counting calendar days from"
-        " the first price to the last",
+        " the first signal to the last price",
         _cagr_pct,
         f"the run is shorter than {SHORTEST_CAGR_DAYS} days, trading stopped early, or equity ended at or below zero",
         "Bacon 2008",
@@ -332,7 +332,7 @@ ACTIVITY_METRICS = (
         "time_in_market_pct",
         "Time in market",
         "%",
-        "The share of time with at least one open position, from the first price to the end of trading",
+        "The share of time with at least one open position, from the first signal to the end of trading",
         lambda a: a.in_market_ns / a.span_ns * 100,
         "the run has no length",
     ),

@@ -94,6 +94,8 @@ class SweepOutcome(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a position was open at the end."""
     days: tuple[int, ...] = ()
     """Trading days since 1970, to the end of the data even if trading stopped before."""
+    idle_days: int = 0
+    """How many of them lie before the strategy's first signal. `metrics` leave those out."""
     utc_days: tuple[int, ...] = ()
     """The day in UTC on which each of them ends, by which experiments cut their windows; empty if it is the same."""
     returns: Sequence[float] = ()

@@ -207,8 +207,8 @@ class TradingWatch:
         """Number of purchases that the cash has left far short of the wanted position."""
         self.vetoed = 0
         """Number of entries that a vote has canceled."""
-        self.answered_at = 0
-        """When the book's own rule first answered; 0 if it never did, or the log does not say."""
+        self.first_order_at = 0
+        """When the first trade was approved; 0 if none was."""
         self.stop_waits = ""
         """The first alert that a rule's stop did not cover its position yet."""
         self.scaled: Counter[str] = Counter()
@@ -299,13 +299,11 @@ class TradingWatch:
             self.first.setdefault("unfinished", (event.key, event.observed_at))
 
     def on_position_wanted(self, event: PositionWanted) -> None:
-        self.answered_at = self.answered_at or event.observed_at
         if NOT_SHORTABLE in event.reason:
             self.not_shorted += 1
             self.first.setdefault("not_shorted", (event.instrument, event.observed_at))
 
     def on_weights_wanted(self, event: WeightsWanted) -> None:
-        self.answered_at = self.answered_at or event.observed_at
         self.unheld += len(self._weights.keys() - event.held.keys())
         self._weights = event.weights
         self.surprises.want(event)
@@ -323,6 +321,7 @@ class TradingWatch:
             self.holdings[event.key].unapplied_at.append(event.observed_at)
 
     def on_trade_approved(self, event: TradeApproved) -> None:
+        self.first_order_at = self.first_order_at or event.observed_at
         self.holdings[event.instrument].approve(event)
         if not event.reduce_only:
             self.refused.clear()

@@ -20,6 +20,7 @@ from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.significance import Significance, judge
 from quorum.reports.measures.caveats import of_intervals
+from quorum.reports.measures.own_time import days_of_curve
 from quorum.reports.measures.sweep_outcomes import SweepOutcome, ranked
 from quorum.reports.measures.trading_days import TradingDays, returns_per_year
 from quorum.reports.pages.compare import Finished
@@ -96,9 +97,9 @@ def write_choice(choice: Choice | None, folder: Path) -> None:
 
 
 def choice_of_sweep(book: Book, outcomes: Sequence[SweepOutcome]) -> Choice | None:
-    """Return a sweep's best run and its competitors over the same days, or None if no run has a daily return."""
+    """Return a sweep's best run and its competitors over its own days, or None if no run has a daily return."""
     best = next(iter(ranked(outcomes)), None)
-    if best is None or not best.days:
+    if best is None or not best.days[best.idle_days :]:
         return None
     rows = [row for row, outcome in enumerate(outcomes) if outcome.days == best.days]
     stopped = [f"The judged run stopped trading on {best.stopped.at[:10]}."] if best.stopped else []
@@ -112,7 +113,8 @@ def choice_of_sweep(book: Book, outcomes: Sequence[SweepOutcome]) -> Choice | No
     )
     returns = np.array([outcomes[row].returns for row in rows]).T
     cash = np.array([outcomes[row].cash or np.zeros(len(best.days)) for row in rows]).T
-    return Choice(chosen, rows, np.array(best.days), returns, np.array(best.market), cash)
+    own = slice(best.idle_days, None)
+    return Choice(chosen, rows, np.array(best.days[own]), returns[own], np.array(best.market[own]), cash[own])
 
 
 def hindsight_caveats(book: Book) -> list[str]:
@@ -161,7 +163,7 @@ def _of_run(run: Finished) -> Choice:
     summary = run.summary
     table = read_parquet(path.read_bytes(), path, ["time", "equity", "buy_and_hold"])
     times = table["time"].cast(pa.int64()).to_numpy()
-    days = TradingDays.of(book, RunDir(run.folder).prices())
+    days = days_of_curve(book, RunDir(run.folder).prices(), times)
     return choice_of_run(book, summary, days, times, table["equity"].to_numpy(), table["buy_and_hold"].to_numpy())
 
 

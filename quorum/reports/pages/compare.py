@@ -15,6 +15,7 @@ from quorum.ledger.money import CONTEXT
 from quorum.reports.explain.evidence import shorten
 from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.reports.measures.metrics import SHOWN_METRICS
+from quorum.reports.measures.own_time import FIRST_SIGNAL
 from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -54,7 +55,8 @@ class Finished(NamedTuple):
     def results(self) -> Results:
         """Read and measure the run's log. Raises ArchiveError if it is damaged."""
         with localcontext(CONTEXT):
-            return read_results(RunDir(self.folder), {"started_at": parse_iso(self.summary.start)})
+            facts = {name: fact for name, fact in self.summary.run.items() if name == FIRST_SIGNAL}
+            return read_results(RunDir(self.folder), facts | {"started_at": parse_iso(self.summary.start)})
 
     def coverage(self) -> dict[str, AnswerCoverage]:
         """Return how each model's questions were answered. Raises ArchiveError if the summary is damaged."""

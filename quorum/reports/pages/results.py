@@ -19,6 +19,7 @@ from quorum.reports.measures.exposure import PositionChanges
 from quorum.reports.measures.large_fills import of_volume
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, PESSIMISTIC, measure
 from quorum.reports.measures.open_trades import OpenTrades
+from quorum.reports.measures.own_time import FIRST_SIGNAL, OwnTime
 from quorum.reports.measures.pessimistic import pessimistic_caveat, pessimistic_return_pct
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.stored_caveats import as_record, frame_caveats
@@ -174,11 +175,13 @@ def read_results(
     first = next((clock.observed_at for clock in run.events(JOURNAL, ClockTicked)), facts.pop("started_at", None))
     if not isinstance(first, int):
         raise ArchiveError(f"{run.root}: {NO_EVENT}")
-    marks = tally.marking.marks(book, first, prices, watch.actions)
+    own = _own_time(book, watch, prices, facts)
+    marks = own.marks(tally.marking.marks(book, first, prices, watch.actions))
+    prices = own.prices(book, prices)
     start = int(marks.times[0])
     end = int(marks.times[-1])
     stopped_at = watch.stopped_at(start, end)
-    held = buy_and_hold(marks.times, total_return(prices, watch.actions), book)
+    held = buy_and_hold(marks.times, total_return(prices, watch.actions), book, float(marks.equity[0]))
     days = TradingDays.of(book, prices)
     curve = curve_of(book, days, marks.times, marks.equity, held, stopped_at)
     decisions = tally.decisions.complete(tally.outcomes.calibrations())
@@ -207,6 +210,7 @@ def read_results(
         texts=votes.texts if votes else None,
         risk=decisions.risk,
     )
+    summary.start_equity = float(marks.equity[0])  # cash may have earned interest before the first signal
     folds = tally.bookings, trading, decisions, tally.outcomes
     return Results(run, book, prices, marks, held, curve, *folds, summary, tally.exposure)
 
@@ -217,9 +221,16 @@ def unlogged(
     """Return the summary of a run without a log, which ended at `end` with this equity."""
     facts = _as_stored(facts)
     orders = log.counts[OrderRequested]
-    span = (max(log.started_at or 0, Priced.of(prices).first), end)
+    own = _own_time(book, watch, prices, facts)
+    span = (max(log.started_at or 0, Priced.of(prices).first, own.start), end)
     fields = _ended(book, watch, prices, span, equity, orders, None, facts, caveats.final_debt(equity, book.currency))
     return Unlogged(**fields, log="none", orders=orders, fills=log.counts[OrderFilled])
+
+
+def _own_time(book: Book, watch: TradingWatch, prices: Prices, facts: dict[str, Any]) -> OwnTime:
+    if FIRST_SIGNAL not in facts:
+        return OwnTime()
+    return OwnTime.of(book, prices, facts[FIRST_SIGNAL], watch.first_order_at)
 
 
 def _as_stored(facts: dict[str, object]) -> dict[str, object]:

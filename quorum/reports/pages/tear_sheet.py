@@ -21,8 +21,8 @@ from quorum.reports.measures.caveat import Reader
 from quorum.reports.measures.caveat_order import most_important
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, SHOWN_METRICS, Metric
+from quorum.reports.measures.own_time import days_of_curve
 from quorum.reports.measures.trades import PositionChange
-from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.chart import Equity, HeldWeights, WeightHistory, sampled_equity
 from quorum.reports.pages.choice import MAX_TRIALS, choice_of_run
 from quorum.reports.pages.compare import Finished
@@ -282,7 +282,7 @@ def _model_bills(summary: Summary | Unlogged) -> tuple[float, float]:
 
 def _luck(run: Measured) -> Luck:
     trials = run.summary.timing.get("trials")
-    days = TradingDays.of(run.book, run.prices)
+    days = days_of_curve(run.book, run.prices, run.times)
     choice = choice_of_run(run.book, run.summary, days, run.times, run.equity, run.held)
     significance = choice.judged(
         min(trials, MAX_TRIALS) if isinstance(trials, int) else 1

@@ -11,7 +11,7 @@ from array import array
 from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from itertools import accumulate, product
 from typing import Any
 
@@ -37,6 +37,7 @@ from quorum.reports.measures.curves import buy_and_hold, total_return
 from quorum.reports.measures.equity_marks import Marking, curve_of
 from quorum.reports.measures.large_fills import of_volume
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
+from quorum.reports.measures.own_time import OwnTime
 from quorum.reports.measures.pessimistic import pessimistic_return_pct
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.measures.surprises import of_settings
@@ -65,6 +66,8 @@ from quorum.strategies.columns.labels import ColumnsError
 from quorum.strategies.host.errors import StrategyAnswerError, described, own_traceback
 
 MAX_SETTINGS = 100_000
+REMEMBERED_STARTS = 64
+"""Settings with the same warm-up share their days and their buy and hold."""
 MEASURING = ("mark_every_min", "periods_per_year")
 """Settings that give the same trades other metrics."""
 Build = Callable[[dict[str, Any]], Book]
@@ -214,8 +217,8 @@ class SharedData:
         prices, trading_days = self._prices(book)
         watch = log.watch
         times, equity, *_ = log.marking.marks(book, log.first_clock, prices, watch.actions)
-        start = int(times[0])
-        end = int(times[-1])
+        own = OwnTime.of(book, prices, run.first_signal_at(), watch.first_order_at)
+        start, end = own.times(times)[[0, -1]].tolist()
         days = _Days(book, trading_days, times, total_return(prices, watch.actions))
         changes = [event for event in log.accounts if type(event) is PositionChanged]
         closed_at, ends_open = log.round_trips()
@@ -231,7 +234,7 @@ class SharedData:
             *of_web_search(book),
         )
         return replace(
-            days.outcome(book, equity, log.counts[OrderFilled], watch.stopped_at(start, end)),
+            days.outcome(book, own, equity, log.counts[OrderFilled], watch.stopped_at(start, end)),
             setting=setting,
             orders=log.counts[OrderRequested],
             breakers=log.counts[BreakerTripped],
@@ -270,9 +273,10 @@ class SharedData:
         if any(of_settings(book)) and "units" not in book.replay.allow:
             raise NeedsEngineError("a setting seems to be in the wrong unit")
 
-        stopped, stopped_at = traded.stop(market.marks.item(0), market.marks.item(-1))
+        own = OwnTime.of(book, self._prices(book)[0], traded.first_signal_at)
+        stopped, stopped_at = traded.stop(*own.times(market.marks)[[0, -1]].tolist())
         return replace(
-            self._screened_days[1].outcome(book, traded.equity, traded.fills, stopped_at),
+            self._screened_days[1].outcome(book, own, traded.equity, traded.fills, stopped_at),
             orders=traded.orders,
             fees=traded.fees,
             trades=traded.trades,
@@ -301,6 +305,17 @@ class _Days:
         self._days = days
         self._times = times
         self._held = buy_and_hold(times, prices, book)
+
+        @lru_cache(REMEMBERED_STARTS)
+        def within(own: OwnTime) -> tuple[TradingDays, Ints, Floats]:
+            if own == OwnTime():
+                return days, times, self._held
+            own_prices = own.prices(book, prices)
+            own_times = own.times(times)
+            return TradingDays.of(book, own_prices), own_times, buy_and_hold(own_times, own_prices, book)
+
+        self._within = within
+        """Returns the days, the times of the marks, and buy and hold in a strategy's own time."""
         utc_days = (days.closes[days.first :] - 1) // NS_PER_DAY
         cash = days.cash_returns(times, book)
         self._blank = SweepOutcome(
@@ -311,16 +326,18 @@ class _Days:
             cash=tuple(cash.tolist()) if cash.any() else (),
         )
 
-    def outcome(self, book: Book, equity: Floats, fills: int, stopped_at: int | None) -> SweepOutcome:
+    def outcome(self, book: Book, own: OwnTime, equity: Floats, fills: int, stopped_at: int | None) -> SweepOutcome:
         """Return an outcome with all that follows from an equity curve."""
-        times = self._times
-        end_equity = float(equity[-1])
+        days, times, held = self._within(own)
+        own_equity = own.values(self._times, equity)
+        end_equity = float(own_equity[-1])
         return replace(
             self._blank,
             fills=fills,
             end_equity=end_equity,
-            metrics=measure(CURVE_METRICS, curve_of(book, self._days, times, equity, self._held, stopped_at)),
-            returns=array("d", self._days.returns(times, equity).tobytes()),
+            metrics=measure(CURVE_METRICS, curve_of(book, days, times, own_equity, held, stopped_at)),
+            idle_days=len(self._days.counted) - len(days.counted),
+            returns=array("d", self._days.returns(self._times, equity).tobytes()),
             trial=trial_of(book, int(times[0]), int(times[-1]), fills, end_equity),
         )
 

@@ -83,6 +83,8 @@ class ScreenResult(NamedTuple):
     """The longest time, in ns, for which the book was flat between two fills."""
     refused_from: int
     """Since when every entry has been refused; 0 if the last one was not."""
+    first_signal_at: int = 0
+    """When the strategy had warmed up or gave its first signal; 0 if it never did."""
 
     def stop(self, start: int, end: int) -> tuple[Stop | None, int | None]:
         """Return whether refusals stopped the book before `end`, and from when it was flat, as `TradingWatch` does."""

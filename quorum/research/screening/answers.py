@@ -12,11 +12,12 @@ import numpy as np
 from quorum.agents.goals.sizer import largest_size
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.market import Action, ScreenedBars
+from quorum.research.screening.targets import first_stated
 from quorum.schemas.book.book import Book
 from quorum.series.define import FLAT, REMOVE, Want
 from quorum.series.streaming import Bars
 from quorum.strategies.columns.answers import Answer
-from quorum.strategies.columns.names import FLAGS
+from quorum.strategies.columns.names import FLAGS, SIGNALS
 from quorum.strategies.host.columns import after_flags
 from quorum.strategies.host.rules import NUMBERS
 from quorum.strategies.host.strategy import StrategyHost
@@ -40,6 +41,8 @@ class ScreenedAnswers(ABC):
         self._locked = 0
         self._carried: Want | None = None
         """What stands from a lead-in, until the first answer."""
+        self.first_row: int | None = None
+        """The row at which the strategy had warmed up or gave its first signal."""
         self.shares = 1.0
         """How many shares one has become. A strategy names its prices per share of the start."""
 
@@ -134,7 +137,9 @@ class RuleAnswers(ScreenedAnswers):
                 newest = inputs.adjusted(newest)
             inputs.update(newest, times.item(n + first) if reads_series else 0)
             answered = n + first
-            if rule.is_ready or rule.becomes_ready():
+            if not rule.is_ready and rule.becomes_ready():
+                self.first_row = answered
+            if rule.is_ready:
                 answer = rule.call(newest[0][2], self._last)
                 if answer is not self._last or self._locked or self._carried:
                     want = self._if_new(answer)
@@ -165,6 +170,7 @@ class ColumnAnswers(ScreenedAnswers):
             raise NeedsEngineError(f"strategy.rule returns the column {name}")
         self._columns = columns
         self._position = columns.get("position")
+        self.first_row = first_stated(np.column_stack([columns[name] for name in SIGNALS if name in columns]))
         self._terms = [(name, columns[name]) for name in LEVELS if name in columns]
 
         if self._position is None:

@@ -171,8 +171,8 @@ class ScreenedBars:
         """Return whether the market may have been closed before a row, so that a take-profit gains from a gap."""
         return bool(not self._calendar or self.pause[row] or not self._calendar.closes_at(self.times.item(row - 1) - 1))
 
-    def series(self, name: str) -> Floats:
-        """Return a published series as it is known at each close, with 0 until its first value."""
+    def series(self, name: str, before: float = 0.0) -> Floats:
+        """Return a published series as it is known at each close, with `before` until its first value."""
         rows = self._series.get(name)
         if rows is None or (np.diff(rows.occurred_at) < 0).any():
             raise NeedsEngineError(f"the series {name} is missing, or has revisions")
@@ -182,7 +182,7 @@ class ScreenedBars:
         known_from = self.times.searchsorted(rows.observed_at)
         newest[known_from, rows.instrument] = np.arange(1, len(rows.value) + 1)
         newest = np.maximum(newest[:-1, :-1], newest[:-1, [EVERY_INSTRUMENT]])
-        values: Floats = np.append(0.0, rows.value)[np.maximum.accumulate(newest)]
+        values: Floats = np.append(before, rows.value)[np.maximum.accumulate(newest)]
         return values
 
     # The only instrument

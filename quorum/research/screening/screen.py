@@ -29,7 +29,7 @@ from quorum.strategies.host.columns import ALL, ColumnsCaller
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.published import require_series
 from quorum.strategies.host.strategy import StrategyHost
-from quorum.strategies.library import FOLLOWERS, built_in_name, followed_suffix
+from quorum.strategies.library import FOLLOWERS, built_in_name, followed_signal, followed_suffix
 
 TOLERANCE_PCT = PortfolioDefinition.tolerance_pct
 """That of a portfolio which states none, such as `follow_weights`."""
@@ -64,14 +64,15 @@ class Screen:
         """Screen a book that `check_allowed` accepts. Raises NeedsEngineError, or what its strategy raises."""
         market = self.market_of(book)
         if trades_as_portfolio(book):
-            return ScreenedPortfolio(book, market, self._targets(book, market)).run()
+            wanted = self._targets(book, market)
+            return _begun(ScreenedPortfolio(book, market, wanted).run(), market, wanted.first_row)
         if _follows(book, "signal"):
             signal = ColumnAnswers(book, market, {"position": _signal(book, market)[:, 0]}, reenters=True)
-            return OneInstrument(book, market, signal).run()
+            return _begun(OneInstrument(book, market, signal).run(), market, signal.first_row)
         host = self._host(book)
         answers = self._answers(book, market, host)
         self._lead_in(book, host, answers)
-        return OneInstrument(book, market, answers).run()
+        return _begun(OneInstrument(book, market, answers).run(), market, answers.first_row)
 
     def _lead_in(self, book: Book, host: StrategyHost, answers: ScreenedAnswers) -> None:
         """Screen a book on the data before the start, and let `answers` go on from there."""
@@ -143,12 +144,16 @@ class Screen:
         return found
 
 
+def _begun(result: ScreenResult, market: ScreenedBars, first_row: int | None) -> ScreenResult:
+    return result if first_row is None else result._replace(first_signal_at=market.times.item(first_row))
+
+
 def _follows(book: Book, kind: str) -> bool:
     return book.strategy.code is not None and built_in_name(book.strategy.code) == FOLLOWERS[kind]
 
 
 def _signal(book: Book, market: ScreenedBars) -> Floats:
-    return market.series(f"signal{_suffix(book)}")
+    return market.series(followed_signal(book.strategy.code), np.nan)
 
 
 def _suffix(book: Book) -> str:

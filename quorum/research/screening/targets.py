@@ -22,8 +22,15 @@ class Targets(NamedTuple):
     rows: Ints
     sizes: Floats
     """Weights, or else the sides -1, 0 and 1 of full positions. NaN states nothing for an instrument."""
+    first_row: int | None
+    """The row of the first signal, which may be to stay flat."""
     are_weights: bool
     tolerance_pct: float = 0.0
+
+
+def first_stated(table: Floats) -> int | None:
+    """Return the first row of a table that has a number."""
+    return next(iter(np.flatnonzero(~np.isnan(table).all(axis=1))[:1].tolist()), None)
 
 
 def of_signals(book: Book, market: ScreenedBars, signals: Floats) -> Targets:
@@ -36,7 +43,7 @@ def of_signals(book: Book, market: ScreenedBars, signals: Floats) -> Targets:
     sides = np.nan_to_num(np.take_along_axis(seen, newest, axis=0))
     has_changed = np.diff(sides, axis=0, prepend=0.0) != 0
     rows = np.flatnonzero(has_changed.any(axis=1))
-    return Targets(rows, np.where(has_changed, sides, np.nan)[rows], are_weights=False)
+    return Targets(rows, np.where(has_changed, sides, np.nan)[rows], first_stated(signals), are_weights=False)
 
 
 def of_published_weights(book: Book, market: ScreenedBars, suffix: str, tolerance_pct: float) -> Targets:
@@ -60,4 +67,4 @@ def of_weights(book: Book, rows: Ints, weights: Floats, tolerance_pct: float) ->
         raise NeedsEngineError("strategy.rule returns weights that the book does not allow")
     if unmeant_leverage(weights):
         raise NeedsEngineError("strategy.rule returns weights that look like percents or signals")
-    return Targets(rows, weights, are_weights=True, tolerance_pct=tolerance_pct)
+    return Targets(rows, weights, min(rows.tolist(), default=None), are_weights=True, tolerance_pct=tolerance_pct)

@@ -8,6 +8,8 @@ from difflib import get_close_matches
 
 POSITIONS = "position", "signal"
 FLAGS = "enter_long", "exit_long", "enter_short", "exit_short"
+SIGNALS = "position", *FLAGS
+"""The columns of an answer that say what to hold. They are NaN until the function has a signal."""
 VECTORBT = "entries", "exits", "short_entries", "short_exits"
 LEVELS = "stop", "take_profit", "stop_pct", "take_profit_pct", "trail_pct"
 PRICE_LEVELS = "stop", "take_profit", "trail_price"

@@ -41,7 +41,7 @@ from quorum.strategies.columns.definition import FEWEST_CUTS, ColumnsDefinition
 from quorum.strategies.columns.frames import FrameBuilder, library_of
 from quorum.strategies.columns.labels import ColumnsError
 from quorum.strategies.columns.look_ahead import NOISE, Truncations
-from quorum.strategies.columns.names import FLAGS, LEVELS, PRICE_LEVELS
+from quorum.strategies.columns.names import FLAGS, LEVELS, PRICE_LEVELS, SIGNALS
 from quorum.strategies.columns.rows import BarStore, StoredBars
 from quorum.strategies.host.errors import StrategyAnswerError, as_book_error, locate
 from quorum.strategies.host.inputs import SavedInputs, StrategyInputs
@@ -298,11 +298,9 @@ class SignalRule(RuleCaller):
     def _wanted(self, bar: Bar, last: float, *_inputs: object) -> Want | float | None:
         """Return the signal in this bar's row as a rule would: a position, a `Want`, or None for no change."""
         answer, _, row = self._columns.answer(bar.instrument, int(bar.time))
-        values = {}
-        for name, column in answer.items():
-            value = column.item(row)
-            if not isnan(value):
-                values[name] = value
+        values = {name: value for name, column in answer.items() if not isnan(value := column.item(row))}
+        if not self.began_at and not values.keys().isdisjoint(SIGNALS):
+            self.began_at = self._desk.now
 
         trail = values.pop("trail_price", None)
         standing = next((each.want for each in self.memory.standing), Want(FLAT))

@@ -90,6 +90,8 @@ class RuleCaller:
         index = instrument.index
         self.memory = RuleMemory(instrument.trading.ending, instrument.trading.filled_at)
         self.is_ready = False
+        self.began_at = 0
+        """When the rule's warm-up ended, in ns; 0 until then."""
         self._is_routed = len(instrument.listings) > 1
         self._values = indicators.values
         """All arguments are in this list, at their `_places`."""
@@ -165,6 +167,7 @@ class RuleCaller:
             if isinstance(each, Histories):
                 self._values[self._places[name]] = each[inputs.symbols[index]]
         self.is_ready = inputs.indicators.are_ready(inputs.read, index)
+        self.began_at = self._desk.now if self.is_ready and not inputs.rows else 0
         return self.is_ready
 
     # What has become of the last answer

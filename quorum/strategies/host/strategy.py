@@ -80,6 +80,7 @@ class StrategyHost:
 
         self._markets = list({each.calendar: each for each in desk.listed if each.spec.traded}.values())
         """One traded instrument for each calendar."""
+        self._rebalanced_at = 0
         self._warnings: list[str] = []
         self._checks_series = bool(desk.began_at and inputs.graph.series)
         """Whether a live book has yet to name the series that it lacks. A misspelled one would go unnoticed."""
@@ -102,6 +103,11 @@ class StrategyHost:
                 self._answer_round(asked, bars, period[0][1].start, now, journal)  # its first bar's start
             if self._portfolio and rounds:
                 self._rebalance(self._portfolio, period, now, journal)
+
+    @property
+    def first_signal_at(self) -> int:
+        """When the first rule was warm or had a signal, or the portfolio first gave weights, in ns; 0 if never."""
+        return min(filter(None, (self._rebalanced_at, *(each.began_at for each in self.rules))), default=0)
 
     def answer_each(self, moments: Iterator[Bars], journal: Journal) -> None:
         """Do what `answer` does for one moment after another, until targets are stated or a bar is awaited.
@@ -188,6 +194,7 @@ class StrategyHost:
             self._locate(error, bar.start, None)
             raise
         if targets is not None:
+            self._rebalanced_at = self._rebalanced_at or now
             self.inputs.published.note_missed(now)
             self.state(targets, now, journal)
 
@@ -264,6 +271,7 @@ class StrategyHost:
     def follow_lead_in(self, earlier: StrategyHost) -> None:
         """Go on where the same strategy has ended on the data before the start, with a desk that holds nothing yet."""
         self._note_rolls(earlier._rolled_into)
+        self._rebalanced_at = earlier._rebalanced_at
         for rule, before in zip(self.rules, earlier.rules, strict=True):
             rule.follow_lead_in(before)
         if self._portfolio and earlier._portfolio:

@@ -44,6 +44,11 @@ def built_in_name(code: Code) -> str:
     return ""
 
 
+def followed_signal(code: Code | None) -> str:
+    """Return the name of the series that holds the positions if this code follows a finished signal, or else ""."""
+    return f"signal{followed_suffix(code)}" if code and built_in_name(code) == FOLLOWERS["signal"] else ""
+
+
 def followed_suffix(code: Code) -> str:
     """Return the suffix with which `follower` has made this code."""
     quoted = _QUOTED_SERIES.search(code.source)

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from datetime import date
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
-from pyarrow import csv
 
 from quorum.archive.importers.column_names import plain
+from quorum.archive.importers.small_tables import read_dated_numbers
 from quorum.ledger.rates import Rates
 from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import Curve, exchange_rates, total_return
@@ -123,14 +122,8 @@ def of_instrument(name: str, results: Results) -> Growth:
 
 
 def of_file(path: Path) -> Growth:
-    """Read a benchmark's dated prices or returns from a CSV file, by the rules of `of_frame`."""
-    try:
-        names = csv.open_csv(path).schema.names  # as times, local dates would be converted to UTC
-        table = csv.read_csv(path, convert_options=csv.ConvertOptions(column_types={names[0]: pa.string()}))
-        dates = pa.array([date.fromisoformat(text[:10]) for text in table[0].to_pylist()], pa.date32())
-    except (OSError, ValueError, pa.ArrowException) as error:
-        raise BookError(f"{path}: a benchmark must be CSV whose rows begin with YYYY-MM-DD ({error})") from None
-    return of_frame(table.set_column(0, names[0], dates), path.name)
+    """Read a benchmark's dated prices or returns from a file, by the rules of `of_frame`. Raises BookError."""
+    return of_frame(read_dated_numbers(path), path.name)
 
 
 def of_frame(frame: Any, name: str = "the given series") -> Growth:

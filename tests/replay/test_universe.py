@@ -323,12 +323,12 @@ def test_an_audit_needs_no_file_of_members_and_notices_other_dates(tmp_path: Pat
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        (b"ticker,from,to\n", "the first line must be symbol,joined,left"),
-        (b"\xff\xfe", "not a CSV file"),
+        (b"ticker,from,to\nA,2024-02-03,\n", "needs the columns symbol,joined,left"),
+        (b"\xff\xfe", "has no members"),
         (b"symbol,joined,left\n", "has no members"),
         (b"symbol,joined,left\nA,2024-02-30,\n", "line 2: needs a symbol"),
         (b"symbol,joined,left\nA,2024-02-03,2024-02-03\n", "line 2: needs a symbol"),
-        (b"symbol,joined,left\nA,2024-02-03\n", "line 2: needs a symbol"),
+        (b"symbol,joined,left\nA,2024-02-03\n", "needs the columns symbol,joined,left"),
         (b"symbol,joined,left\nA,2024-02-03,\nA,2025-01-01,\n", "line 3: A joins while it is a member"),
     ],
 )

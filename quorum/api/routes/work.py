@@ -136,10 +136,10 @@ async def upload(request: Request, jobs: Working, sent: Annotated[Upload, Query(
     from quorum.archive.importers.file_names import ENDINGS  # noqa: PLC0415 - slow to import
 
     for file in sent.file:
-        if not re.fullmatch(r"[\w^][\w .,()=+^@&!-]*", file) or file.lower() in (BOOK, STUDY):
+        if not re.fullmatch(r"[\w^@][\w .,'()=+^@&!-]*", file) or file.lower() in (BOOK, STUDY):
             raise QuorumError(f"{file!r} cannot be the name of a data file; rename it, with letters and digits")
         if not ENDINGS.search(file):
-            raise QuorumError(f"{file} is no data file; choose a CSV, JSON, Parquet or zip file")
+            raise QuorumError(f"{file} is no data file; choose a CSV, Excel, JSON, Parquet or zip file")
     if len(sent.size) != len(sent.file) - 1:
         raise QuorumError("give `size` once for each file but the last")
     places = UPLOADS + "/{}", ARCHIVES + "/{}"

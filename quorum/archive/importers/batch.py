@@ -47,8 +47,8 @@ class ImportBatch:
     """Whether the source numbers its rows. If not, `number` is null and derived from the time."""
     time_cells: pa.Table | None = None
     """`#row` and the cells with each row's time as the file has them, for messages."""
-    rowless_lines: Ints | None = None
-    """For a CSV file, the numbers of the lines that are no rows, such as the header."""
+    scales: dict[str, float] = field(default_factory=dict)
+    """What the header says that the values of a column count, such as 1,000 for a volume in thousands."""
     vendor: Vendor = UNKNOWN
     told: Facts = field(default_factory=dict)
     """What the file tells about all of its instruments."""
@@ -81,16 +81,9 @@ class ImportBatch:
     def examples(self, places: Ints, describe: Callable[[int], str]) -> list[str]:
         """Name the first of the rows at these places of the table, or the first few bars, and `describe` each."""
         if self.kind != "bars":
-            return [f"{self.place_of(self.table[ROW][places[0]].as_py())}: {describe(places[0])}"]
+            return [f"{self.report.place_of(self.table[ROW][places[0]].as_py())}: {describe(places[0])}"]
         named = [f"{self._bar_name(at)}: {describe(at)}" for at in places[:NAMED_BARS]]
         return [*named, f"and {len(places) - NAMED_BARS:,} more"] if len(places) > NAMED_BARS else named
-
-    def place_of(self, row: int) -> str:
-        """Return where a row is in the user's file: the line of a bar in a CSV file, and else the row's position."""
-        if self.rowless_lines is None or self.kind != "bars":
-            return f"row {row}"
-        rows_before = self.rowless_lines - np.arange(1, len(self.rowless_lines) + 1)
-        return f"line {row + np.count_nonzero(rows_before < row)}"
 
     def quoted_time(self, row: int) -> str:
         """Return a row's time as the source has it, in quotes."""
@@ -115,7 +108,7 @@ class ImportBatch:
         name = str(name).removesuffix("@file")  # the venue of data that names none
         if bar["occurred_at"][0].is_valid:
             name = f"{name} on {_label(self._time_cells(row), bar['number'][0].as_py())}"
-        return f"{name}, {self.place_of(row)}" if self.settings.is_own_file else name
+        return f"{name}, {self.report.place_of(row)}" if self.settings.is_own_file else name
 
 
 def _label(cells: list[pa.ChunkedArray], opened_at: int) -> str:

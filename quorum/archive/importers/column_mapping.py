@@ -14,9 +14,12 @@ from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_names import CLOCKS, OHLC, SYNONYMS, affixed_prices, fields_among, plain
 from quorum.archive.importers.column_types import floats, has_dates, mostly, strings, times
 from quorum.archive.importers.dates import TIME_OF_DAY, as_iso
+from quorum.archive.importers.file_names import symbol_in
 from quorum.archive.importers.headerless import named_by_values, time_column
 from quorum.archive.importers.raw_tables import ROW
+from quorum.archive.importers.units import PENCE, fraction_in, is_ambiguous, is_money, multiple_in
 from quorum.archive.importers.wide_tables import stacked, stacked_closes, symbol_columns
+from quorum.archive.instruments.definition import read
 from quorum.archive.layout import TEXT_KINDS, TOPIC_FOLDERS
 from quorum.connectors.external_data import printable
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
@@ -38,7 +41,14 @@ REQUIRED = {
 }
 """Columns besides a time that make a kind of row. A table is of the first kind that fits."""
 _STAND_INS = ("adjusted", "bid", "ask")
-_VOLUME_OF = re.compile("volume_(?!ma)")
+_VOLUME_OF = re.compile(r"(?i)\W*volume[\W_]+(?!ma)[^\s_>)]")
+_HOLDS = {
+    **dict.fromkeys((*OHLC, "price", "bid", "ask"), "price"),
+    **dict.fromkeys(("volume", "size"), "size"),
+    **dict.fromkeys(("dividend", "value"), "dividend"),
+    "rate": "rate",
+}
+"""What a column holds, by the last word of its field."""
 _OF_MARKETS = ("bars", "quotes", "trades", "funding", "actions")
 _VALUE_NAMES = {
     name
@@ -101,6 +111,7 @@ def pick(table: pa.Table, batch: ImportBatch) -> Picked:
     names = set(map(plain, table.column_names))
     _refuse_order_book_changes(table, named, batch)
     _find_times(table, named, batch)
+    _read_units(table, named, batch)
     if renamed := [f"{field} from {name}" for field, name in named.items() if plain(name) != field]:
         batch.note(f"columns: {printable(', '.join(renamed))} (--map)")
     picked = {ROW: table[ROW]} | {field: table[name] for field, name in named.items()}
@@ -133,13 +144,38 @@ def _refuse_order_book_changes(table: pa.Table, named: dict[str, str], batch: Im
         raise ArchiveError("contains order book changes, which are not ticks; import trades, or the best bids and asks")
 
 
+def _read_units(table: pa.Table, named: dict[str, str], batch: ImportBatch) -> None:
+    """Store in the batch the units that the names of the columns state. Raises ArchiveError if that is unclear."""
+    for field, name in named.items():
+        holds = _HOLDS.get(field.rpartition("_")[2], "") if batch.kind != "series" else ""
+        if not holds or name.isdigit():
+            continue
+        if is_ambiguous(name, holds) and field not in batch.settings.mapping:
+            raise ArchiveError(
+                f"the unit of the column {printable(name)} is ambiguous; convert its values, or take them as they are"
+                f" with --map '{field}={printable(name)}'"
+            )
+        if (scale := fraction_in(name) if holds == "rate" else multiple_in(name)) != 1:
+            batch.scales[field] = scale
+        if holds == "price" and PENCE.search(name):
+            batch.told |= read("its header", currency="GBX")
+    if "volume" in named and len(_volumes(table)) == 1 and is_money(named["volume"], symbol_in(batch.report.source)):
+        batch.told |= read("its header", volume="notional")
+
+
+def _volumes(table: pa.Table) -> list[str]:
+    """Return the columns of volumes that are named after a unit, as in `Volume BTC` and `Volume (USD)`."""
+    return [name for name in table.column_names if _VOLUME_OF.match(name)]
+
+
 def _named(kind: str, table: pa.Table, told: dict[str, str]) -> dict[str, str]:
     """Return the file's column for each of a kind's. A bar's volume may be named after its currency."""
     columns = {plain(name): name for name in reversed(table.column_names) if name not in (ROW, *told.values())}
     named = {field: columns.get(name, "") for field, name in fields_among(kind, tuple(columns))}
-    volumes = [name for key, name in reversed(columns.items()) if _VOLUME_OF.match(key)]
-    if kind == "bars" and volumes and not named["volume"]:  # of two, the smaller if the price is above 1
+    volumes = [name for name in _volumes(table) if name not in told.values()]
+    if kind == "bars" and volumes and named["volume"] in ("", *volumes):  # of two, the smaller if the price is above 1
         means = {name: pc.mean(floats(table[name])).as_py() or 0 for name in (*volumes[:2], named["close"]) if name}
+        means = {name: mean * multiple_in(name) for name, mean in means.items()}
         named["volume"] = (min if means.get(named["close"], 1) >= 1 else max)(volumes[:2], key=means.__getitem__)
     return {field: name for field, name in named.items() if name} | told
 

@@ -172,4 +172,4 @@ def affixed_prices(columns: Iterable[str]) -> dict[str, str]:
 def plain(name: str) -> str:
     """Return a name in lower case with `_` between its words, without a number before it or a unit in brackets."""
     name = "adjusted" if name.endswith(".Adjusted") else name  # R's quantmod puts the symbol first
-    return re.sub(r"[\W_]+", "_", re.sub(r"^\d\. |(?<=\w)\s*[(（\[].*", "", name).lower()).strip("_")  # noqa: RUF001
+    return re.sub(r"[\W_]+", "_", re.sub(r"^\d\. |(?<=[\w.])\s*[(（\[].*", "", name).lower()).strip("_")  # noqa: RUF001

@@ -24,6 +24,7 @@ from quorum.archive.importers.clues import known_kind, shared_calendar
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import is_text, strings, times
 from quorum.archive.importers.dates import as_iso
+from quorum.archive.importers.numbers import numbers
 from quorum.archive.importers.raw_tables import NO_ROWS, ROW
 from quorum.archive.importers.symbols import instruments, of_symbol
 from quorum.archive.instruments.names import METALS
@@ -192,21 +193,29 @@ def listed_actions(picked: Picked, batch: ImportBatch) -> Iterator[Told]:
     batch.used.add("tz")
     keys = instruments(picked, batch, len(days))[0].to_pylist()
     cells = {name: strings(picked[name]).fill_null("") for name in (ROW, "action", "value", *ACTIONS) if name in picked}
+    cells |= _plain_amounts(cells, batch)
     for key, at, row in zip(keys, starts_of(days, batch.settings.tz), pa.table(cells).to_pylist(), strict=True):
-        number = row.pop(ROW)
+        place = batch.report.place_of(row.pop(ROW))
         if at is None:
-            raise ArchiveError(f"row {number}: its date cannot be read; write it as 2024-01-31")
+            raise ArchiveError(f"{place}: its date cannot be read; write it as 2024-01-31")
         is_list = "action" in row
         for action, text in [(row["action"], row.get("value", ""))] if is_list else row.items():
             try:
                 told = _told(key, at, action.strip().lower().replace("capital_gain", "dividend"), text.strip())
             except (ValueError, ArithmeticError):
                 raise ArchiveError(
-                    f"row {number}: {printable(f'{action} {text}')!r} is not a corporate action; write dividend 0.25,"
+                    f"{place}: {printable(f'{action} {text}')!r} is not a corporate action; write dividend 0.25,"
                     " split 4:1, rename NEW, or delisting with or without a price"
                 ) from None
             if is_list or told.value not in (0, told.action == "split"):
                 yield told
+
+
+def _plain_amounts(cells: Picked, batch: ImportBatch) -> Picked:
+    """Rewrite amounts such as `$0.25` and `0,25` as plain numbers. Ratios and new symbols stay as they are."""
+    read = numbers({name: column for name, column in cells.items() if name not in (ROW, "action")}, batch)
+    is_rename = pc.match_substring(cells["action"], "rename", ignore_case=True) if "action" in cells else False
+    return {name: pc.coalesce(pc.if_else(is_rename, None, strings(read[name])), cells[name]) for name in read}
 
 
 def _told(key: str, at: int, action: str, text: str) -> Told:

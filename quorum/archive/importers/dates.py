@@ -13,11 +13,12 @@ from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_types import ISO, SAMPLE, integers, is_text, mostly, parsed, sample, strings, times
 from quorum.archive.importers.settings import MissingOptionError
 from quorum.connectors.external_data import printable
+from quorum.schemas.errors import ArchiveError
 
 _MONTHS = "jan feb mar apr may jun jul aug sep oct nov dec".split()
 _CLOCK = r"\d{1,2}:\d\d(?::\d\d(?:[.,:]\d+)?)?"
 TIME_OF_DAY = rf"^({_CLOCK}( ?[AaPp][Mm])?|\d{{1,6}})$"
-_REST = rf"(?:[ T,_-]*(?P<clock>{_CLOCK}|\d{{4}}|\d{{6}}|\d{{9}}|\d{{6}} \d+))? *(?P<half>[AaPp][Mm])? *"
+_REST = rf"(?:[ TD,_-]*(?P<clock>{_CLOCK}|\d{{4}}|\d{{6}}|\d{{9}}|\d{{6}} \d+))? *(?P<half>[AaPp][Mm])? *"
 _ZONE = r"(?P<zone>(?:[A-Z][A-Za-z_/]*)?(?:[+-]\d\d(?::?\d\d)?)?)$"
 _PART = r"\d{1,4}|[A-Za-z]{3,9}"
 _BETWEEN = "[-/., 年月년월]+"
@@ -55,9 +56,19 @@ def as_iso(column: pa.ChunkedArray, clock: pa.ChunkedArray | None, batch: Import
         batch.note("dates are read as a spreadsheet's numbers of days")
         return _from_spreadsheet(text)
     if not form:
+        refuse_spreadsheet_times(text)
         return column
     read = pc.strptime(text, form, "s", error_is_null=True)
     return read if CLOCK_CODES.search(form) else read.cast(pa.date32())
+
+
+def refuse_spreadsheet_times(column: pa.ChunkedArray) -> None:
+    """Raise ArchiveError for times such as 45299.59, which may as well be seconds since midnight."""
+    if mostly(column, r"^[2-5]\d{4}([.,]\d+)?$"):
+        raise ArchiveError(
+            f"times such as {sample(column)[0]!r} may be a spreadsheet's numbers of days; format their column as dates"
+            " and save the file again, or name another with --map ts=COLUMN"
+        )
 
 
 def _trimmed(column: pa.ChunkedArray) -> pa.ChunkedArray:
@@ -77,7 +88,8 @@ def _rewritten(parts: pa.StructArray, example: str, batch: ImportBatch) -> pa.Ch
     text = dates_from_parts((a, b, c), example, batch).cast(pa.string())
     if pc.any(pc.not_equal(clock, "")).as_py():
         clock = pc.replace_substring_regex(clock, r"^(\d\d?):?(\d\d)$", r"\1:\2:00")
-        clock = pc.replace_substring_regex(clock, r"^(\d\d?):?(\d\d):?(\d\d)[.,: ]?(\d{0,8})\d*$", r"\1:\2:\3.\40")
+        clock = pc.replace_substring_regex(clock, r"^(\d\d?):?(\d\d):?(\d\d)[.,: ]?(\d{0,9})\d*$", r"\1:\2:\3.\4")
+        clock = pc.utf8_rtrim(clock, ".")
         clock = pc.replace_substring_regex(pc.if_else(pc.equal(clock, ""), "00:00", clock), r"^(\d):", r"0\1:")
         if pc.any(pc.not_equal(half, "")).as_py():
             hour = pc.utf8_slice_codeunits(clock, 0, 2).cast(pa.int64()).fill_null(0).to_numpy()

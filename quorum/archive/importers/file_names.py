@@ -6,7 +6,9 @@ import re
 
 from quorum.archive.instruments.exchanges import BY_SUFFIX
 
-ENDINGS = re.compile(r"(?i)\.(csv|tsv|txt|jsonl?|ndjson|parquet|feather|arrow|dbn|raw|zip)(\.(gz|zst|bz2|xz|zip))?$")
+ENDINGS = re.compile(
+    r"(?i)\.(csv|tsv|txt|jsonl?|ndjson|parquet|feather|arrow|dbn|raw|zip|xls[xmb]?|ods)(\.(gz|zst|bz2|xz|zip))?$"
+)
 """Endings of the files that can be imported."""
 FREQTRADE_CONTRACT = re.compile(
     r"([A-Z0-9]+)_([A-Z]+)(?:_([A-Z]+))?-\d+[A-Za-z]+-(?P<content>futures|funding_rate|mark|index|premiumIndex)\."

@@ -157,7 +157,7 @@ def _unflagged(picked: Picked, batch: ImportBatch) -> Picked:
     flagged = pc.equal(picked["suspicious"], "1").fill_null(fill_value=False)
     if batch.settings.keep_suspicious or not (count := pc.sum(flagged).as_py()):
         return picked
-    batch.report.drop(SUSPICIOUS, count, f"row {picked[ROW].filter(flagged)[0]}")
+    batch.report.drop(SUSPICIOUS, count, batch.report.place_of(picked[ROW].filter(flagged)[0].as_py()))
     return {name: column.filter(pc.invert(flagged)) for name, column in picked.items()}
 
 

@@ -14,7 +14,7 @@ from quorum.archive.importers.batch import WRITTEN_SYMBOL, ImportBatch
 from quorum.archive.importers.clues import of_rows
 from quorum.archive.importers.column_mapping import CLOCK, Picked
 from quorum.archive.importers.column_names import OHLC
-from quorum.archive.importers.column_types import booleans, floats, integers, sides, times
+from quorum.archive.importers.column_types import booleans, floats, integers, mostly, sides, times
 from quorum.archive.importers.corporate_actions import ACTIONS, has_no_actions, note_actions_known, note_adjustment
 from quorum.archive.importers.file_names import symbol_in
 from quorum.archive.importers.numbers import is_blank, numbers
@@ -110,7 +110,7 @@ def _with_prices(picked: Picked, batch: ImportBatch) -> Picked:
     if not 0 < (pc.sum(blank).as_py() or 0) < len(blank):
         return picked
     first = picked[ROW].filter(blank)[0].as_py()
-    batch.report.drop(BLANK, pc.sum(blank).as_py(), f"{batch.place_of(first)}: {batch.quoted_time(first)}")
+    batch.report.drop(BLANK, pc.sum(blank).as_py(), f"{batch.report.place_of(first)}: {batch.quoted_time(first)}")
     return {name: column.filter(pc.invert(blank)) for name, column in picked.items()}
 
 
@@ -135,6 +135,10 @@ def _values(picked: Picked, batch: ImportBatch) -> Picked:
     if batch.vendor.lot > 1 and "volume" in columns and "volume" not in batch.settings.mapping:
         columns["volume"] = pc.round(pc.multiply(columns["volume"], batch.vendor.lot))
         batch.note(f"the volume is multiplied by {batch.vendor.lot}, because {batch.vendor.name} counts lots")
+    for name, scale in batch.scales.items():
+        if name in columns and not mostly(picked[name], r"[^\W\d]$"):  # 5.95M has its multiple already
+            columns[name] = _scaled(columns[name], scale)
+            batch.note(f"the {name} is multiplied by {scale:,.10g}, as its header says")
     for name in _SIZES.get(batch.kind, ()):
         if name not in columns:
             columns[name] = pa.repeat(0.0, len(picked[ROW]))
@@ -143,6 +147,11 @@ def _values(picked: Picked, batch: ImportBatch) -> Picked:
             columns[name] = pc.if_else(is_unknown, 0.0, columns[name])
             batch.note(f"a {name} that is blank or -1 is stored as 0")
     return columns
+
+
+def _scaled(column: pa.ChunkedArray, scale: float) -> pa.ChunkedArray:
+    """Multiply values by a power of ten, without the noise of floats: 4.35 hundreds are 435."""
+    return pc.round(pc.multiply(column, scale), 4) if scale > 1 else pc.divide(column, round(1 / scale))
 
 
 def _are_whole(written: pa.ChunkedArray, read: pa.ChunkedArray) -> bool:

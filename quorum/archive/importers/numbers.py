@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.importers.batch import ImportBatch
-from quorum.archive.importers.column_types import floats, is_text
+from quorum.archive.importers.column_types import floats, is_text, mostly, sample
 from quorum.connectors.external_data import printable
 from quorum.schemas.errors import ArchiveError
 
@@ -33,11 +33,13 @@ def numbers(columns: Mapping[str, pa.ChunkedArray], batch: ImportBatch) -> dict[
     """Convert a file's columns to floats; unreadable values become null. Raises ArchiveError if they are ambiguous."""
     read = {name: floats(column) for name, column in columns.items()}
     texts = {name: column for name, column in columns.items() if is_text(column.type)}
-    if not batch.settings.decimal and all(read[name].null_count == column.null_count for name, column in texts.items()):
+    are_plain = all(read[name].null_count == column.null_count for name, column in texts.items())
+    may_group = _may_group_by_points(texts, batch)
+    if are_plain and not batch.settings.decimal and not may_group:
         return read
     texts = {name: _bare(column) for name, column in texts.items()}
     everything = pa.chunked_array([chunk for column in texts.values() for chunk in column.chunks], pa.string())
-    mark = batch.settings.decimal or _decimal_mark(everything)
+    mark = batch.settings.decimal or _decimal_mark(everything, may_group=may_group)
     if pc.any(pc.match_substring_regex(everything, "[.,]")).as_py():
         batch.used.add("decimal")
     formatted = {name: _with_mark(column, mark) for name, column in texts.items()}
@@ -46,6 +48,25 @@ def numbers(columns: Mapping[str, pa.ChunkedArray], batch: ImportBatch) -> dict[
     if mark != "." or any(column.null_count < read[name].null_count for name, column in formatted.items()):
         batch.note(f"formatted numbers: {mark!r} is the decimal mark; currency signs and grouping are ignored")
     return read | formatted
+
+
+def _may_group_by_points(texts: Mapping[str, pa.ChunkedArray], batch: ImportBatch) -> bool:
+    """Return whether a CSV file may come from a country in which 15.951 is a whole number.
+
+    Three decimals alone do not suggest it, because many currencies have them. A semicolon as the separator does, as do
+    dates such as 08.05.2023, and volumes with three decimals.
+    """
+    if not batch.report.separator or batch.vendor.name:
+        return False
+    sampled = {name: sample(column) for name, column in texts.items()}
+    if any(re.search(r"\.(\d\d?|\d{4,})$", value) for values in sampled.values() for value in values):
+        return False
+    dates = batch.time_cells.columns if batch.time_cells else ()
+    return (
+        batch.report.separator == ";"
+        or any(mostly(column, r"^\d\d?\. ?\d\d?\. ?\d\d") for column in dates)
+        or any("." in value for value in sampled.get("volume", ()))
+    )
 
 
 def _bare(column: pa.ChunkedArray) -> pa.ChunkedArray:
@@ -62,16 +83,20 @@ def _fits(column: pa.ChunkedArray, mark: str) -> pa.ChunkedArray:
     return pc.match_substring_regex(column, rf"^[+-]?({whole})({point}\d*)?([{''.join(_EXPONENTS)}]|[eE][+-]?\d+)?$")
 
 
-def _decimal_mark(values: pa.ChunkedArray) -> str:
+def _decimal_mark(values: pa.ChunkedArray, *, may_group: bool) -> str:
     point = _fits(values, ".")
     comma = _fits(values, ",")
     points, commas = (pc.sum(pc.and_not(*pair)).as_py() or 0 for pair in ((point, comma), (comma, point)))
-    unclear = values.filter(pc.and_(pc.and_(point, comma), pc.match_substring(values, ",")))
-    if points == commas and len(unclear):
-        raise ArchiveError(
-            f"the comma in {printable(unclear[0].as_py())} may mark decimals or thousands; set --decimal , or"
-            " --decimal ."
-        )
+    fit_both = values.filter(pc.and_(point, comma))
+    for mark, name, is_open in (
+        (",", "comma", points == commas),
+        (".", "point", may_group and not points and commas <= 1),
+    ):
+        if is_open and len(unclear := fit_both.filter(pc.match_substring(fit_both, mark))):
+            raise ArchiveError(
+                f"the {name} in {printable(unclear[0].as_py())} may mark decimals or thousands; set --decimal , or"
+                " --decimal ."
+            )
     with_point = pc.sum(pc.match_substring(values, ".")).as_py() or 0
     return "," if commas > points and (commas > 1 or not with_point) else "."  # one stray value decides nothing
 

@@ -85,6 +85,10 @@ class ImportReport(msgspec.Struct, kw_only=True):
     keys: list[str] = []
     symbol: str = ""
     """What the source itself calls the instrument, if it names one."""
+    separator: str = ""
+    """That of a CSV file."""
+    lines: dict[str, int] = {}
+    """Number of the lines of a CSV file or a sheet, by what they hold, such as `rows`, `header` or `empty`."""
     rows_read: int = 0
     copies: int = 0
     """Rows added for the further symbols of texts. They are kept or dropped like those that were read."""
@@ -121,6 +125,10 @@ class ImportReport(msgspec.Struct, kw_only=True):
     def sibling(self, source: str) -> ImportReport:
         """Return an empty report for another part of the same file, such as a member of a zip, named `source`."""
         return ImportReport(source=source, path=self.path, source_sha256=self.source_sha256, kind=self.kind)
+
+    def place_of(self, row: int) -> str:
+        """Return the place in the source that a value of the column `ROW` stands for."""
+        return f"line {row}" if self.format.startswith("CSV") else f"row {row}"
 
     def drop(self, reason: str, rows: int, *examples: str) -> None:
         """Count dropped rows. The first examples of each reason are kept, truncated and made printable."""

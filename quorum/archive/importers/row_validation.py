@@ -142,7 +142,7 @@ def _drop_duplicates(batch: ImportBatch) -> None:
 
     def describe(at: int) -> str:
         staying = kept[groups[at]]
-        place = batch.place_of(table[ROW][staying].as_py())
+        place = batch.report.place_of(table[ROW][staying].as_py())
         if batch.kind != "bars":
             name = f"number {ids[at]}" if is_market else ids[at].as_py()
             return f"{name}; {place} is kept"

@@ -29,7 +29,6 @@ from quorum.archive.importers.raw_tables import (
     Progress,
     members,
     read_table,
-    rowless_lines,
     without_placeholders,
 )
 from quorum.archive.importers.report import ImportReport
@@ -39,6 +38,7 @@ from quorum.archive.importers.settings import ImportSettings, check_options
 from quorum.archive.importers.text_columns import has_texts
 from quorum.archive.importers.text_files import read_texts
 from quorum.archive.importers.vendors import vendor_of
+from quorum.archive.importers.workbooks import Sheet
 from quorum.archive.instruments.catalog import changing_catalog, read_catalog
 from quorum.archive.instruments.definition import assumed, read
 from quorum.archive.instruments.evidence import ImportEvidence
@@ -64,7 +64,9 @@ def files_below(folder: Path) -> tuple[list[Path], list[Path]]:
     found = [path for path in below if ENDINGS.search(path.name) and is_inside(folder, path) and not _is_prose(path)]
     found = [path for path in found if not has_reference_prices(path.name)]
     if not found:
-        raise ArchiveError(f"{folder}: contains no CSV, JSON, Parquet, zip or raw file; name the files to import")
+        raise ArchiveError(
+            f"{folder}: contains no CSV, JSON, Parquet, workbook, zip or raw file; name the files to import"
+        )
     return found, sorted(set(below) - set(found))
 
 
@@ -77,7 +79,7 @@ def _is_prose(path: Path) -> bool:
 
 
 def _is_hidden(path: Path, folder: Path) -> bool:
-    return any(part.startswith((".", "_")) for part in path.relative_to(folder).parts)
+    return any(part.startswith((".", "_", "~$")) for part in path.relative_to(folder).parts)
 
 
 def import_files(
@@ -212,14 +214,13 @@ def read_batches(path: Path, root: Path, settings: ImportSettings) -> list[Impor
     return batches
 
 
-def _batches(path: Path, member: str, data: bytes, batch: ImportBatch) -> Iterator[ImportBatch]:
+def _batches(path: Path, member: str, data: bytes | Sheet, batch: ImportBatch) -> Iterator[ImportBatch]:
     """Recognize the content of a file, and yield one batch for each kind of event in it."""
-    if is_recording(data):
+    if isinstance(data, bytes) and is_recording(data):
         yield from read_binance(data, batch.settings, batch.report)
         return
     table = read_table(data, path, batch.report, batch.settings.encoding)
     report = batch.report
-    batch.rowless_lines = rowless_lines(table, report)
     table = without_placeholders(table, report)
     if not table.num_rows and not report.dropped:
         return

@@ -65,7 +65,7 @@ def _without_undated(picked: Picked, table: pa.Table, name: str, batch: ImportBa
     undated = table.select([ROW, name]).take(picked[_PLACE].filter(picked["ts"].is_null()))
     for row, cell in zip(undated[ROW].to_pylist(), undated[name].to_pylist(), strict=True):
         reason, shown = ("cannot be read", f": {cell!r}") if cell else ("is empty", "")
-        batch.report.drop(f"the time in {printable(name)} {reason}", 1, f"row {row}{shown}")
+        batch.report.drop(f"the time in {printable(name)} {reason}", 1, batch.report.place_of(row) + shown)
     return {field: column.filter(picked["ts"].is_valid()) for field, column in picked.items()}
 
 
@@ -77,7 +77,7 @@ def _without_blanks(table: pa.Table, named: Named, batch: ImportBatch) -> pa.Tab
         is_blank = pc.and_(is_blank, pc.is_in(cells, pa.array([*_NO_TEXTS, name])))
     rows = table[ROW].filter(is_blank)
     if len(rows):
-        batch.report.drop(NO_TEXT, len(rows), f"row {rows[0]}")
+        batch.report.drop(NO_TEXT, len(rows), batch.report.place_of(rows[0].as_py()))
     return table.filter(pc.invert(is_blank))
 
 

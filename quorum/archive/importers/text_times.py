@@ -18,7 +18,7 @@ from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import CLOCK, Picked
 from quorum.archive.importers.column_names import plain
 from quorum.archive.importers.column_types import integers, mostly, sample, strings, times
-from quorum.archive.importers.dates import dates_from_parts
+from quorum.archive.importers.dates import dates_from_parts, refuse_spreadsheet_times
 from quorum.archive.importers.settings import MissingOptionError
 from quorum.archive.importers.written_times import UTC, ZONES, ParsedTime, read_time
 from quorum.connectors.external_data import printable
@@ -62,6 +62,7 @@ def publication_times(picked: Picked, name: str, batch: ImportBatch) -> pa.Chunk
     local, is_date, zones = _read(picked, batch)
     known = local != UNKNOWN
     if not known.any() and (examples := sample(picked["ts"])):
+        refuse_spreadsheet_times(picked["ts"])
         problem = f"times such as {printable(examples[0])!r} cannot be read"
         raise MissingOptionError(problem, "time_format", "%m/%d/%Y %H:%M or another with year, month and day")
     is_midnight = known & ~is_date & (local % NS_PER_DAY == 0)

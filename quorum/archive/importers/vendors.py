@@ -51,6 +51,7 @@ _VENDORS = {
     r"\nDate,Time,Open,High,Low,Close,Up,Down": Vendor("TradeStation", dates_close=True, order="mdy"),
     r",Dividends,Stock Splits|,Stock Splits [^,]": Vendor("Yahoo"),
     r"\A[^\n]*_unadjusted\.csv\n": Vendor(is_raw=True),
+    r",tickDirection,trdMatchID,|\ntimestamp,symbol,bidSize,bidPrice,askPrice,askSize\n": Vendor("BitMEX", "UTC"),
     r"Close/Last,": Vendor("Nasdaq", order="mdy"),
     r",rtype,publisher_id,": Vendor("Databento", scale=10**9),
     r"<TICKVOL>|<FLAGS>|,tick_volume,|,time_msc,|\n1,2,.*\n\d{4}\.\d\d\.\d\d,\d\d:\d\d,": Vendor(

@@ -113,7 +113,7 @@ def import_(
         Literal[".", ","] | None, typer.Option(help="The decimal mark, if a number such as 1,234 is ambiguous.")
     ] = None,
     encoding: Annotated[
-        str, typer.Option(help="Character encoding, such as gbk or cp1251, if it is not recognized.")
+        str, typer.Option(help="Character encoding, such as gbk or cp1251, if the report shows a wrong one.")
     ] = "",
     clock_skew: ClockSkew = "auto",
     delay_ms: Annotated[
@@ -359,12 +359,20 @@ def _fate(report: ImportReport, into: Path, *, dry: bool) -> str:
     return f"{report.files:,} {'file' if report.files == 1 else 'files'} in {into}"
 
 
+def _lines(report: ImportReport) -> Iterator[tuple[str, str]]:
+    """Yield what a file's lines hold, unless that is only the header and the rows."""
+    if report.lines.keys() - {"rows", "header"}:
+        counts = ", ".join(f"{count:,} {what}" for what, count in report.lines.items())
+        yield "lines", f"{sum(report.lines.values()):,}: {counts}"
+
+
 def _rows(report: ImportReport) -> Iterator[tuple[str, str]]:
     from quorum.archive.importers.report import WIDENED
 
     yield "recognized", _recognized(report)
     outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""
     copies = f", {report.copies:,} added for further symbols" if report.copies else ""
+    yield from _lines(report)
     yield (
         "rows",
         f"{report.rows_read:,} read{copies}, {report.rows_kept:,} kept, {report.rows_dropped:,} dropped{outside}",

@@ -5,7 +5,6 @@ The book, and so its log, contains the result. An audit needs neither the file n
 
 from __future__ import annotations
 
-import csv
 import re
 from collections.abc import Iterator
 from os import PathLike, fspath
@@ -17,7 +16,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import times_of
 from quorum.schemas.errors import BookError
 from quorum.storage.book.definitions import with_definitions
-from quorum.storage.book.read_errors import reading
 
 HEADER = ["symbol", "joined", "left"]
 
@@ -119,29 +117,26 @@ def _matches(pattern: str, archive: str, folder: Path) -> list[dict[str, Any]]:
 def _members(pattern: str, file: Path) -> list[dict[str, Any]]:
     """Return a file's instruments in the order in which they first join, so that later ones move no earlier one."""
     spans: dict[str, list[str]] = {}
-    for joined, symbol, left, line in sorted(_rows(file)):
+    for joined, symbol, left, place in sorted(_rows(file)):
         own = spans.setdefault(symbol, [])
         if not times_of((*own[-1:], f"{joined}/{left}")):
-            raise BookError(f"{file}: line {line:,}: {symbol} joins while it is a member; merge its lines")
+            raise BookError(f"{file}: {place}: {symbol} joins while it is a member; merge its lines")
         own.append(f"{joined}/{left}")
     if not spans:
         raise BookError(f"{file}: has no members; add lines such as AAPL,1982-11-30,")
     return [{"id": pattern.replace("*", symbol), "member": own} for symbol, own in spans.items()]
 
 
-def _rows(file: Path) -> Iterator[tuple[str, str, str, int]]:
-    try:
-        with reading(file), file.open(encoding="utf-8-sig", newline="") as text:
-            rows = [[cell.strip() for cell in row] for row in csv.reader(text)]
-    except (ValueError, csv.Error):
-        raise BookError(f"{file}: is not a CSV file in UTF-8; save it as one") from None
-    if rows[:1] != [HEADER]:
-        raise BookError(f"{file}: the first line must be {','.join(HEADER)}")
-    for line, row in enumerate(rows[1:], 2):
-        if len(row) == len(HEADER) and row[0] and times_of((f"{row[1]}/{row[2]}",)):
-            yield row[1], row[0], row[2], line
-        elif any(row):
+def _rows(file: Path) -> Iterator[tuple[str, str, str, str]]:
+    from quorum.archive.importers.small_tables import read_cells
+
+    for place, row in read_cells(file):
+        if not row.keys() >= set(HEADER):
+            raise BookError(f"{file}: needs the columns {','.join(HEADER)}")
+        symbol, joined, left = (row[name] for name in HEADER)
+        if not (symbol and times_of((f"{joined}/{left}",))):
             raise BookError(
-                f"{file}: line {line:,}: needs a symbol, a date, and a later date or nothing, such as"
+                f"{file}: {place}: needs a symbol, a date, and a later date or nothing, such as"
                 " LEH,1998-01-12,2008-09-17"
             )
+        yield joined, symbol, left, place

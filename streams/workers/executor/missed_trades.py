@@ -62,10 +62,11 @@ def read_statement(path: Path) -> list[MissedTrade]:
     except (OSError, UnicodeError) as error:
         raise QuorumError(f"{path} cannot be read: {error}") from None
     columns = list(MissedTrade.__struct_fields__)
-    if next(rows, None) != columns:
-        raise QuorumError(f"{path}: the first line must be {','.join(columns)}")
+    filled = ([cell.strip() for cell in row] for row in rows if "".join(row).strip())
+    if [name.lower() for name in next(filled, [])] != columns:
+        raise QuorumError(f"{path}: the first line must be {','.join(columns)}, with commas")
     trades: dict[tuple[str, str], MissedTrade] = {}
-    for row in filter(None, rows):
+    for row in filled:
         where = f"{path}, line {rows.line_num}"
         if len(row) != len(columns):
             raise QuorumError(f"{where} has {len(row)} values; write one for each of {','.join(columns)}")

@@ -42,7 +42,7 @@ def test_placeholders_are_no_loss(tmp_path: Path, content: str) -> None:
 )
 def test_a_header_that_does_not_fit_is_named(tmp_path: Path, header: str) -> None:
     lines, width = (NEWS, 3) if "title" in header else (PRICES, 6)
-    with pytest.raises(ArchiveError, match=f"the header has {header.count(',') + 1} fields, but row 1 has {width}"):
+    with pytest.raises(ArchiveError, match=f"the header has {header.count(',') + 1} fields, but line 2 has {width}"):
         imported(text_file(tmp_path / "ACME.csv", f"{header}\n{lines}"), ImportSettings())
 
 

@@ -30,7 +30,7 @@ def test_suspicious_trades_are_dropped_unless_requested(tmp_path: Path) -> None:
     (report,) = imported(path, TICKS, tmp_path / "a")
     (dropped,) = report.dropped.items()
     assert dropped[0].startswith("flagged as suspicious")
-    assert (dropped[1].rows, dropped[1].example, report.rows_read, report.rows_kept) == (1, "row 2", 3, 2)
+    assert (dropped[1].rows, dropped[1].example, report.rows_read, report.rows_kept) == (1, "line 2", 3, 2)
     (report,) = imported(path, msgspec.structs.replace(TICKS, keep_suspicious=True), tmp_path / "a")
     assert (report.rows_kept, len(rows(tmp_path / "a", "trades"))) == (3, 3)
 

@@ -165,7 +165,7 @@ def test_detects_quotes_by_their_columns_and_drops_crossed_ones(tmp_path: Path) 
     content = "ts,bid,ask,bid_size,ask_size\n1500000000,10,11,1,1\n1500000001,12,11,1,1\n1500000002,11,11,0,1\n"
     (report,) = imported(text_file(tmp_path / "q.csv", content), TICKS)
     assert len(rows(tmp_path / "archive", "quotes")) == 2
-    assert report.dropped["bid is above ask: a crossed quote"].example == "row 2: bid 12.0"
+    assert report.dropped["bid is above ask: a crossed quote"].example == "line 3: bid 12.0"
 
 
 def test_corrects_receive_times_of_a_clock_that_was_behind(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ def read(path: Path) -> tuple[pa.Table, ImportReport]:
 
 def test_ignores_a_byte_order_mark(tmp_path: Path) -> None:
     csv, _ = read(text_file(tmp_path / "a.csv", "\ufeffts,open\r\n1,2\r\n"))
-    assert csv.to_pylist() == [{"ts": "1", "open": "2", ROW: 1}]
+    assert csv.to_pylist() == [{"ts": "1", "open": "2", ROW: 2}]
     bare, _ = read(text_file(tmp_path / "b.csv", "\ufeff1,2\n"))
     assert bare.to_pylist() == [{"1": "1", "2": "2", ROW: 1}]
     lines, _ = read(text_file(tmp_path / "a.jsonl", '\ufeff{"ts":1}\n'))
@@ -38,12 +38,12 @@ def test_detects_csv_separators_and_quotes(tmp_path: Path, separator: str) -> No
 
 def test_drops_rows_of_the_wrong_length_without_renumbering_the_rest(tmp_path: Path) -> None:
     table, report = read(text_file(tmp_path / "a.csv", "a,b\n1,1\n2\n3,3\n4,4,4\n5,5\n"))
-    assert (table["a"].to_pylist(), table[ROW].to_pylist()) == (["1", "3", "5"], [1, 3, 5])
+    assert (table["a"].to_pylist(), table[ROW].to_pylist()) == (["1", "3", "5"], [2, 4, 6])
     (dropped,) = report.dropped.values()
-    assert (dropped.rows, dropped.example) == (2, "row 2: 2")
+    assert (dropped.rows, dropped.example) == (2, "line 3: 2")
     table, report = read(text_file(tmp_path / "b.csv", "1,1\n2\n3,3\n"))
     assert table[ROW].to_pylist() == [1, 3]
-    assert next(iter(report.dropped.values())).example == "row 2: 2"
+    assert next(iter(report.dropped.values())).example == "line 2: 2"
 
 
 def test_words_such_as_null_are_read_as_text(tmp_path: Path) -> None:

@@ -68,7 +68,7 @@ export function uploadArea() {
     h("label.drop", { ondrop: take, ondragover: (event) => event.preventDefault() },
       h("input", { type: "file", multiple: true, onchange: take }),
       h("b", "Drop data files here, or choose them"),
-      h("span.caption", "CSV, JSON, Parquet or zip. Drop prices and their news together."),
+      h("span.caption", "CSV, Excel, JSON, Parquet or zip. Drop prices and their news together."),
     ),
     sending && h("div.controls", { key: "sending" },
       caption("Sending…"), h("progress", { "aria-label": "Upload" }), button("Cancel", () => sending.abort())),

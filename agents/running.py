@@ -59,6 +59,8 @@ class RunningBook:
         """Wait for the first settings in the journal, unless `book` provides them."""
         self.name = name
         self.desk = None if book is None else started(book)
+        self._settings = "" if book is None else settings_of(book)
+        """As they were journaled. A later release may encode the same book with more settings."""
         self.is_retired = False
 
     @property
@@ -118,12 +120,13 @@ class RunningBook:
             desk.mark_all_dirty()
         elif request.file and settings_of(book) == settings_of(before.book):
             return (changed,)  # only the file is new, so working orders stay
-        elif request.replaces_sha256 not in ("", settings_sha256(before.book)):
+        elif request.replaces_sha256 not in ("", *map(settings_sha256, (self._settings, settings_of(before.book)))):
             before.refuse(OVERTAKEN)
             return *before.events, self._refused(request, OVERTAKEN)
         else:
             desk = continued(before, book)
         self.desk = desk
+        self._settings = request.settings
         return changed, *desk.events
 
     def _retire(self, request: BookRetirementRequested) -> Iterable[Event]:
@@ -146,15 +149,14 @@ class RunningBook:
     def snapshot(self) -> bytes:
         """Encode the settings and the state."""
         desk = self.desk
-        saved = (
-            _Saved(settings_of(desk.book), desk.snapshot(), self.is_retired, desk.began_at) if desk else _Saved("", b"")
-        )
+        saved = _Saved(self._settings, desk.snapshot(), self.is_retired, desk.began_at) if desk else _Saved("", b"")
         return msgspec.msgpack.encode(saved)
 
     def restore(self, data: bytes) -> None:
         """Restore a snapshot. Raises BookError if this version does not support its settings."""
         saved = msgspec.msgpack.decode(data, type=_Saved)
         self.desk = None
+        self._settings = saved.settings
         self.is_retired = saved.is_retired
         if saved.settings:
             self.desk = started(book_of(saved.settings), saved.began_at)

@@ -126,7 +126,7 @@ def walk(seed: int, kind: int, *, is_thin: bool) -> Frame:
 def book_of(name: str, latency_ms: int) -> Book:
     """Return a book that pays nothing, and whose stops fill at their triggers."""
     code, sections = KINDS[name]
-    free = dict.fromkeys(("maker_bps", "taker_bps", "slippage_bps", "stop_overrun_pct"), 0)
+    free = dict.fromkeys(("maker_bps", "taker_bps", "slippage_bps", "stop_overrun_pct", "borrow_pct", "debit_pct"), 0)
     sections = sections | {"risk": {"order_quantity": QUANTITY, **sections.get("risk", {})}}
     instrument = {"id": NAME, "lot_size": 1, "tick_size": str(TICK)}
     return rule_book(code, [instrument], cash=1_000_000, venue={**free, "latency_ms": latency_ms}, **sections)

@@ -136,7 +136,7 @@ def book_of(name: str, overrun_pct: float | None) -> Book:
     body, sections = (KINDS | TRAILING)[name]
     head = "from quorum.indicators import atr"
     code = rule_file(f"minute = int(bar.time / 60)\n{body}", "mean=sma(5), width=atr(14)", head)
-    venue = {"maker_bps": 0, "taker_bps": 0, "max_volume_pct": None, "stop_overrun_pct": overrun_pct}
+    venue = {"maker_bps": 0, "taker_bps": 0, "max_volume_pct": None, "stop_overrun_pct": overrun_pct, "borrow_pct": 0}
     instrument = {"id": NAME, "lot_size": 1, "tick_size": "0.01"}
     return rule_book(code, [instrument], features={"atr": 14}, risk={"order_quantity": 1}, venue=venue, **sections)
 

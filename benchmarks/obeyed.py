@@ -66,7 +66,7 @@ def book_of(defence: Defence) -> Book:
         "strategy": {"mode": "consensus", "rule": "none", "bias_ttl_min": 120},
         "risk": {"order_pct": 95.0, "max_position_pct": defence.max_position_pct},
         "breakers": {"max_drawdown_pct": defence.max_drawdown_pct, "responses": closes},
-        "venue": {"maker_bps": 0, "taker_bps": 0, "slippage_bps": 0},
+        "venue": {"maker_bps": 0, "taker_bps": 0, "slippage_bps": 0, "borrow_pct": 0, "debit_pct": 0, "funding_pct": 0},
     }
     return parse_book(pinned(settings))
 

@@ -88,6 +88,7 @@ def import_files(files: Iterable[Path], archive: Path, symbol: str = "{file}", k
 def replayed(port: Port, symbols: Iterable[str], archive: Path) -> list[Fill]:
     """Return Quorum's fills, without the costs and limits that the other engines lack."""
     costs = dict.fromkeys(("maker_bps", "taker_bps", "slippage_bps", "stop_overrun_pct"), 0)
+    costs |= dict.fromkeys(("borrow_pct", "debit_pct", "funding_pct"), 0)  # the originals lend for free
     book = {
         "name": "port",
         "cash": 1_000_000,

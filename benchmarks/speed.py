@@ -63,7 +63,14 @@ BOOK: dict[str, Any] = pinned(
         "features": {"ema_fast": 12, "ema_slow": 26},
         "strategy": {"mode": "advisory"},
         "risk": {"order_quantity": 1, "max_price_age_s": 604_800},
-        "venue": {"taker_bps": 10, "slippage_bps": 0, "latency_ms": 0, "max_volume_pct": None},
+        "venue": {
+            "taker_bps": 10,
+            "slippage_bps": 0,
+            "borrow_pct": 0,
+            "debit_pct": 0,
+            "latency_ms": 0,
+            "max_volume_pct": None,
+        },
     }
 )
 DAILY = {"features.bar_s": 86_400, "mark_every_min": 1_440}

@@ -317,7 +317,7 @@ class Engine:
         """Let the exchange match a row that is observed at `now`, and journal the reports that come before it."""
         self._push(self.exchange.on_row(frame, row))
 
-        # Purchases wait for the moment's other bars. The desk must still learn of each fill before it sees its bar.
+        # The exchange may wait for the moment's other bars. The desk must learn of each fill before it sees its bar.
         if self.exchange.holds_bars:
             for later in self._rows_until(frame, row + 1, now):
                 self._push(self.exchange.on_row(*later))

@@ -78,7 +78,7 @@ class Exchange(Protocol):
 
     @property
     def holds_bars(self) -> bool:
-        """Whether purchases wait for the bars of other instruments, whose sales may pay for them."""
+        """Whether purchases, or the check of an account that may be ruined, wait for other instruments' bars."""
 
     def release_bars(self, now: int) -> list[Event]:
         """Stop waiting for other instruments' bars, and return the order events of the bars that were held."""

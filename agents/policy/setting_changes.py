@@ -15,7 +15,7 @@ import msgspec
 
 from quorum.ledger.money import CENT, ZERO, floor_to_step, magnitude, plain, remainder, subtract
 from quorum.ledger.rates import is_bought_outright
-from quorum.schemas.book.book import Book, Instrument, settings_of
+from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.code import with_code_as
 from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings, is_lower_bound
 from quorum.schemas.book.settings import bounded
@@ -43,9 +43,9 @@ def misnamed(name: str, book: Book) -> str:
     )
 
 
-def settings_sha256(book: Book) -> str:
+def settings_sha256(settings: str) -> str:
     """Return the SHA-256 of a book's settings, in hex. A change request quotes it to say which settings it replaces."""
-    return sha256(settings_of(book).encode()).hexdigest()
+    return sha256(settings.encode()).hexdigest()
 
 
 def change_refusal(before: Book, after: Book, outstanding: Mapping[str, Outstanding], free: Decimal) -> str:

@@ -22,7 +22,10 @@ warnings.simplefilter("ignore")
 
 def ours(signal):
     run = quorum.backtest(
-        bars=bars, signal=signal, risk={"order_quantity": 1}, venue={"taker_bps": 10, "slippage_bps": 0}
+        bars=bars,
+        signal=signal,
+        risk={"order_quantity": 1},
+        venue={"taker_bps": 10, "slippage_bps": 0, "borrow_pct": 0, "debit_pct": 0},
     )
     return run.metrics["fills"], run.summary.end_equity
 

@@ -57,7 +57,13 @@ def quorum(varied, note_ranking):
     os.chdir(folder)
     Runner.prove = prove
     size = {"risk": {"order_quantity": 1}} if case == "signals" else {}
-    swept = quorum.sweep(vary=varied, bars=bars, rule=strategy, venue={"taker_bps": 10, "slippage_bps": 0}, **size)
+    swept = quorum.sweep(
+        vary=varied,
+        bars=bars,
+        rule=strategy,
+        venue={"taker_bps": 10, "slippage_bps": 0, "borrow_pct": 0, "debit_pct": 0},
+        **size,
+    )
     Runner.prove = prove.__defaults__[0]
     results = swept.results.to_pandas().sort_values([f"strategy.with.{name}" for name in varied])
     if results.proved.all():

@@ -157,7 +157,7 @@ def _settings(book: Book) -> Iterator[SettingOption]:
     for code, meaning in CONFIRMABLE.items():
         yield SettingOption(ALLOW + code, "boolean", code in book.replay.allow, f"Override a refusal. {meaning}")
     for n, each in enumerate(book.instruments if len(book.instruments) <= MAX_LISTED_INSTRUMENTS else ()):
-        about = f"Allow short positions in {each.id}. Borrowing is free until you set `venue.borrow_pct`."
+        about = f"Allow short positions in {each.id}. They pay `venue.borrow_pct`."
         yield SettingOption(f"instruments.{n}.shortable", "boolean", each.shortable, about)
     for rule, row in BREAKERS.items():
         for name, kind, default, about in (

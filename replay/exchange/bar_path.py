@@ -6,15 +6,17 @@ but none between the last close and its open. A trade or a quote is a single pri
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import Literal
 
 import msgspec
 
+from quorum.market.bars import LATE_BAR_S
 from quorum.market.calendar import Calendar
 from quorum.market.frame import BAR, TRADE, Frame
 from quorum.replay.exchange.state import CLOSE, INTERVAL_NS, OPEN, Moment, Seen
 from quorum.replay.exchange.tape import is_covered, is_quoted
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 
 MOST_SHORTFALL = 0.1
 """Share of its interval by which a bar may be shorter. A row later than that belongs to another series."""
@@ -29,6 +31,10 @@ class Stretch(msgspec.Struct, frozen=True, gc=False):
     """An event at the open carries the row's start, any other its end: a bar does not time its extremes."""
     start: float
     end: float
+
+
+Way = tuple[Stretch, ...]
+"""An assumed price path from a bar's open to its close."""
 
 
 def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> Moment | None:
@@ -93,16 +99,27 @@ def next_bar(seen: Seen, calendar: Calendar | None) -> tuple[int, int]:
     return opens_at, ends_at
 
 
-def ways(bar: Moment) -> tuple[tuple[Stretch, ...], tuple[Stretch, ...]]:
-    """Return a bar's two possible price paths: open, low, high, close; and open, high, low, close."""
+def patience_ns(row: Moment, ends_at: int) -> int:
+    """Return how long after a row the other rows that end at the same time are waited for.
+
+    If it has come on time, the wait ends with its instant. After a late bar, it lasts half a bar at most.
+    """
+    is_late_bar = row.kind == BAR and row.observed_at > ends_at
+    return min(LATE_BAR_S * NS_PER_S, int(row.values[INTERVAL_NS]) // 2) if is_late_bar else 1
+
+
+def way_through(*prices: float) -> Way:
+    """Return the path inside a bar that runs straight from each price to the next."""
+    return tuple(Stretch("inside", start, end) for start, end in pairwise(prices))
+
+
+def ways(bar: Moment) -> tuple[Way, Way]:
+    """Return a bar's two simplest price paths: open, low, high, close; and open, high, low, close."""
     first, high, low, last = bar.values[:4]
-    return (
-        (Stretch("inside", first, low), Stretch("inside", low, high), Stretch("inside", high, last)),
-        (Stretch("inside", first, high), Stretch("inside", high, low), Stretch("inside", low, last)),
-    )
+    return way_through(first, low, high, last), way_through(first, high, low, last)
 
 
-def shorter_way(bar: Moment) -> tuple[Stretch, ...]:
+def shorter_way(bar: Moment) -> Way:
     """Return the likelier price path through a bar: open, low, high, close if it rose, and otherwise the high first."""
     low_first, high_first = ways(bar)
     return high_first if bar.values[CLOSE] < bar.values[OPEN] else low_first

@@ -60,7 +60,7 @@ class Clearing:
         self.calendars = calendars(book)
         markets = zip(book.instruments, self.calendars, strict=True)
         offsets = [day_offset_ns(calendar) if each.price_limits_pct else NEVER for each, calendar in markets]
-        self.tape = Tape(seen_in(state.seen), offsets)
+        self.tape = Tape(seen_in(state.seen), offsets, book.features.bar_s * NS_PER_S)
         self.contracts = [index for index, each in enumerate(book.instruments) if each.kind != "spot"]
         """Indices of the perpetuals and futures."""
         self.funded_share = ONE
@@ -69,6 +69,33 @@ class Clearing:
         """Whether a market sale in another instrument has yet to fill while such purchases are filled."""
         self.watched: dict[int, tuple[int, Bounds]] = {}
         """For each contract that is held: when it is settled, and the prices from which it may be liquidated."""
+        self.positions: set[int] = set()
+        """Indices of the instruments that are held."""
+        self.unpaid: set[int] = set()
+        """Those whose price was not paid from the cash: short positions, contracts, and positions with swaps."""
+        for index in range(len(state.held)):
+            self.note_position(index)
+
+    def note_position(self, index: int) -> None:
+        """Bring `positions` and `unpaid` up to date with an instrument's position."""
+        quantity = self.state.held[index].quantity
+        self.positions.discard(index)
+        self.unpaid.discard(index)
+        if quantity:
+            self.positions.add(index)
+            if not self.is_paid(index, quantity):
+                self.unpaid.add(index)
+
+    def is_paid(self, index: int, quantity: Decimal) -> bool:
+        """Return whether a position's price is paid from the cash that bears interest."""
+        return quantity >= ZERO and self.costs[index].is_paid_in_full
+
+    @property
+    def is_financed(self) -> bool:
+        """Whether the account holds a position that it has not paid for, or owes cash in any currency."""
+        state = self.state
+        owes_abroad = any(amount < ZERO for amount in state.foreign_cash.values())
+        return bool(self.unpaid) or state.net_outflow > self.book.cash or owes_abroad
 
     def balance(self, currency: str) -> Decimal:
         """Return the cash in one currency."""
@@ -100,14 +127,15 @@ class Clearing:
             return amount, ZERO
         if not self.rates.exchanges:
             return ZERO, amount
-        rate = rate or self._rate_of(currency)
+        rate = rate or self.rate_of(currency)
         return converted(subtract(amount, financed), rate), financed
 
     def rate(self, index: int) -> Decimal:
         """Return the last exchange rate from an instrument's currency to the book's; 1 if they are the same."""
-        return self._rate_of(self.rates.foreign[index]) if index in self.rates.foreign else ONE
+        return self.rate_of(self.rates.foreign[index]) if index in self.rates.foreign else ONE
 
-    def _rate_of(self, currency: str) -> Decimal:
+    def rate_of(self, currency: str) -> Decimal:
+        """Return the last exchange rate from a currency to the book's."""
         return self.rates.of(currency, self._pair_prices())
 
     def _pair_prices(self) -> dict[int, float]:
@@ -121,16 +149,15 @@ class Clearing:
 
         # A pair's bar that ends together with the instrument's is ignored, so the result does not depend on which of
         # the two is read first.
-        seen = self.tape.read()
-        until = NEVER if at is None else min(at, seen[index].last_at - 1)
-        prices = {}
-        for pair, _ in self.rates.legs[currency]:
-            is_too_new = seen[pair].last_at > until
-            earlier_price = seen[pair].earlier_price
-            prices[pair] = earlier_price if is_too_new and earlier_price else seen[pair].last_price
-
+        until = NEVER if at is None else min(at, self.tape.read_one(index).last_at - 1)
+        prices = {pair: self._price_at(pair, until) for pair, _ in self.rates.legs[currency]}
         prices[index] = float(price)  # a currency pair uses its own fill price
         return plain(self.rates.of(currency, prices)) or None
+
+    def _price_at(self, index: int, at: int) -> float:
+        """Return an instrument's last price, or the one before it if that is from after the time `at`."""
+        seen = self.tape.read_one(index)
+        return seen.earlier_price if seen.last_at > at and seen.earlier_price else seen.last_price
 
     def cash(self) -> Decimal:
         """Return the cash in all currencies, at the last rates."""
@@ -138,23 +165,29 @@ class Clearing:
         foreign = self.state.foreign_cash
         return add(cash, self.rates.worth(foreign, self._pair_prices())) if foreign else cash
 
-    def spendable(self, at: int) -> Decimal:
-        """Return the cash that a purchase at the time `at` can use without a loan, in the book's currency.
+    def spendable(self, row: Moment, *, at_open: bool) -> Decimal:
+        """Return the cash that a purchase at a row's open, or later in it, can use without a loan.
 
-        A contract counts with its profit, and not with its notional. A sale later in the same bar does not count.
+        A contract counts with its profit, and not with its notional. No price or sale from later on counts.
         """
-        cash = self.cash()
+        at = row.starts_at if at_open else row.last_at
+        cash = self.balance(self.rates.home)
+        pairs = {pair: self._price_at(pair, at) for pair in self.rates.converted_by}
+        if self.state.foreign_cash:
+            cash = add(cash, self.rates.worth(self.state.foreign_cash, pairs))
         for index in self.contracts:
             if self.state.held[index].quantity:
-                cash = add(cash, self._margined(index).value)
+                held = self.holding(index)._replace(price=exact(self._price_at(index, at)))
+                cash = add(cash, multiply(held.value, self.rates.at(index, pairs)))
 
         received_at, proceeds = self.state.late_proceeds
-        return subtract(cash, proceeds) if at < received_at else cash
+        is_too_early = (row.starts_at if at_open else row.occurred_at) < received_at
+        return subtract(cash, proceeds) if is_too_early else cash
 
     def note_late_proceeds(self, index: int, fill: OrderFilled) -> None:
         """Remember a sale of an instrument inside a bar or at its close, which pays for nothing at the open."""
         received_at, before = self.state.late_proceeds
-        proceeds = multiply(spent_on(fill, self.book.instruments[index].multiplier), self.rate(index)).copy_negate()
+        proceeds = multiply(spent_on(fill, self.book.instruments[index].multiplier), fill.rate or ONE).copy_negate()
         if fill.occurred_at == received_at:
             proceeds = add(before, proceeds)
         self.state.late_proceeds = fill.occurred_at, proceeds
@@ -365,6 +398,11 @@ class Clearing:
         held = self.holding(index)._replace(price=price)
         return self._close(index, held, LIQUIDATION, self._penalty(index, held), at, known_at)
 
+    def close_out(self, index: int, price: Decimal, at: int, known_at: int) -> Event:
+        """Close a position of an account that is ruined, for the taker fee."""
+        held = self.holding(index)._replace(price=price)
+        return self._close(index, held, LIQUIDATION, self._taker_fee(index, held), at, known_at)
+
     def _penalty(self, index: int, held: MarkedPosition) -> Decimal:
         """Return the fee of a liquidation. An exchange keeps the margin that is left; a futures broker does not."""
         if not held.is_cross:
@@ -386,7 +424,7 @@ class Clearing:
     def _close(self, index: int, held: MarkedPosition, why: str, fee: Decimal, at: int, known_at: int) -> Event:
         """Book and return the fill that closes a whole position at `held.price`, in a liquidation or a settlement."""
         account = self.state.held[index]
-        id = derived_id(account.last_fill, "clearing", 0)
+        id = derived_id(account.last_fill or f"{self.book.name}/{held.instrument.id}/{at}", "clearing", 0)
         fill = OrderFilled(
             id=id,
             key=held.instrument.id,

@@ -37,6 +37,7 @@ from quorum.replay.exchange.state import ASK_SIZE, BAR_VOLUME, BID_SIZE, HIGH, L
 from quorum.replay.exchange.tape import Tape
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument, VenueSettings
+from quorum.schemas.book.costs import is_currency_pair
 from quorum.schemas.events.execution import OrderRequested, OrderType, Side
 
 FEE_STEP = Decimal("1E-8")
@@ -101,6 +102,13 @@ class Costs:
 
         fees = venue.at(instrument.id)
         self.fees = fees
+
+        # The loan behind a currency pair is offset by the currency that it buys. What remains is a swap, unless the
+        # book states interest rates.
+        is_swapped = fees.has_swaps or (is_currency_pair(instrument) and not venue.interest)
+        self.is_paid_in_full = instrument.kind == "spot" and not is_swapped
+        """Whether a purchase is paid from the cash that bears interest."""
+
         self._rate: dict[Liquidity, Decimal] = {"maker": _share(fees.maker_bps), "taker": _share(fees.taker_bps)}
         self._tax: dict[Side, Decimal] = {"buy": _share(fees.buy_tax_bps), "sell": _share(fees.sell_tax_bps)}
         self._per_unit = fees.per_unit(instrument)

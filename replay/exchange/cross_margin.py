@@ -9,18 +9,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from decimal import Decimal
+from functools import partial
 
 from msgspec.structs import replace
 
 from quorum.agents.state.snapshot import NEVER
-from quorum.ledger.margin import cushion
+from quorum.ledger.margin import MarkedPosition, cushion
 from quorum.ledger.money import ZERO, add, divide, exact, floor_to_step, multiply, price_step, subtract
-from quorum.market.bars import LATE_BAR_S
 from quorum.market.frame import BAR
+from quorum.replay.exchange.bar_path import patience_ns
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.instrument_orders import Listing
-from quorum.replay.exchange.state import INTERVAL_NS, Moment
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.replay.exchange.state import Moment
+from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderFilled
 
 Paths = dict[int, list[Decimal]]
@@ -49,12 +50,8 @@ class CrossMargin:
         ends_at = self._clearing.tape.read_one(index).last_at
         if ends_at <= self._state.unjudged_at:
             return
-
-        # If this bar has come on time, the wait ends with its instant. After a late one, it lasts half a bar at most.
-        is_late = bar.observed_at > ends_at
-        patience = min(LATE_BAR_S * NS_PER_S, int(bar.values[INTERVAL_NS]) // 2) if is_late else 1
         self._state.unjudged_at = ends_at
-        self._state.judge_by = bar.observed_at + patience
+        self._state.judge_by = bar.observed_at + patience_ns(bar, ends_at)
 
     def missing(self) -> list[int]:
         """Return the indexes of the cross-margined instruments whose bars the liquidation check still waits for."""
@@ -105,32 +102,12 @@ class CrossMargin:
 
     def _breach(self, paths: Paths) -> Paths:
         """Return each position's liquidation price and its worst price; nothing if the margin lasts along all paths."""
-        cash = self._clearing.cash()
-        holdings = self._clearing.holdings()
-        cushions = []
-        for prices in zip(*paths.values(), strict=True):
-            holdings |= {
-                index: holdings[index]._replace(price=price) for index, price in zip(paths, prices, strict=True)
-            }
-            cushions.append(cushion(holdings[min(paths)], cash, [*holdings.values()]))
-
         if not paths:
             return {}
-        least = min(cushions)
-        if least > ZERO:
-            return {}
-
-        # All prices go the same share of the way from their first to their worst, to where the spare margin is zero.
-        worst = cushions.index(least)
-        at_start = cushions[0]
-        share = divide(at_start, subtract(at_start, least)) if at_start > ZERO else ZERO
-        found = {}
-        for index, path in paths.items():
-            start = path[0]
-            tick = price_step(start, holdings[index].instrument.tick_size)
-            move = floor_to_step(multiply(share, subtract(path[worst], start)), tick)
-            found[index] = [add(start, move), path[worst]]
-        return found
+        cash = self._clearing.cash()
+        holdings = self._clearing.holdings()
+        any_cross = holdings[min(paths)]
+        return breach_on(paths, holdings, partial(cushion, any_cross, cash))
 
     def _paths_after(self, answers: list[Event], breach: Paths) -> Paths:
         """Return what is left of the paths after a fill inside the bars: the breach that it escaped, and the close."""
@@ -153,3 +130,29 @@ class CrossMargin:
             for index, (price, _) in breach.items()
         }
         return [event for index, fill in fills.items() for event in self._listings[index].without_entries(fill)]
+
+
+def breach_on(
+    paths: Paths, holdings: dict[int, MarkedPosition], spare_margin: Callable[[list[MarkedPosition]], Decimal]
+) -> Paths:
+    """Return each position's price where the spare margin is used up, and its worst price; nothing if it lasts."""
+    cushions = []
+    for prices in zip(*paths.values(), strict=True):
+        moved = {index: holdings[index]._replace(price=price) for index, price in zip(paths, prices, strict=True)}
+        cushions.append(spare_margin([*(holdings | moved).values()]))
+
+    least = min(cushions)
+    if least > ZERO:
+        return {}
+
+    # All prices go the same share of the way from their first to their worst, to where the spare margin is zero.
+    worst = cushions.index(least)
+    at_start = cushions[0]
+    share = divide(at_start, subtract(at_start, least)) if at_start > ZERO else ZERO
+    found = {}
+    for index, path in paths.items():
+        start = path[0]
+        tick = price_step(start, holdings[index].instrument.tick_size)
+        move = floor_to_step(multiply(share, subtract(path[worst], start)), tick)
+        found[index] = [add(start, move), path[worst]]
+    return found

@@ -9,8 +9,9 @@ Only orders with a `max_cost` are cut. The others may borrow.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal
+from operator import attrgetter
 
 from msgspec.structs import replace
 
@@ -29,7 +30,9 @@ Part = Callable[[Listing, Moment], list[Event]]
 Trade = Callable[[Listing, Moment, Part], list[Event]]
 """Matches an instrument's orders against a part of a row."""
 AMPLE = 2
-"""A purchase needs no waiting if its share of the cash is there, and pays for it so many times."""
+"""A purchase needs no waiting if the cash pays so many times for all open purchases."""
+MAX_COUNTED = 10
+"""If more instruments have orders, waiting for them takes less work than adding up their purchases at every bar."""
 
 
 class Funds:
@@ -52,16 +55,34 @@ class Funds:
         if len(self._with_orders) <= 1 and self._state.fund_by == NEVER:
             return False
 
+        if all(order.request.max_cost is None for order in listing.held.orders.values()):
+            return False
+        if self._state.fund_by != NEVER or len(self._with_orders) > MAX_COUNTED:
+            return True
+
         first = row.values[OPEN]
-        highest = exact(max(first, row.values[HIGH]) if row.kind == BAR else first)
-        for order in listing.held.orders.values():
-            if order.request.max_cost is not None:
-                share = multiply(order.request.max_cost, self._clearing.rate(listing.index))
-                notional = self._value(listing, order, highest)
-                is_ample = AMPLE * notional <= share <= self._clearing.spendable(row.starts_at)
-                if not is_ample:
-                    return True
-        return False
+        highest = max(first, row.values[HIGH]) if row.kind == BAR else first
+        needed = ZERO
+        for other, _, quantity in self._purchases():
+            price = highest if other is listing else self._clearing.tape.read_one(other.index).last_price
+            needed = add(needed, self._value(other, quantity, price))
+        return AMPLE * needed > self._clearing.spendable(row, at_open=True)
+
+    def _purchases(self) -> Iterator[tuple[Listing, Working, Decimal]]:
+        """Yield the open buy orders in spot instruments, each with the quantity that it can fill.
+
+        The stops and exits of a short position share its quantity. Those that have become market orders come first.
+        """
+        for index in sorted(self._with_orders.difference(self._clearing.contracts)):
+            listing = self._listings[index]
+            uncovered = max(listing.held.quantity.copy_negate(), ZERO)
+            buys = [order for order in listing.held.orders.values() if order.request.side == "buy"]
+            for order in sorted(buys, key=lambda order: not order.triggered):
+                quantity = order.open
+                if order.reducing:
+                    quantity = min(quantity, uncovered)
+                    uncovered = subtract(uncovered, quantity)
+                yield listing, order, quantity
 
     def hold(self, listing: Listing, bar: Moment) -> list[Listing]:
         """Keep a bar for `release`. Return the instruments whose next bar must from now on reach the exchange."""
@@ -118,34 +139,35 @@ class Funds:
     def _divide(self, rows: Mapping[Listing, Moment], *, only_at_market: bool) -> None:
         """Work out which share of the purchases the cash pays for, and whether a sale will bring in more."""
         clearing = self._clearing
-        times = (row.starts_at if only_at_market else row.occurred_at for row in rows.values())
-        cash = clearing.spendable(max(times))
+        latest = max(rows.values(), key=attrgetter("starts_at" if only_at_market else "occurred_at"))
+        cash = clearing.spendable(latest, at_open=only_at_market)
+
+        for index in self._with_orders.difference(clearing.contracts):
+            listing = self._listings[index]
+            has_sale = any(order.triggered and order.request.side == "sell" for order in listing.held.orders.values())
+            clearing.is_selling |= has_sale and listing not in rows
 
         # A market order of an instrument without a row here counts at its last price. Covering a short comes first.
         needed = ZERO
-        for index in sorted(self._with_orders.difference(clearing.contracts)):
-            listing = self._listings[index]
+        for listing, order, quantity in self._purchases():
             row = rows.get(listing)
-            for order in listing.held.orders.values():
-                if order.request.side == "sell":
-                    clearing.is_selling |= order.triggered and row is None
-                elif order.triggered or (row and not only_at_market and order.request.max_cost):
-                    cost = self._cost(listing, order, row)
-                    if order.request.max_cost is None:
-                        cash = subtract(cash, cost)
-                    else:
-                        needed = add(needed, cost)
+            if order.triggered or (row and not only_at_market and order.request.max_cost):
+                cost = self._cost(listing, order, quantity, row)
+                if order.request.max_cost is None:
+                    cash = subtract(cash, cost)
+                else:
+                    needed = add(needed, cost)
 
         if needed > max(cash, ZERO):
             clearing.funded_share = divide(max(cash, ZERO), needed)
 
-    def _cost(self, listing: Listing, order: Working, row: Moment | None) -> Decimal:
-        """Return what a purchase would cost on a row, or without a row its notional at the last price."""
+    def _cost(self, listing: Listing, order: Working, quantity: Decimal, row: Moment | None) -> Decimal:
+        """Return what a quantity of a purchase would cost on a row, or without a row its notional at the last price."""
         if row:
-            return listing.cost_in(order, row)
-        return self._value(listing, order, exact(self._clearing.tape.read_one(listing.index).last_price))
+            return listing.cost_in(order, row, quantity)
+        return self._value(listing, quantity, self._clearing.tape.read_one(listing.index).last_price)
 
-    def _value(self, listing: Listing, order: Working, price: Decimal) -> Decimal:
-        """Return the notional of an order's open quantity, in the book's currency."""
-        unit = multiply(price, self._clearing.book.instruments[listing.index].multiplier)
-        return multiply(multiply(order.open, unit), self._clearing.rate(listing.index))
+    def _value(self, listing: Listing, quantity: Decimal, price: float) -> Decimal:
+        """Return the notional of a quantity, in the book's currency."""
+        unit = multiply(exact(price), self._clearing.book.instruments[listing.index].multiplier)
+        return multiply(multiply(quantity, unit), self._clearing.rate(listing.index))

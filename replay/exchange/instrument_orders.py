@@ -1,12 +1,11 @@
 """Fills an instrument's open orders as the price reaches them, along the assumed path through each bar or tick.
 
-A bar does not show whether its high or its low came first. Where that matters, both ways are tried, and the one that
-leaves the book with less at the bar's close counts.
+A bar does not show whether its high or its low came first. Where that matters, an entry gets the path of `likely_path`.
+Otherwise both ways are tried, and the one that leaves the book with less at the bar's close counts.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from decimal import Decimal
 from functools import partial
 from math import inf
@@ -20,9 +19,10 @@ from quorum.ledger.money import ONE, ZERO, add, divide, exact, floor_to_step, mu
 from quorum.ledger.order_states import NOT_RESTING
 from quorum.ledger.triggers import level_of
 from quorum.market.frame import BAR, QUOTE
-from quorum.replay.exchange.bar_path import Stretch, beyond, next_bar, shorter_way, ways
+from quorum.replay.exchange.bar_path import Stretch, Way, beyond, next_bar, shorter_way, ways
 from quorum.replay.exchange.clearing import Clearing, spent_on
 from quorum.replay.exchange.costs import FillTerms
+from quorum.replay.exchange.likely_path import likely_way
 from quorum.replay.exchange.market_rules import (
     EarlierData,
     Obstacle,
@@ -402,17 +402,17 @@ class Listing:
         """Trade between a bar's open and its close. Append to `events`."""
         self._trail(waiting, bar.values[OPEN])
 
-        # If the way decides whether a trailing stop is hit, the likelier way counts, and otherwise the worse one.
+        # If the way decides whether a trailing stop is hit, the shorter way counts.
         is_guess = any(depends_on_path(order, lot, bar) for order, lot in self._trailing(waiting))
         self.held.guessed_trails += is_guess
-        way = shorter_way(bar) if is_guess else self._worse_way(waiting, bar)
+        way = shorter_way(bar) if is_guess else self._choose_way(waiting, bar)
         self._follow_way(waiting, bar, way, events)
 
         # The trailing stops return to their stated levels. After the bar, it is up to the book to move them.
         for order, _ in self._trailing(waiting):
             self._set_level(order, bar.occurred_at)
 
-    def _follow_way(self, waiting: list[Working], bar: Moment, way: Iterable[Stretch], events: list[Event]) -> None:
+    def _follow_way(self, waiting: list[Working], bar: Moment, way: Way, events: list[Event]) -> None:
         for stretch in way:
             self._trail(waiting, stretch.start)
             self._follow(waiting, bar, stretch, events)
@@ -426,8 +426,8 @@ class Listing:
         lots = self.held.lots
         return [(order, lot) for order in orders if order.request.trails and (lot := lots.get(order.request.protects))]
 
-    def _worse_way(self, orders: list[Working], bar: Moment) -> Iterable[Stretch]:
-        """Return the way through a bar that leaves the book with less; nothing if no way can change anything."""
+    def _choose_way(self, orders: list[Working], bar: Moment) -> Way:
+        """Return the way through a bar, and count it if it is a guess; nothing if no way can change anything."""
         first, high, low = bar.values[:3]
         hit_below = first_hit(orders, bar, Stretch("inside", first, low), {})
         hit_above = first_hit(orders, bar, Stretch("inside", first, high), {})
@@ -446,9 +446,24 @@ class Listing:
         way_matters = (hit_below and hit_above) or (may_cascade and (hit_below or hit_above))
         if not way_matters:
             return against
-        return min(against, in_favor, key=lambda way: self._try_way(orders, bar, way))
 
-    def _try_way(self, orders: list[Working], bar: Moment, way: Iterable[Stretch]) -> Decimal:
+        values = {way: self._try_way(orders, bar, way) for way in (against, in_favor)}
+        likely = likely_way(self.held, orders, bar, self._costs)
+        chosen = likely or min(values, key=values.__getitem__)
+        if chosen not in values:
+            values[chosen] = self._try_way(orders, bar, chosen)
+        self._note_guess(values[chosen], min(values.values()), max(values.values()))
+        return chosen
+
+    def _note_guess(self, chosen: Decimal, worst: Decimal, best: Decimal) -> None:
+        """Count a bar whose ways leave the book with different values, and what the others would have changed."""
+        if worst < best:
+            rate = float(self._clearing.rate(self.index))
+            self.held.guessed_bars += 1
+            self.held.worst_paths_loss += float(subtract(chosen, worst)) * rate
+            self.held.best_paths_gain += float(subtract(best, chosen)) * rate
+
+    def _try_way(self, orders: list[Working], bar: Moment, way: Way) -> Decimal:
         """Follow a way with a copy of the state, and return the position's value at the close less what it spent."""
         state = self._clearing.state
         kept = self.held, self._traded, state.net_outflow, state.foreign_cash, state.late_proceeds
@@ -561,7 +576,7 @@ class Listing:
 
         # A hit on the way to a bar's close is reported like one at its open, so the book learns of it before it sees
         # that close. Otherwise marks and breakers would value a position at a price that it never had.
-        at = max(moment.starts_at, order.active_at) if hit.phase == "open" else moment.occurred_at
+        at = _time_of(order, hit, moment)
         sent_at = at if hit.phase == "close" else moment.starts_at
         observed_at = max(at, sent_at + self._latency_ns, moment.observed_at, self.held.known_at)
 
@@ -638,8 +653,8 @@ class Listing:
 
         clearing = self._clearing
         cost_of = partial(self._costs.cost, order, price=price, hit=hit, row=moment)
-        at = moment.starts_at if hit.phase == "open" else moment.occurred_at
-        cash = divide(clearing.spendable(at), clearing.rate(self.index) or ONE)
+        rate = clearing.rate_of_fill(self.index, price, _time_of(order, hit, moment)) or ONE
+        cash = divide(clearing.spendable(moment, at_open=hit.phase == "open"), rate)
 
         if clearing.funded_share < ONE:
             cash = min(cash, multiply(cost_of(wanted), clearing.funded_share))
@@ -647,8 +662,8 @@ class Listing:
             cash = min(cash, order.request.max_cost)
         return self._costs.affordable(wanted, price, cash, cost_of)
 
-    def cost_in(self, order: Working, row: Moment) -> Decimal:
-        """Return what a purchase would cost if a row reaches it and cash were no limit, in the book's currency."""
+    def cost_in(self, order: Working, row: Moment, most: Decimal) -> Decimal:
+        """Return what up to `most` of a purchase would cost on a row if cash were no limit, in the book's currency."""
         first = row.values[OPEN]
         from_open = meets_open(order, row.starts_at, row.occurred_at)
         stretches = [Stretch("open", first, first)] if from_open else []
@@ -663,9 +678,10 @@ class Listing:
             return ZERO
 
         price = self._costs.price(order, hit, row, row.occurred_at)
-        quantity, _ = self._allowed(order, hit, row, price)
+        allowed, _ = self._allowed(order, hit, row, price)
+        quantity = min(allowed, most)
         cost = self._costs.cost(order, quantity, price, hit, row) if quantity else ZERO
-        return multiply(cost, self._clearing.rate(self.index))
+        return multiply(cost, self._clearing.rate_of_fill(self.index, price, _time_of(order, hit, row)) or ONE)
 
     def _permitted(self, order: Working, hit: Hit, moment: Moment, wanted: Decimal) -> Decimal:
         """Return the part of a quantity that the market's rules let an order trade now. The rest waits."""
@@ -833,6 +849,11 @@ class Listing:
         """
         del self.held.orders[order.request.id]
         return ending(kind, order.request, order.answers, self._book, (at, max(observed_at, order.told_at)), reason)
+
+
+def _time_of(order: Working, hit: Hit, moment: Moment) -> int:
+    """Return the time that a fill carries: when the order has met the open, or else the end of the row."""
+    return max(moment.starts_at, order.active_at) if hit.phase == "open" else moment.occurred_at
 
 
 def _is_active(order: Working, moment: Moment, *, from_open: bool) -> bool:

@@ -1,6 +1,7 @@
-"""What the simulated exchange charges or pays for a night: fees for borrowing, swaps, and interest on cash.
+"""What the simulated exchange charges or pays for a night: borrowing fees, swaps, interest and assumed funding.
 
-Each midnight UTC counts as 1/365 of a year, on weekends too. It is booked just after the bars that close then.
+Each midnight UTC counts as 1/365 of a year, on weekends too. It is booked just after the bars that close then. Nights
+are counted only while something may be due, so that a book without debts spends no time on them.
 """
 
 from __future__ import annotations
@@ -29,8 +30,12 @@ from quorum.replay.exchange.clearing import Clearing, change_by, traded_at, with
 from quorum.replay.exchange.costs import FEE_STEP
 from quorum.replay.exchange.state import Moment
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
+from quorum.schemas.book.costs import Interest
 from quorum.schemas.currencies import money_of
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, Overnight
+
+FUNDING_INTERVAL_NS = NS_PER_DAY // 3
+"""The longest usual time between two funding rates."""
 
 
 def is_night_after(event: Event, end: int) -> bool:
@@ -64,7 +69,7 @@ class _Cost(NamedTuple):
 
 
 class Carry:
-    """Computes a simulated account's nightly borrowing fees, swaps and interest on cash."""
+    """Computes a simulated account's nightly payments."""
 
     def __init__(self, clearing: Clearing) -> None:
         """Continue from the state of `clearing`."""
@@ -72,12 +77,35 @@ class Carry:
         self._state = clearing.state
         self._book = clearing.book
         self._fees = [each.fees for each in clearing.costs]
-        self._interest = {money_of(name): rates for name, rates in self._book.venue.interest.items()}
-        self.is_on = bool(self._interest) or any(each.borrow_pct or each.has_swaps for each in self._fees)
-        if not self.is_on:
+        self._borrow_pct = [each.fees.borrow_pct_of(each.instrument) for each in clearing.costs]
+
+        venue = self._book.venue
+        stated = {money_of(name): rates for name, rates in venue.interest.items()}
+        usual = {money_of(name): Interest() for name in (self._book.currency, *clearing.rates.legs) if venue.debit_pct}
+        self._interest = usual | stated
+        self._pays_on_cash = any(each.credit_pct for each in stated.values())
+        has_funding = any(each.fees.funding_pct and each.instrument.kind == "perpetual" for each in clearing.costs)
+        has_swaps = any(each.has_swaps for each in self._fees)
+        self._has_rates = bool(self._interest) or any(self._borrow_pct) or has_swaps or has_funding
+
+        if not self._has_rates:
             self._state.carry_at = NEVER
-        self.awaits_row = self.is_on and self._state.carry_at == NEVER
+        self.awaits_row = self._has_rates and self._may_be_due and not self.is_counting
         """Whether the exchange has yet to learn from a market row which day it is."""
+
+    @property
+    def is_counting(self) -> bool:
+        """Whether the next night is scheduled."""
+        return self._state.carry_at != NEVER
+
+    @property
+    def _may_be_due(self) -> bool:
+        return self._pays_on_cash or self._clearing.is_financed
+
+    def resume(self, now: int) -> None:
+        """Count the nights from `now` on, unless that is being done or the book has no rates."""
+        if self._has_rates and not self.is_counting:
+            self.begin_day(now - 1)  # if it is midnight, that night has yet to be booked
 
     def begin_day(self, now: int) -> None:
         """Schedule the next overnight charges, for just after midnight UTC."""
@@ -85,15 +113,18 @@ class Carry:
         self.awaits_row = False
 
     def charge(self) -> list[Event]:
-        """Book the borrowing fees, swaps and interest of the night that is due, and return those payments."""
+        """Book the payments of the night that is due, and return them."""
         at = self._state.carry_at
+        self.begin_day(at)
+        if not self._may_be_due:
+            self._state.carry_at = NEVER
+            return []
+
         owed = []
-        for index, account in enumerate(self._state.held):
-            if account.quantity:
-                owed += self._position_costs(index, self._clearing.holding(index))
+        for index in sorted(self._clearing.positions):
+            owed += self._position_costs(index, self._clearing.holding(index))
         for currency, balance in self._balances().items():
             owed += self._interest_on(currency, balance)
-        self.begin_day(at)
 
         # Each payment occurs in a nanosecond of its own, and the last one at midnight.
         payments: list[Event] = []
@@ -161,36 +192,44 @@ class Carry:
         ]
 
     def _position_costs(self, index: int, held: MarkedPosition) -> list[_Cost]:
-        """Return the yearly swap of a position, and its borrowing fee if it is a short in a spot instrument."""
+        """Return a position's yearly swap, and its borrowing fee or assumed funding, as of the last night."""
         fees = self._fees[index]
         currency = self._clearing.rates.currency(index)
         is_short = held.quantity < ZERO
         rates: dict[Overnight, float] = {"swap": -(fees.swap_short_pct if is_short else fees.swap_long_pct)}
         if is_short and held.instrument.kind == "spot":
-            rates["borrowing"] = fees.borrow_pct
+            rates["borrowing"] = self._borrow_pct[index]
+        if held.instrument.kind == "perpetual" and fees.funding_pct and not fees.has_swaps and self._lacks_rate(index):
+            rates["assumed funding"] = fees.funding_pct
         return [
             _Cost(why, index, currency, percent_of(magnitude(held.value), exact(pct))) for why, pct in rates.items()
         ]
 
+    def _lacks_rate(self, index: int) -> bool:
+        """Return whether a perpetual had no funding rate in the day before the last night, although one was due."""
+        state = self._state
+        night = state.carry_at - NS_PER_DAY
+        return night - state.held[index].funded_at > NS_PER_DAY and night - state.began_at > FUNDING_INTERVAL_NS + 1
+
     def _interest_on(self, currency: str, balance: Decimal) -> list[_Cost]:
         if not (interest := self._interest.get(money_of(currency))):
             return []
-        pct = interest.credit_pct if balance > ZERO else interest.debit_pct
+        debit_pct = self._book.venue.debit_pct if interest.debit_pct is None else interest.debit_pct
+        pct = interest.credit_pct if balance > ZERO else debit_pct
         return [_Cost("interest", 0, currency, percent_of(balance, exact(-pct)), pct)]
 
     def _balances(self) -> dict[str, Decimal]:
         """Return the cash that bears interest, by currency."""
         rates = self._clearing.rates
         cash = {currency: self._clearing.balance(currency) for currency in (rates.home, *rates.legs)}
-        for index, account in enumerate(self._state.held):
-            if account.quantity and (cost := self._unmoved(index, account)):
-                cash[rates.currency(index)] = add(cash[rates.currency(index)], cost)
+        for index in sorted(self._clearing.unpaid):
+            currency = rates.currency(index)
+            cash[currency] = add(cash[currency], self._state.held[index].cost)
         return cash
 
     def _unmoved(self, index: int, position: BookedPosition) -> Decimal:
         """Return a position's cost if no cash has moved for it, or if that cash is the lender's collateral; else 0."""
-        is_spot = self._book.instruments[index].kind == "spot"
-        return ZERO if position.quantity >= ZERO and is_spot and not self._fees[index].has_swaps else position.cost
+        return ZERO if self._clearing.is_paid(index, position.quantity) else position.cost
 
     def _pay(self, cost: _Cost, at: int, known_at: int, fill: str = "") -> Iterator[FundingPaid]:
         """Pay a night of a cost, unless that is nothing. `at` must rise: a book tells old payments from new by it."""

@@ -24,6 +24,7 @@ from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.cross_margin import CrossMargin
 from quorum.replay.exchange.funds import Funds
 from quorum.replay.exchange.instrument_orders import Listing, ending
+from quorum.replay.exchange.margin_call import MarginCall
 from quorum.replay.exchange.market_rules import in_units
 from quorum.replay.exchange.matching import Prices, tightened
 from quorum.replay.exchange.overnight_costs import Carry
@@ -32,7 +33,7 @@ from quorum.replay.exchange.watch import UNBOUNDED, Watch, first_touch
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
-from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderRejected, OrderRequested
+from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 
 REMEMBERED_ORDERS = 10_000
@@ -69,6 +70,7 @@ class SimulatedExchange:
         self._by_name = dict(zip(state.instruments, self._listings, strict=True))
         self._carry = Carry(self._clearing)
         self._cross = CrossMargin(self._clearing, self._listings)
+        self._margin_call = MarginCall(self._clearing, self._listings)
         self._with_orders: set[int] = set()
         self._funds = Funds(self._clearing, self._listings, self._with_orders, self._pass)
 
@@ -83,6 +85,7 @@ class SimulatedExchange:
 
     def _start_watching(self) -> None:
         self._clearing.review()
+        self._margin_call.review()
         for listing in self._listings:
             self._refresh(listing)
         self._look_ahead()
@@ -95,24 +98,25 @@ class SimulatedExchange:
         and an entry that ended inside a bar.
         """
         orders = sum(len(self._state.held[index].orders) or 1 for index in self._with_orders)
-        return orders + len(self._clearing.watched) + self._carry.awaits_row
+        margined = len(self._clearing.watched) + len(self._margin_call.levels) + (self._state.check_by != NEVER)
+        return orders + margined + self._carry.awaits_row
 
     @property
     def asked(self) -> frozenset[str]:
-        """The instruments whose market data must not be skipped; all of them if there are overnight charges.
+        """The instruments whose market data must not be skipped; all of them until the first night is scheduled.
 
-        These are the instruments with open orders, margined positions or price limits, and the pairs that convert
-        currencies.
+        These are the instruments with open orders, positions or price limits, and the pairs that convert currencies.
         """
-        if self._carry.is_on:
+        if self._carry.awaits_row:
             return frozenset(self._state.instruments)
-        asked = self._with_orders.union(self._clearing.watched, self._clearing.rates.converted_by, self._with_limits)
+        clearing = self._clearing
+        asked = self._with_orders.union(clearing.positions, clearing.rates.converted_by, self._with_limits)
         return frozenset(self._state.instruments[index] for index in asked)
 
     @property
     def doubt(self) -> float:
         """How much more all fills would have cost under pessimistic assumptions, in the book's currency."""
-        return fsum(held.doubt for held in self._state.held)
+        return fsum(held.doubt + held.worst_paths_loss for held in self._state.held)
 
     @property
     def lacking_data(self) -> dict[str, object]:
@@ -122,6 +126,9 @@ class SimulatedExchange:
             "outsized": sum(each.outsized for each in held.values()),
             "beyond_volume": {name: each.beyond_volume for name, each in held.items() if each.beyond_volume},
             "guessed_trails": sum(each.guessed_trails for each in held.values()),
+            "guessed_bars": sum(each.guessed_bars for each in held.values()),
+            "worst_paths_loss": round(fsum(each.worst_paths_loss for each in held.values()), 8),
+            "best_paths_gain": round(fsum(each.best_paths_gain for each in held.values()), 8),
             "avoided_loss": round(fsum(each.avoided_loss for each in held.values()), 8),
             "liquidated_without": {name: each.unpriced_at for name, each in held.items() if each.unpriced_at},
             "waits": {name: each.waits for name, each in held.items() if each.waits},
@@ -173,6 +180,7 @@ class SimulatedExchange:
         else:
             self._with_orders.discard(index)
 
+        bounds = self._margin_call.narrowed(index, bounds)
         buy_below, sell_below, buy_above, sell_above = bounds
         below = max(buy_below, sell_below)
         above = min(buy_above, sell_above)
@@ -206,7 +214,8 @@ class SimulatedExchange:
         if self._dues:
             ends_at, _ = self._dues[0]
             known_at = ends_at + self._latency_ns
-        self.due = min(known_at, self._state.carry_at, self._state.judge_by, self._state.fund_by)
+        state = self._state
+        self.due = min(known_at, state.carry_at, state.judge_by, state.fund_by, state.check_by)
 
     def _review(self) -> None:
         """Refresh the perpetuals and futures that are or were held. Called whenever the margin may have changed."""
@@ -215,6 +224,27 @@ class SimulatedExchange:
         for index in before | self._clearing.watched:
             self._refresh(self._listings[index])
         self._look_ahead()
+
+    def _review_equity(self) -> None:
+        """Renew the prices from which the account may be ruined. Called after bookings that no row has caused."""
+        if self._margin_call.applies:
+            before = self._margin_call.levels
+            self._margin_call.review()
+            self._refresh_levels(before)
+
+    def _refresh_levels(self, before: Iterable[int]) -> None:
+        for index in {*before, *self._margin_call.levels}:
+            self._refresh(self._listings[index])
+
+    def _follow_bookings(self, events: list[Event], now: int) -> None:
+        """Note the positions that these events have changed, and count the nights from `now` if they may cost."""
+        for event in events:
+            if type(event) is OrderFilled:
+                self._clearing.note_position(self._by_name[event.key].index)
+                self._state.traded_at = max(self._state.traded_at, event.occurred_at)
+        if self._clearing.is_financed:
+            self._carry.resume(now)
+            self._look_ahead()
 
     # Orders
 
@@ -232,6 +262,8 @@ class SimulatedExchange:
     def _accept(self, order: OrderRequested, listing: Listing | None) -> list[Event]:
         """Accept a new order, or reject it or let it expire, and return the events."""
         self._known[order.id] = None
+        if not self._state.accepted:
+            self._state.began_at = order.observed_at
         if len(self._known) > REMEMBERED_ORDERS:
             self._known.popitem(last=False)
 
@@ -260,6 +292,9 @@ class SimulatedExchange:
 
         if self._book.execution.at == "same_close" and order.order_type == "market" and not order.auction:
             fills = listing.fill_at_last_close(working)
+            self._follow_bookings(fills, order.observed_at)
+            if self._margin_call.applies:  # the other orders of this close come first
+                self._state.check_by = min(self._state.check_by, order.observed_at + 1)
             self._review()
             self._refresh(listing)
             return [accepted, *fills]
@@ -282,7 +317,7 @@ class SimulatedExchange:
 
     def _catch_up(self, listing: Listing, now: int) -> list[Event]:
         """Match the bar that an instrument holds back, if any, before anything newer happens to its orders."""
-        return self.release_bars(now) if listing.held.unfunded_bar else []
+        return self._release_purchases(now) if listing.held.unfunded_bar else []
 
     def hasten_cancels(self, sent_at: int) -> None:
         """Backdate the pending cancels of entry orders, as if they had been sent no later than `sent_at`, in ns."""
@@ -311,7 +346,7 @@ class SimulatedExchange:
 
     def next_touch(self, frame: Frame, lo: int, hi: int) -> int:
         """Return the index of the first row in [lo, hi) that may affect a working order, or `hi`. Changes no state."""
-        if not (self._with_orders or self._clearing.watched or self._carry.awaits_row):
+        if not (self._with_orders or self._clearing.watched or self._margin_call.levels or self._carry.awaits_row):
             return hi
         return first_touch(self.watch, frame, lo, hi)
 
@@ -327,10 +362,22 @@ class SimulatedExchange:
         if listing.held.is_awaited and frame.kind.item(row) == BAR:
             self._funds.note_arrival(listing)
 
+        was_unchecked = self._state.unchecked_at
         events += self._match(frame, row)
-        if self.holds_bars and not self._funds.awaited:
-            events += self.release_bars(now)
+        if not self._funds.awaited:
+            events += self._release_purchases(now)
+
+        # The check for ruin waits only if the bars of other instruments may change its result.
+        needs_check = self._state.unchecked_at and not was_unchecked
+        if needs_check and (frame.kind.item(row) != BAR or self._is_alone(listing)):
+            events += self._check_equity(now)
+        self.due = min(self.due, self._state.check_by)
         return events
+
+    def _is_alone(self, listing: Listing) -> bool:
+        """Return whether no other instrument has a position or an order, or converts a currency."""
+        own = {listing.index}
+        return self._clearing.positions <= own and self._with_orders <= own and not self._clearing.rates.legs
 
     def _match(self, frame: Frame, row: int) -> list[Event]:
         """Record a row, match its instrument's orders and margin against it, and return the events."""
@@ -338,7 +385,8 @@ class SimulatedExchange:
         if self._carry.awaits_row:
             self._carry.begin_day(frame.observed_at.item(row))
             self._start_watching()
-        if index not in self._with_orders and index not in self._clearing.watched:
+        is_watched = index in self._with_orders or index in self._clearing.watched or index in self._margin_call.levels
+        if not is_watched or self._tape.is_late_tick(frame, row):
             self._tape.add(frame, row, row + 1)
             return []
 
@@ -361,6 +409,7 @@ class SimulatedExchange:
             listing.held.pending_bar = moment
         else:
             events += self._pass_or_hold(listing, moment)
+        self._margin_call.note_row(index, moment)
         if not clearing.contracts:
             return events
 
@@ -389,12 +438,31 @@ class SimulatedExchange:
 
     @property
     def holds_bars(self) -> bool:
-        """Whether purchases wait for the bars of other instruments, whose sales may pay for them."""
-        return self._state.fund_by != NEVER
+        """Whether purchases, or the check of an account that may be ruined, wait for other instruments' bars."""
+        return self._state.fund_by != NEVER or self._margin_call.is_near
 
     def release_bars(self, now: int) -> list[Event]:
-        """Stop waiting for other instruments' bars, and return the fills and cancels of the bars that were held."""
-        if not self.holds_bars:
+        """Stop waiting for other instruments' bars, and return the fills and cancels that have waited."""
+        return self._check_equity(now) if self._margin_call.is_near else self._release_purchases(now)
+
+    def _check_equity(self, now: int) -> list[Event]:
+        """Match the bars that are held back, liquidate the account if it is then ruined, and return the events."""
+        events = self._release_purchases(now)
+        if self._state.unjudged_at:
+            events += self._judge(now)
+
+        before = self._margin_call.levels
+        if liquidations := self._margin_call.check(now):
+            self._follow_bookings(liquidations, now)
+            self._margin_call.review()
+            self._review()
+        self._refresh_levels([*before, *(self._by_name[each.key].index for each in liquidations)])
+        self._look_ahead()
+        return events + liquidations
+
+    def _release_purchases(self, now: int) -> list[Event]:
+        """Match the bars that purchases have held back, if any, and return the events."""
+        if self._state.fund_by == NEVER:
             return []
 
         missing = sorted(self._funds.awaited)
@@ -431,11 +499,14 @@ class SimulatedExchange:
                 events += self._pass(listing, bar, Listing.pass_open)
         events += self._funds.fill(buying, Listing.pass_open)
         self._review()
+        self._review_equity()
         return events
 
     def _judge(self, now: int) -> list[Event]:
         events = self._cross.judge(now, self._pass)
+        self._follow_bookings(events, now)
         self._review()
+        self._review_equity()
         return events
 
     def _pass(
@@ -452,8 +523,11 @@ class SimulatedExchange:
         if listing.held.withdrawn:
             listing.count_avoided(moment)
 
+        if events:
+            self._follow_row(listing, moment, events, was_flat=not quantity_before)
+
         # The nights and funding rates inside a bar were charged on the old position, so its fills correct them.
-        if events and self._carry.is_on:
+        if events and self._carry.is_counting:
             carried = MarkedPosition(instrument, quantity_before, cost_before, exact(moment.price_before))
             events = self._carry.with_corrections(listing.index, carried, events, moment)
         if self._clearing.contracts:
@@ -462,20 +536,39 @@ class SimulatedExchange:
         self._refresh(listing)
         return events
 
+    def _follow_row(self, listing: Listing, row: Moment, events: list[Event], *, was_flat: bool) -> None:
+        """Follow the bookings on a row, and have the account checked if they may have ruined it."""
+        # An open that is traded ahead of its bar follows the night that ends there. Only that bar has the next prices.
+        is_ahead = row.observed_at < row.occurred_at and row.kind == BAR
+        now = max(row.observed_at, row.starts_at + 1) if is_ahead else row.observed_at
+        self._follow_bookings(events, now)
+
+        if was_flat and not listing.held.quantity:  # a round trip inside a long bar may owe its nights
+            self._carry.resume(now)
+        if self._margin_call.applies and not is_ahead:
+            self._margin_call.schedule(listing.index, row)
+        self._look_ahead()
+
     # Funding, cancels and expiries
 
     def on_funding(self, rate: FundingSettled) -> list[Event]:
         """Return the payment that a funding rate causes, if any."""
         listing = self._by_name.get(rate.key)
         events = self._clearing.fund(listing.index, rate) if listing else []
+        self._follow_bookings(events, rate.observed_at)
         self._review()
+        self._review_equity()
         return events
 
     def on_action(self, action: CorporateActionApplied) -> list[Event]:
         """Follow a corporate action that the book has applied, and return the cancels that it causes."""
         listing = self._by_name[action.instrument]
         events = self._catch_up(listing, action.observed_at) + listing.follow(action)
+        self._clearing.note_position(listing.index)
+        self._state.traded_at = max(self._state.traded_at, action.observed_at)
+        self._follow_bookings(events, action.observed_at)
         self._review()
+        self._review_equity()
         self._refresh(listing)
         return events
 
@@ -485,7 +578,7 @@ class SimulatedExchange:
 
         # A bar that is held back may fill an order, so it is matched before that order ends.
         is_released = self._state.fund_by <= now or any(listing.held.unfunded_bar for listing in due.values())
-        events = self.release_bars(now) if is_released else []
+        events = self._release_purchases(now) if is_released else []
 
         ended = [
             (order.ends_at, order.arrival, order, listing)
@@ -496,10 +589,14 @@ class SimulatedExchange:
         events += [event for _, _, order, listing in sorted(ended) for event in listing.end_on_time(order)]
 
         while self._state.carry_at <= now:
-            events += self._carry.charge()
+            if payments := self._carry.charge():
+                events += payments
+                self._review_equity()
             self._look_ahead()
         if self._state.judge_by <= now:
             events += self._judge(now)
+        if self._state.check_by <= now:
+            events += self._check_equity(now)
         if self._clearing.watched:
             self._review()
             expired = [index for index, (at, _) in self._clearing.watched.items() if at + self._latency_ns <= now]
@@ -522,7 +619,9 @@ class SimulatedExchange:
             known_at = settlement.observed_at
 
         events += [listing.end(order, at, known_at, None) for order in [*listing.held.orders.values()]]
+        self._follow_bookings(events, now)
         self._review()
+        self._review_equity()
         self._refresh(listing)
         return events
 

@@ -152,6 +152,13 @@ class InstrumentAccount(BookedPosition, kw_only=True):
     """Number of bars in which the result of a stop that follows ticks rests on the assumed path."""
     first_at: dict[str, int] = msgspec.field(default_factory=dict)
     """Time of the first row that counted in `waits`, by obstacle, or as "outsized". It is replaced, never changed."""
+    guessed_bars: int = 0
+    """Number of other bars whose result rests on the assumed path."""
+    worst_paths_loss: float = 0.0
+    """What their worst paths would have lost against the assumed ones by the close, in the book's currency."""
+    best_paths_gain: float = 0.0
+    guess_errors: dict[str, int] = msgspec.field(default_factory=dict)
+    """What the guesses so far have rounded away, in percent, by question; see `likely_path`."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Assign a position change to the entries (lots) that it affects. A reduction hits `entry`, then the oldest."""
@@ -255,6 +262,14 @@ class ExchangeState(msgspec.Struct):
     """When the bars that wait for their share of the cash are traded without the bars that are still missing."""
     late_proceeds: tuple[int, Decimal] = 0, ZERO
     """The end of the latest bars, and what sales have brought in after their opens, in the book's currency."""
+    unchecked_at: int = 0
+    """End of the rows after which the account has yet to be checked for ruin; 0 if there are none."""
+    check_by: int = NEVER
+    """When that happens without the bars that are still missing."""
+    traded_at: int = 0
+    """Time of the latest fill or corporate action."""
+    began_at: int = 0
+    """When the first order was sent, since when funding rates are known to have been passed in."""
 
     def moved_to(self, instruments: Sequence[str]) -> ExchangeState:
         """Return the state for a book with these instruments. Raises BookError if a position or order would be lost."""

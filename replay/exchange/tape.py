@@ -27,12 +27,14 @@ MAX_LOOPED_ROWS = 64
 class Tape:
     """Buffers past market data, and updates an instrument's latest prices from it only when they are needed."""
 
-    def __init__(self, seen: list[Seen], day_offsets: Sequence[int]) -> None:
+    def __init__(self, seen: list[Seen], day_offsets: Sequence[int], bar_ns: int) -> None:
         """Continue from `seen`, which is updated in place.
 
         `day_offsets` has each instrument's `market_rules.day_offset_ns`, or NEVER if its previous close is not needed.
+        `bar_ns` is the length of the book's bars.
         """
         self._seen = seen
+        self._bar_ns = bar_ns
         self._day_offsets = day_offsets
         self._frame = Frame.of_events([], ())
         self._index: _Index | None = None
@@ -50,7 +52,8 @@ class Tape:
             seen = self.read()
             self._frame = frame
             self._lo = lo
-            self._index = _Index(frame, lo, seen, self._day_offsets) if len(frame) - lo >= MIN_INDEXED_ROWS else None
+            is_long = len(frame) - lo >= MIN_INDEXED_ROWS
+            self._index = _Index(frame, lo, seen, self._day_offsets, self._bar_ns) if is_long else None
         self._hi = hi
 
     def read(self) -> list[Seen]:
@@ -85,6 +88,15 @@ class Tape:
             return self._frame.occurred_at.item(self._hi - 1)
         return _newest_at(self.read())
 
+    def is_late_tick(self, frame: Frame, row: int) -> bool:
+        """Return whether the next row is a tick from a bar before that of its instrument's last price."""
+        if frame.kind.item(row) == BAR:
+            return False
+        return self._is_in_earlier_bar(self.read_one(frame.instrument.item(row)), frame.occurred_at.item(row))
+
+    def _is_in_earlier_bar(self, seen: Seen, at: int) -> bool:
+        return at // self._bar_ns < seen.last_at // self._bar_ns
+
     def _see(self, instrument: int, row: int) -> None:
         """Apply a row of an instrument. `_Index` must know of every field that is set here."""
         frame = self._frame
@@ -100,6 +112,8 @@ class Tape:
             if is_covered(seen, starts_at, length_ns):
                 return
             seen.bars_have |= (VOLUME if volume > 0.0 else 0) | (RANGE if high > low else 0)
+        elif self._is_in_earlier_bar(seen, at):
+            return
         else:
             starts_at = at
             length_ns = 0
@@ -156,12 +170,12 @@ def is_quoted(seen: Seen, traded_at: int) -> bool:
 class _Index:
     """Which rows of a frame a read can skip. Of a series of bars, it usually needs only the last two."""
 
-    def __init__(self, frame: Frame, lo: int, seen: list[Seen], day_offsets: Sequence[int]) -> None:
+    def __init__(self, frame: Frame, lo: int, seen: list[Seen], day_offsets: Sequence[int], bar_ns: int) -> None:
         """Index the rows from `lo` on. `seen` is what the rows before them have shown."""
         series = _Series(frame, lo)
         at = frame.occurred_at[lo:]
-        may_be_covered = series.may_be_covered(seen)
-        is_essential = series.is_first | may_be_covered | series.borders_day(seen, day_offsets)
+        may_be_ignored = series.may_be_covered(seen) | series.may_be_late(seen, bar_ns)
+        is_essential = series.is_first | may_be_ignored | series.borders_day(seen, day_offsets)
 
         self._instrument = frame.instrument
         self._overwritten_by = np.zeros(len(frame), np.int64)
@@ -170,7 +184,7 @@ class _Index:
         self.is_newest = np.zeros(len(frame), np.bool_)
         """Whether a row is sure to have the newest price of all instruments so far."""
         self.is_newest[lo:] = (at == np.maximum.accumulate(at)) & (at >= _newest_at(seen))
-        self.is_newest[series.rows[may_be_covered]] = False
+        self.is_newest[series.rows[may_be_ignored]] = False
 
     def needed(self, lo: int, hi: int) -> list[int]:
         """Return those of the rows [lo, hi) that together change as much as all of them."""
@@ -211,6 +225,16 @@ class _Series:
             is_mixed[instrument] = is_covered(seen[instrument], opened_at, int(self._length_ns[first]))
         is_mixed[self._instrument[self._changes(is_bar) | self._changes(self._length_ns)]] = True
         return is_mixed[self._instrument]
+
+    def may_be_late(self, seen: list[Seen], bar_ns: int) -> np.ndarray:
+        """Mark all rows of the instruments that have a tick from a bar before that of the row before it."""
+        last_at = np.array([each.last_at for each in seen])
+        before = np.where(self.is_first, last_at[self._instrument], _preceding(self._at))
+        goes_back = np.flatnonzero((self._at < before) & (self._kind != BAR))
+        late = goes_back[self._at[goes_back] // bar_ns < before[goes_back] // bar_ns]
+        has_late_tick = np.zeros(len(seen), np.bool_)
+        has_late_tick[self._instrument[late]] = True
+        return has_late_tick[self._instrument]
 
     def borders_day(self, seen: list[Seen], day_offsets: Sequence[int]) -> np.ndarray:
         """Mark the rows that may be the first or the last of a trading day, where the previous close is needed."""

@@ -55,7 +55,7 @@ def _without_lots(given: FrictionSetup) -> FrictionSetup:
 
 
 def _without_fees(given: FrictionSetup) -> FrictionSetup:
-    venue = replace(_free_of(given.book.venue, *Fees.__struct_fields__), interest={})
+    venue = replace(_free_of(given.book.venue, *Fees.__struct_fields__), debit_pct=0.0, interest={})
     return replace(given, book=replace(given.book, venue=venue), pays_funding=False)
 
 
@@ -67,7 +67,9 @@ def _without_spread(given: FrictionSetup) -> FrictionSetup:
 
 def _free_of(venue: VenueSettings, *costs: str) -> VenueSettings:
     def free(fees: F) -> F:
-        return replace(fees, **{name: 0 * getattr(fees, name) for name in costs})  # a float or a Decimal
+        return replace(
+            fees, **{name: Decimal(0) if isinstance(getattr(fees, name), Decimal) else 0.0 for name in costs}
+        )
 
     return replace(free(venue), fees={name: free(each) for name, each in venue.fees.items()})
 

@@ -17,7 +17,7 @@ from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code, code_in
-from quorum.schemas.book.costs import Fees, Interest
+from quorum.schemas.book.costs import Fees, Interest, Yearly, with_stored_rates
 from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.holdings import Holdings
@@ -313,9 +313,11 @@ class VenueSettings(Fees, frozen=True, kw_only=True):
     """Costs of particular venues or instruments, as in `{kraken: {taker_bps: 26}}`. A key is an instrument's id, or the
     venue's name after the `@`. An instrument inherits the costs that it leaves out from its venue, and a venue inherits
     them from the section `venue`. Risk checks and `execution.route` use these costs with real money too."""
+    debit_pct: Yearly = 5.0
+    """Interest on a loan, which is a negative cash balance in any currency, in percent per year."""
     interest: dict[str, Interest] = {}
-    """Interest rates on cash, by currency, as in `{USD: {credit_pct: 4, debit_pct: 6}}`. If empty, no interest is
-    booked."""
+    """Interest rates on the cash in particular currencies, as in `{USD: {credit_pct: 4, debit_pct: 6}}`. Other
+    currencies earn nothing, and pay `debit_pct`."""
 
     def at(self, instrument: str) -> Fees:
         """Return an instrument's trading costs: its own entry in `fees`, or else its venue's, or else the defaults."""
@@ -593,8 +595,23 @@ class Book(Section, frozen=True, kw_only=True):
         return [code for code in (self.strategy.code, self.risk.code) if code]
 
 
+class _StoredVenue(msgspec.Struct):
+    debit_pct: float | None = None
+
+
+class _StoredBook(msgspec.Struct):
+    venue: _StoredVenue = msgspec.field(default_factory=_StoredVenue)
+
+
+def has_rates(data: bytes | str) -> bool:
+    """Return whether the JSON of a book states its overnight rates. Raises msgspec.DecodeError."""
+    return msgspec.json.decode(data, type=_StoredBook).venue.debit_pct is not None
+
+
 def decode_book(data: bytes) -> Book:
-    """Decode the JSON of a book. Raises msgspec.DecodeError, also if a setting is out of bounds."""
+    """Decode the JSON of a stored book. Raises msgspec.DecodeError, also if a setting is out of bounds."""
+    if not has_rates(data):
+        data = msgspec.json.encode(with_stored_rates(msgspec.json.decode(data)))
     return bounded(msgspec.json.decode(data, type=Book))
 
 

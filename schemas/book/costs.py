@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from decimal import Decimal
-from typing import Annotated
+from typing import Annotated, Any
 
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.book.settings import Amount, Costs, MakerFee, Section, within
+from quorum.schemas.currencies import NATIONAL, pair_of
 
 Yearly = Annotated[float, within(-1_000, 1_000)]
 """In percent a year of 365 days."""
+YearlyCost = Annotated[float, within(0.0001, 1_000, or_zero=True)]
+USUAL_BORROW_PCT = 3.0
 
 
 class Fees(Section, frozen=True, kw_only=True):
@@ -34,8 +37,12 @@ class Fees(Section, frozen=True, kw_only=True):
     spread_bps: Costs = 0.0
     """Bid-ask spread to assume if the data has no quotes, in basis points. An order that takes liquidity pays half of
     the spread, booked as part of its fee."""
-    borrow_pct: Annotated[float, within(0.0001, 1_000, or_zero=True)] = 0.0
-    """Borrowing fee of a short position in a spot instrument, in percent of its value per year."""
+    borrow_pct: YearlyCost | None = None
+    """Borrowing fee of a short position in a spot instrument, in percent of its value per year. Null means 3, or 0 for
+    a currency pair and for an instrument with swap rates."""
+    funding_pct: YearlyCost = 10.95
+    """What a long or short position in a perpetual costs on a day without a funding rate in the data, in percent of its
+    value per year. The default is 0.01 % every eight hours. Swap rates replace it."""
     swap_long_pct: Yearly = 0.0
     """Overnight swap that a long position earns, in percent of its value per year. A negative rate is a cost."""
     swap_short_pct: Yearly = 0.0
@@ -45,6 +52,14 @@ class Fees(Section, frozen=True, kw_only=True):
     def has_swaps(self) -> bool:
         """Whether positions pay overnight swap rates instead of interest on the cash that they use."""
         return bool(self.swap_long_pct or self.swap_short_pct)
+
+    def borrow_pct_of(self, instrument: Instrument) -> float:
+        """Return the yearly fee of a short position in an instrument, in percent."""
+        if instrument.kind != "spot":
+            return 0.0
+        if self.borrow_pct is not None:
+            return self.borrow_pct
+        return 0.0 if self.has_swaps or is_currency_pair(instrument) else USUAL_BORROW_PCT
 
     def per_unit(self, instrument: Instrument) -> Decimal:
         """Return the fee per share or per contract."""
@@ -67,5 +82,24 @@ class Interest(Section, frozen=True, kw_only=True):
 
     credit_pct: Yearly = 0.0
     """Interest earned on a positive cash balance, in percent per year."""
-    debit_pct: Yearly = 0.0
-    """Interest paid on a negative cash balance, in percent per year."""
+    debit_pct: Yearly | None = None
+    """Interest paid on a negative cash balance, in percent per year. Null means `venue.debit_pct`."""
+
+
+def is_currency_pair(instrument: Instrument) -> bool:
+    """Return whether an instrument is a national currency, such as EUR/USD, whose overnight cost is a swap."""
+    base, _ = pair_of(instrument.id)
+    return base in NATIONAL
+
+
+def with_stored_rates(settings: dict[str, Any]) -> dict[str, Any]:
+    """Return a stored book's settings with the rates at which it ran. Those that it leaves out were 0."""
+    venue = settings.get("venue", {})
+    if not isinstance(venue, dict):
+        return settings
+
+    free = {"borrow_pct": 0.0, "funding_pct": 0.0}
+    venue = free | {"debit_pct": 0.0} | venue
+    if isinstance(venue.get("fees"), dict):
+        venue["fees"] = {name: free | own if isinstance(own, dict) else own for name, own in venue["fees"].items()}
+    return settings | {"venue": venue}

@@ -88,7 +88,8 @@ class Instrument(Section, frozen=True, kw_only=True):
     """What serves as collateral for a perpetual or future. With `cross`, the position can lose the whole account before
     it is liquidated. With `isolated`, it can lose only its own initial margin."""
     maintenance_margin_pct: Annotated[float, within(0.01, 50)] = 0.5
-    """Margin below which a perpetual or future is liquidated, in percent of its notional."""
+    """Margin below which a position is liquidated, in percent of its notional. For spot, the margin is the account's
+    equity, which matters only with a short position or a loan."""
     expiry: Annotated[
         str,
         Meta(

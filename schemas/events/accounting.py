@@ -13,7 +13,17 @@ from quorum.schemas.events.verdicts import Action
 from quorum.schemas.fields import Amount, Name, NonNegativeFloat, NonPositiveFloat, PositiveInt, Regime, Share, Time
 
 Booked = Literal[
-    "funding", "borrowing", "swap", "interest", "fee", "dust", "write_off", "split", "dividend", "delisting"
+    "funding",
+    "assumed funding",
+    "borrowing",
+    "swap",
+    "interest",
+    "fee",
+    "dust",
+    "write_off",
+    "split",
+    "dividend",
+    "delisting",
 ]
 VOTE_NAME = "consensus"
 """The `model` of an outcome that measures the vote as a whole."""

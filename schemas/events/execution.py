@@ -48,7 +48,7 @@ ExitKind = Literal[
     "rebalance",
 ]
 PARTIAL_EXITS: tuple[ExitKind, ...] = ("scale_out", "limit_exit", "rebalance")
-Overnight = Literal["borrowing", "swap", "interest"]
+Overnight = Literal["borrowing", "swap", "interest", "assumed funding"]
 PAYMENTS = ("funding", "dividend", *get_args(Overnight))
 """Reasons of a `PositionChanged` that follows a `FundingPaid`."""
 EXTERNAL = "external/"

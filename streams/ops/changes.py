@@ -68,7 +68,7 @@ class Start(NamedTuple):
                 raise BookError(f"{self.book.name} needs one of its operators: {LOST_SETTINGS}")
             return []  # it would only raise a critical alert
         file = zlib.compress(_settings_text(self.file).encode())
-        return [replace(request, file=file, replaces_sha256=settings_sha256(self.running))]
+        return [replace(request, file=file, replaces_sha256=settings_sha256(settings_of(self.running)))]
 
 
 def start_of(registry: Registry, file: Book) -> Start:

@@ -33,7 +33,7 @@ def replay(folder: Path, source: str, **changes: Any) -> dict[str, Any]:
         "instruments": [{"id": A}, {"id": B}],
         "features": {"bar_s": 86_400},
         "strategy": {"rule": "rule.py"},
-        "venue": {"taker_bps": 0, "slippage_bps": 0},
+        "venue": {"taker_bps": 0, "slippage_bps": 0, "borrow_pct": 0, "debit_pct": 0, "funding_pct": 0},
     }
     (folder / "book.yaml").write_text(json.dumps(book | changes))
     return summary_of(folder / "book.yaml")

@@ -15,7 +15,7 @@ REASON = "it is installed by `make crosscheck`"
 pd = pytest.importorskip("pandas", reason=REASON)
 qs = pytest.importorskip("quantstats", reason=REASON)
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
-FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}
+FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0, "borrow_pct": 0, "debit_pct": 0, "funding_pct": 0}
 
 
 @pytest.fixture(autouse=True)

@@ -77,7 +77,6 @@ def test_a_short_pays_for_every_night_even_without_prices(tmp_path: Path) -> Non
     summary = at_five(tmp_path, "SHORT", days=[*DAYS[1:4], "2024-12-31"], venue={"borrow_pct": 3})
     assert summary["end_equity"] == pytest.approx(100_000 - 3000 * 363 / 365, abs=0.005)
     assert summary["overnight"] == {"borrowing": pytest.approx(3000 * 363 / 365)}
-    assert "paid nothing for borrowing" not in str(summary["caveats"])
     assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0
 
 

@@ -158,8 +158,8 @@ def test_prices_slip_and_round_against_the_order(scene: Scene) -> None:
     Scene(
         "without a cap an order fills whole, whatever the volume",
         [bar(0, FLAT, 0.1)],
-        [(0, order("a", "buy", "1000000"))],
-        ["a filled 1000000 @ 100 as taker at 0s"],
+        [(0, order("a", "buy", "1000"))],
+        ["a filled 1000 @ 100 as taker at 0s"],
     ),
 )
 def test_fills_respect_the_volume_cap(scene: Scene) -> None:

@@ -11,7 +11,7 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.execution import NO_CASH, OrderCanceled, OrderFilled
-from tests.support.replay.venue import Command, Row, bar, book_of, drive, frame_of, order, trade
+from tests.support.replay.venue import Command, Row, bar, book_of, drive, frame_of, guard, order, trade
 
 BOUGHT = "A/USD@sim"
 SOLD = "B/USD@sim"
@@ -66,3 +66,60 @@ def test_on_ticks_a_purchase_waits_until_the_sale_has_filled() -> None:
     rows = [trade(at_s, price)._replace(instrument=NAMES.index(name)) for at_s, (name, price) in enumerate(prices, 1)]
     events = drive(SimulatedExchange(BOOK), [frame_of(rows, NAMES)], ROTATION)
     assert story(events) == [("sale", 10), ("purchase", 9), ("purchase", NO_CASH)]
+
+
+def purchase(name: str, quantity: int, max_cost: int, instrument: str) -> Command:
+    return replace(order(name, "buy", str(quantity), instrument=instrument), max_cost=Decimal(max_cost))
+
+
+def with_volume(row: Row, volume: float) -> Row:
+    return row._replace(values=(*row.values[:4], volume, row.values[5]))
+
+
+def bought(events: list[Event], name: str) -> Decimal:
+    return sum((each.quantity for each in events if type(each) is OrderFilled and each.order == name), Decimal())
+
+
+THIN = replace(BOOK, venue=replace(BOOK.venue, max_volume_pct=10.0))
+
+
+def test_a_short_that_a_stop_and_an_exit_both_cover_is_paid_for_once() -> None:
+    stopped = with_volume(bar(2, "100 105 100 105"), 10)
+    rows = [*FIRST_BARS, stopped, flat_bar(2, 100, SOLD), flat_bar(3, 105, BOUGHT), flat_bar(3, 100, SOLD)]
+    commands = {
+        2: [
+            guard("stop", "buy", "5", stop="104", instrument=BOUGHT),
+            order("in", "sell", "5", instrument=BOUGHT),
+            order("resting", "sell", limit="200", instrument=SOLD),
+        ],
+        6: [order("exit", "buy", "4", reduce=True, instrument=BOUGHT), purchase("purchase", 10, 1_000, BOUGHT)],
+    }
+    events = drive(SimulatedExchange(THIN), [frame_of(rows, NAMES)], commands)
+    assert bought(events, "purchase") == (1_500 - 104 - 4 * 105) // 105
+
+
+def test_the_small_rest_of_a_purchase_is_cut_like_the_other() -> None:
+    first = [with_volume(flat_bar(2, 10, BOUGHT), 300), with_volume(flat_bar(2, 10, SOLD), 100)]
+    rows = [*FIRST_BARS, *first, flat_bar(3, 12, BOUGHT), flat_bar(3, 12, SOLD)]
+    commands = {4: [purchase("a", 50, 500, BOUGHT), purchase("b", 50, 500, SOLD)]}
+    events = drive(SimulatedExchange(THIN), [frame_of(rows, NAMES)], commands)
+    assert (bought(events, "a"), bought(events, "b")) == (30 + 16, 10 + 33)
+
+
+@pytest.mark.parametrize("close", [1.0, 1.5])
+def test_a_foreign_purchase_is_cut_at_the_rate_of_its_fill(close: float) -> None:
+    listed = Instrument(id="A@sim", currency="EUR", lot_size=Decimal(1)), Instrument(id="EUR/USD@sim", traded=False)
+    rates = [bar(n, prices)._replace(instrument=1) for n, prices in enumerate(["1.25 " * 4, f"1.25 2 1 {close}"])]
+    rows = [rates[0], bar(0, "10 " * 4), rates[1], bar(1, "10.4 " * 4)]
+    frame = frame_of(rows, tuple(each.id for each in listed))
+    exchange = SimulatedExchange(replace(BOOK, instruments=listed))
+    assert bought(drive(exchange, [frame], {2: [purchase("a", 80, 800, "A@sim")]}), "a") == 76
+
+
+@pytest.mark.parametrize("close", [50, 150])
+def test_a_contracts_later_close_does_not_size_a_purchase_at_the_open(close: int) -> None:
+    listed = BOOK.instruments[0], replace(BOOK.instruments[1], kind="future")
+    later = bar(2, f"100 150 50 {close}")._replace(instrument=1)
+    frame = frame_of([*FIRST_BARS, later, flat_bar(2, 110, BOUGHT)], NAMES)
+    commands = {2: [order("held", "buy", "5", instrument=SOLD)], 4: [purchase("a", 10, 1_000, BOUGHT)]}
+    assert bought(drive(SimulatedExchange(replace(BOOK, instruments=listed)), [frame], commands), "a") == 9

@@ -53,7 +53,7 @@ def rung(name: str, limit: str, stop: str, take_profit: str) -> list[tuple[float
         ["in filled 2 @ 104 as taker at 0s", "take_profit filled 2 @ 107 as taker at 60s"],
     ),
     Scene(
-        "of a buy stop and a sell stop, the worse one trades",
+        "of a buy stop and a sell stop, the one that was likelier reached first trades",
         [bar(0, "100 103 97 101")],
         at(0, order("up", "buy", stop="102"), order("down", "sell", stop="98")),
         ["down filled 1 @ 98 as taker at 60s", f"up canceled at 60s: {OPPOSED}"],
@@ -285,6 +285,18 @@ def test_a_fill_on_a_late_tick_is_not_reported_before_the_one_that_it_follows() 
         "nor does one with a limit",
         [trade(9, 90), trade(5, 100)._replace(late_s=5)],
         at(0, order("stop", "sell", stop="95", limit="94")),
+        [],
+    ),
+    Scene(
+        "a trade from an earlier bar than the last price triggers no stop",
+        [trade(1, 100), trade(70, 101), trade(25, 90)._replace(late_s=46), trade(72, 101), trade(80, 94)],
+        at(0, order("stop", "sell", stop="95")),
+        ["stop filled 1 @ 94 as taker at 80s"],
+    ),
+    Scene(
+        "nor does it fill a limit order",
+        [trade(1, 100), trade(70, 101), trade(25, 90)._replace(late_s=46), trade(72, 101)],
+        at(0, order("in", "buy", limit="95")),
         [],
     ),
 )

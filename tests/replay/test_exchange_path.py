@@ -1,4 +1,4 @@
-"""Orders trade in the order in which the path of a bar reaches them. Of two possible paths, the worse counts."""
+"""Orders trade in the order in which the path of a bar reaches them."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from random import Random
 
 import pytest
 
+from quorum.replay.exchange import instrument_orders
 from quorum.replay.exchange.instrument_orders import Listing
 from quorum.schemas.events.execution import OrderFilled, Side
 from tests.support.replay.venue import (
@@ -143,9 +144,10 @@ def brackets(random: Random) -> Iterator[tuple[float, Command]]:
 
 
 @pytest.mark.slow
-def test_a_bar_gives_the_profit_of_the_worse_of_its_two_paths_trade_by_trade(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_guess_a_bar_gives_the_worse_of_its_two_paths_trade_by_trade(monkeypatch: pytest.MonkeyPatch) -> None:
     # No book cancels anything between these trades, so the bar must not do that in its place.
     monkeypatch.setattr(Listing, "_with_cancels", lambda _self, _request, fill, _bar: [fill])
+    monkeypatch.setattr(instrument_orders, "likely_way", lambda *_: None)
     differing = 0
     for seed in range(300):
         random = Random(seed)

@@ -20,6 +20,7 @@ DAYS = [(BAR, NS_PER_DAY)]
 TRADES = [(TRADE, 0)]
 QUOTES = [(QUOTE, 0)]
 FEEDS = MINUTES, DAYS, TRADES, QUOTES, TRADES + QUOTES, 9 * TRADES + QUOTES, MINUTES + DAYS, MINUTES + TRADES + QUOTES
+BAR_NS = 60 * 10**9
 
 
 def see(all_seen: list[Seen], frame: Frame, row: int, day_offsets: list[int]) -> None:
@@ -27,6 +28,8 @@ def see(all_seen: list[Seen], frame: Frame, row: int, day_offsets: list[int]) ->
     seen = all_seen[i]
     starts_at, length_ns = (number, int(values[5])) if kind == BAR else (at, 0)
     if kind == BAR and is_covered(seen, starts_at, length_ns):
+        return
+    if kind != BAR and at // BAR_NS < seen.last_at // BAR_NS:
         return
     if kind != TRADE or not is_quoted(seen, at):
         seen.source = kind
@@ -72,7 +75,7 @@ def test_a_read_shows_the_same_as_a_loop_over_every_row(seed: int) -> None:
     now = START
     offsets = random.choices((NEVER, -300 * NS_PER_MIN), k=len(names))
     seen, expected = ([Seen(next_day_at=START + 5 * NS_PER_MIN) for _ in names] for _ in range(2))
-    tape = Tape(seen, offsets)
+    tape = Tape(seen, offsets, BAR_NS)
     for _ in range(5):
         frame = random_frame(random, names, now)
         hi = random.choice((0, len(frame) // 9))
@@ -101,7 +104,7 @@ def test_an_order_reads_a_few_rows_however_many_have_passed(feed: list[tuple[int
     kind, length_ns = np.array(feed)[step % len(feed)].T
     at = START + step * NS_PER_MIN
     values = np.column_stack((np.ones((len(at), 5)), length_ns))
-    tape = Tape([Seen() for _ in names], [NEVER] * count)
+    tape = Tape([Seen() for _ in names], [NEVER] * count, BAR_NS)
     tape.add(Frame(names, kind, instrument, at - length_ns, at, at, values), 0, len(at))
     with patch.object(tape, "_see", wraps=tape._see) as spy:
         assert tape.priced_at() == tape.read_one(0).last_at == at[-1]

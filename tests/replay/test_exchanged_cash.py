@@ -51,7 +51,6 @@ def test_a_price_rises_and_its_currency_falls_by_a_fifth(
     assert (summary["end_equity"], summary["buy_and_hold"]["total_return_pct"]) == (100_000 + profit, held_pct)
     assert (mark.realised_pnl, mark.unrealised_pnl) == ((profit, 0) if is_sold else (0, profit))
     assert sources(tmp_path).get("exchange rates", 0) == on_rates
-    assert ("loan" in str(summary["caveats"])) == ("foreign_cash" in changes)
     if is_sold and "foreign_cash" not in changes:
         assert logged(tmp_path, "portfolio", PositionChanged)[-1].balances == {"JPY": 0, "USD": 100_000 + profit}
 

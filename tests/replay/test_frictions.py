@@ -42,7 +42,7 @@ BOOK = {
     "cash": CASH,
     "instruments": [{"id": BTC, "lot_size": 1}],
     "features": {"bar_s": 86_400, "ema_fast": 1, "ema_slow": 2, "rsi": 1, "atr": 1},
-    "venue": {"maker_bps": 0, "taker_bps": 0, "slippage_bps": 0},
+    "venue": {"maker_bps": 0, "taker_bps": 0, "slippage_bps": 0, "borrow_pct": 0, "debit_pct": 0, "funding_pct": 0},
 }
 OPENS = [100, 100, 101, 103, 104, 108, 111, 109, 107, 113, 115, 112, 111, 105, 102, 104, 107, 112, 118]
 CLOSES = [100, 101, 102, 103, 107, 112, 110, 106, 112, 116, 113, 110, 106, 103, 103, 106, 111, 117, 119]
@@ -193,7 +193,7 @@ def test_interest_is_financing() -> None:
     run = replayed(
         hold, {"bars": days([100] * 4)}, risk={"order_pct": 200}, venue={"interest": {"USD": {"debit_pct": 36.5}}}
     )
-    assert changes_of(run)["fees"] == pytest.approx(CASH - CASH * 1.001**2, abs=0.01)  # the last night is not booked
+    assert changes_of(run)["fees"] == pytest.approx(CASH - CASH * 1.001**3, abs=0.01)  # from the first close on
 
 
 @pytest.mark.parametrize(

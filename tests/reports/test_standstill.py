@@ -227,16 +227,6 @@ def test_reports_negative_final_equity_first(tmp_path: Path) -> None:
     assert f'"remarks":{{"caveats":["{summary.caveats[0]}"' in page
 
 
-def test_reports_money_borrowed_without_interest(tmp_path: Path) -> None:
-    run = FakeRun(tmp_path, book_of(BTC))
-    run.price(BTC, START, 100.0)
-    run.fill(run.order(BTC, START, "buy", "1500"), START, "100")
-    run.price(BTC, START + NS_PER_DAY, 100.0)
-    run.mark(START + NS_PER_DAY)
-    caveats = finish(run.write(), {}, report=False).caveats
-    assert caveats == ("The account owed its broker 50,000.00 USD on 2017-01-01, and paid no interest on it.",)
-
-
 # Stops
 
 

@@ -16,7 +16,7 @@ from quorum.reports.pages.tear_sheet import remarks_of
 from tests.support.cli.commands import quorum
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
-FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}
+FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0, "borrow_pct": 0, "debit_pct": 0, "funding_pct": 0}
 DAYS = np.busday_offset("2024-04-01", np.arange(70), "forward")
 LOSS_THEN_OPEN = [1, 1, 0, 0, 1, 1, 1, 1, 1, 1]
 
@@ -85,10 +85,11 @@ def test_weights_or_a_signal_that_end_early_are_named_as_they_were_passed(argume
 
 def test_advice_on_frames_is_spelled_as_python_and_works() -> None:
     bars = pa.table({"date": DAYS[:30], "AAA": np.full(30, 100.0)})
-    closes, borrowing = backtest(bars=bars, signal=[-1] * 30).caveats
+    run = backtest(bars=bars, signal=[-1] * 30)
+    (closes,) = run.caveats
     assert closes.startswith("AAA: ")
     assert 'execution={"at": "same_close"}' in closes
-    assert 'venue={"borrow_pct": ...}' in borrowing
+    assert 'venue={"borrow_pct": ...}' in repr(run)
 
     (optimistic,) = backtest(
         bars=bars, signal=[-1] * 30, execution={"at": "same_close"}, venue={"borrow_pct": 1}

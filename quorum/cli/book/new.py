@@ -17,7 +17,7 @@ from quorum.cli.printing import say, tell
 from quorum.runtime.bundled import FOLDERS
 
 _NO_SHORTS = (
-    "spot is not shorted, because borrowing is free until you set venue.borrow_pct: if the rule wants a short"
+    "spot is not shorted, because that takes a margin account: if the rule wants a short"
     " position, the book stays flat. To allow shorts, set `shortable: true` in {file}."
 )
 

@@ -20,6 +20,8 @@ FEW_DAYS = 30
 """Number of daily returns below which annual ratios say little."""
 Unused = Mapping[str, Sequence[str]]
 """Instruments by the kind of their data that a run has not read; see `Archive.unused`."""
+_OTHER_COSTS = [name for name in Fees.__struct_fields__[2:] if name not in ("borrow_pct", "funding_pct")]
+"""`overnight_rates` names those two if they were paid."""
 _WHY_UNUSED = {
     "news": "no voter reads them",
     "tweets": "no voter reads them",
@@ -87,7 +89,7 @@ def of_figures(book: Book, trading: RoundTripBuilder, curve: Curve) -> Iterator[
     text = (
         f"Simulated fills: {venue.taker_bps:g} bps taker fee, {maker}, {venue.latency_ms} ms latency each way, {share}."
     )
-    if others := [f"{name} {value:g}" for name in Fees.__struct_fields__[2:] if (value := getattr(venue, name))]:
+    if others := [f"{name} {value:g}" for name in _OTHER_COSTS if (value := getattr(venue, name))]:
         text += f" Other costs: {', '.join(others)}."
     yield text + " venue.fees sets other costs for some instruments." * bool(venue.fees)
     if kinds := trading.stop_fills:

@@ -14,6 +14,7 @@ GRAVE = {
     "debt",
     "forced_close",
     "pessimistic",
+    "guessed_bars",
     "same_close",
     "lessons",
     "predictions",

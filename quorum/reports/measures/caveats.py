@@ -29,9 +29,7 @@ from quorum.schemas.book.model import model_of
 from quorum.schemas.book.web_search import web_searches
 from quorum.strategies.library import FOLLOWERS, built_in_name
 
-NO_MARGIN_CALL = "no margin call is simulated; a broker would have closed the position earlier"
-CREDIT_SHARE = 0.01
-"""Share of the starting cash below which a negative balance is not worth a warning."""
+PAST_THE_MARGIN = "the price moved further than the margin covered before the positions could be closed"
 SAMPLED_TEXTS = 1_000
 _HELD_FOR = {
     "injection": "for instructing a model",
@@ -571,26 +569,22 @@ def of_lake(facts: Mapping[str, object]) -> Iterator[Caveat]:
 def final_debt(equity: float, currency: str) -> Iterator[Caveat]:
     """Yield what the account owes at the end, if anything."""
     if equity < 0:
-        finding = "The account owes {owed:,.2f} {currency}: its equity ended below zero; " + NO_MARGIN_CALL
+        finding = "The account owes {owed:,.2f} {currency}: its equity ended below zero, because " + PAST_THE_MARGIN
         yield Caveat.of("debt", finding, owed=-equity, currency=currency)
 
 
-def debt_caveats(marks: Marks, days: TradingDays, currency: str, *, has_margin: bool = False) -> Iterator[Caveat]:
-    """Yield what the account owes at the end, or owed during the run. Contracts on margin are no loan."""
+def debt_caveats(marks: Marks, days: TradingDays, currency: str) -> Iterator[Caveat]:
+    """Yield what the account owes at the end, or owed during the run."""
     lowest = int(marks.equity.argmin())
-    least = int(marks.cash.argmin())
     owed = -float(marks.equity[lowest])
-    lent = -float(marks.cash[least])
     if marks.equity[-1] < 0:
         yield from final_debt(float(marks.equity[-1]), currency)
     elif owed > 0:
         day = formats.day(days.date_of(marks.times, lowest) * NS_PER_DAY)
-        finding = "The account owed {owed:,.2f} {currency} on {day}: its equity was below zero; " + NO_MARGIN_CALL
+        finding = (
+            "The account owed {owed:,.2f} {currency} on {day}: its equity was below zero, because " + PAST_THE_MARGIN
+        )
         yield Caveat.of("debt", finding, owed=owed, currency=currency, day=day)
-    elif not has_margin and lent > CREDIT_SHARE * marks.equity[0]:
-        day = formats.day(days.date_of(marks.times, least) * NS_PER_DAY)
-        finding = "The account owed its broker {owed:,.2f} {currency} on {day}, and paid no interest on it"
-        yield Caveat.of("free_loan", finding, owed=lent, currency=currency, day=day)
 
 
 def _first(instrument: str, at: int) -> dict[str, str]:

@@ -1,8 +1,12 @@
-"""The return with pessimistic fills, and when it deserves a caveat. See docs/reference/simulated-exchange.md."""
+"""How much of a return rests on what bars do not show, and when that deserves a caveat.
+
+See docs/reference/simulated-exchange.md.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import Any
 
 from quorum.display.formats import number
 from quorum.reports.measures.caveat import Caveat
@@ -11,24 +15,63 @@ from quorum.schemas.book.book import Book
 
 DOUBTFUL_SHARE = 0.25
 DOUBTFUL_PCT = 1.0
-"""Pessimistic fills get a caveat if they take both this share of the return and this many percentage points."""
+"""Two returns differ much if they differ by both this share of the return and this many percentage points."""
 TOTAL_LOSS_PCT = -100
+_GUESSED = "Bars in which the order of the prices was guessed: {count:,}"
 
 
 def pessimistic_return_pct(book: Book, end_equity: float, extra_cost: float) -> float | None:
     """Return the total return if the fills had cost `extra_cost` more, in the book's currency. None if that is 0."""
-    return round(((end_equity - extra_cost) / float(book.cash) - 1) * 100, 6) if extra_cost else None
+    return _return_pct(book, end_equity - extra_cost) if extra_cost else None
 
 
 def pessimistic_caveat(total_pct: float, pessimistic_pct: float | None, whose: str = "the") -> Iterator[Caveat]:
     """Yield a caveat if much of a return depends on fill prices that the bars do not show. `whose` names the run."""
-    if pessimistic_pct is None or total_pct - pessimistic_pct <= max(DOUBTFUL_SHARE * abs(total_pct), DOUBTFUL_PCT):
+    if pessimistic_pct is None or not _differs_much(total_pct, total_pct - pessimistic_pct):
         return
-    remedy = "repeat the backtest on shorter bars"
-    if pessimistic_pct < TOTAL_LOSS_PCT:
-        remedy += ". A loss can exceed 100 % here, because the trades keep their sizes"
     finding = (
         f"{PESSIMISTIC.label}, {whose} return is {number(pessimistic_pct)} % instead of {number(total_pct)} %. The bars"
         " do not show at what price these orders would have filled"
     )
+    remedy = _remedy(pessimistic_pct)
     yield Caveat.of("pessimistic", finding, remedy, pessimistic_pct=pessimistic_pct, total_pct=round(total_pct, 6))
+
+
+def guessed_bars_caveat(book: Book, end_equity: float, facts: Mapping[str, Any]) -> Iterator[Caveat]:
+    """Yield the returns with the worst and the best paths inside a run's bars, if they differ much."""
+    if _rests_on_paths(book, end_equity, facts):
+        worst_pct = _return_pct(book, end_equity - facts.get("worst_paths_loss", 0.0))
+        yield Caveat.of(
+            "guessed_bars",
+            _GUESSED + ". With the worst paths the return is {worst_pct:,.2f} %, and with the best {best_pct:,.2f} %",
+            _remedy(worst_pct),
+            count=facts["guessed_bars"],
+            worst_pct=worst_pct,
+            best_pct=_return_pct(book, end_equity + facts.get("best_paths_gain", 0.0)),
+        )
+
+
+def guessed_bars_note(book: Book, end_equity: float, facts: Mapping[str, Any]) -> Iterator[Caveat]:
+    """Yield the number of bars whose path was guessed, unless a caveat has it."""
+    if "guessed_bars" in facts and not _rests_on_paths(book, end_equity, facts):
+        yield Caveat.of("assumed", _GUESSED + ". Other paths change the return little", count=facts["guessed_bars"])
+
+
+def _rests_on_paths(book: Book, end_equity: float, facts: Mapping[str, Any]) -> bool:
+    between_ends = facts.get("worst_paths_loss", 0.0) + facts.get("best_paths_gain", 0.0)
+    return _differs_much(_return_pct(book, end_equity), 100 * between_ends / float(book.cash))
+
+
+def _differs_much(total_pct: float, difference_pct: float) -> bool:
+    return difference_pct > max(DOUBTFUL_SHARE * abs(total_pct), DOUBTFUL_PCT)
+
+
+def _return_pct(book: Book, equity: float) -> float:
+    return round((equity / float(book.cash) - 1) * 100, 6)
+
+
+def _remedy(worst_pct: float) -> str:
+    remedy = "repeat the backtest on shorter bars"
+    if worst_pct < TOTAL_LOSS_PCT:
+        remedy += ". A loss can exceed 100 % here, because the trades keep their sizes"
+    return remedy

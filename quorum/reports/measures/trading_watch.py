@@ -164,6 +164,7 @@ IDLE_SHARE = 0.1
 SCALED_BELOW = 0.99
 CUT_BELOW = Decimal("0.9")
 """Shares of a portfolio's weights, and of an increase, below which a limit's effect is reported."""
+FORCED_NAMED = 3
 REASONS_NAMED = 3
 """Maximum number of refusal reasons in a sentence, most frequent first."""
 
@@ -369,7 +370,7 @@ class TradingWatch:
     def _why_tripped(self, trip: BreakerTripped) -> str:
         if trip.rule == "silent_strategy":
             return "its strategy stopped answering"
-        if any(each.id == trip.cause for each in self._forced):
+        if any(trip.cause in (each.id, each.cause) for each in self._forced):
             why = "the venue closed a position by force"
         elif trip.rule == "invariant":
             why = "a position broke an invariant (alerts.jsonl says which)"
@@ -453,8 +454,8 @@ class TradingWatch:
         return ActionsOfRun(dividends_received=float(self._dividends), **counts) if met else msgspec.UNSET
 
     def forced_closes(self, currency: str) -> Iterator[Caveat]:
-        """Yield a caveat for each position that the venue closed."""
-        for event in self._forced:
+        """Yield a caveat for each of the first positions that the venue closed, and one that counts the rest."""
+        for event in self._forced[:FORCED_NAMED]:
             yield Caveat.of(
                 "forced_close",
                 "The venue closed {instrument} by {reason} at {at} UTC, with a result of {result:,.2f} {currency}",
@@ -464,6 +465,8 @@ class TradingWatch:
                 result=float(event.realised_pnl - event.fee),
                 currency=currency,
             )
+        if others := len(self._forced[FORCED_NAMED:]):
+            yield Caveat.of("forced_close", "Other positions that the venue closed: {count:,}", count=others)
 
     def unfunded(self, book: Book, end: int) -> dict[str, Caveat]:
         """Return a warning, by instrument, for each perpetual that was held at a funding time with no funding rate.
@@ -479,9 +482,10 @@ class TradingWatch:
                 found[name] = Caveat.of(
                     "no_funding",
                     "{instrument} had no funding rate at {count:,} of the {held:,} funding times at which it was held,"
-                    " first at {at} UTC, and paid nothing then",
+                    " first at {at} UTC. A whole day without one cost an assumed {funding_pct:g} % a year",
                     "add rates with `quorum data download funding` or `quorum import funding`",
                     instrument=name,
+                    funding_pct=book.venue.at(name).funding_pct,
                     count=len(free),
                     held=len(held),
                     at=moment(free[0] * FUNDING_NS),

@@ -26,16 +26,11 @@ from quorum.reports.measures.price_jumps import Jump, SampledPrices
 from quorum.reports.measures.trading_watch import PositionHistory, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
-from quorum.schemas.currencies import money_of
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 
 Noted = Mapping[str, Mapping[str, list[int]]]
 """What imports have noted, by instrument; see `Report.unmodeled`."""
 HOUR_NS = 60 * NS_PER_MIN
-BORROW_RATE = 0.03
-"""A yearly fee for borrowing, to show the size of what is missing."""
-NOTABLE_SHARE = 0.001
-"""Share of the starting cash from which that fee is worth a caveat."""
 LONGEST_CLOSE_NS = 10 * NS_PER_DAY
 """Few holidays last longer, and those are known only from a calendar."""
 LONGEST_HOLIDAY_NS = 14 * NS_PER_DAY
@@ -131,7 +126,7 @@ def unmodeled(
         for kind, detail in _faults(market):
             looks_ahead = reads_texts and kind in ("inside_daily_bar", "inside_last_bar")
             found.setdefault("look_ahead" if looks_ahead else kind, {})[market.instrument.id] = detail
-    for kind, name, detail in _of_currencies(book, watch, prices, markets[0].end) if markets else ():
+    for kind, name, detail in _of_currencies(book, prices, markets[0].end) if markets else ():
         found.setdefault(kind, {})[name] = detail
     for code, (consequence, remedy) in _CONSEQUENCES.items():
         if code in found:
@@ -289,18 +284,9 @@ _CONSEQUENCES = {
     "hole": _Consequence(
         "a position was held through a long time without prices, in which it could not be valued or closed"
     ),
-    "free_short": _Consequence(
-        f"short positions paid nothing for borrowing; the amount is what {BORROW_RATE:.0%} a year would cost",
-        Remedy("set {setting}", "venue.borrow_pct"),
-    ),
     "no_exchange_rate": _Consequence(
         "the exchange rate is missing, so entries were refused and amounts kept the last rate",
         Remedy("import its prices", for_frames="add it to `bars`"),
-    ),
-    "free_foreign_loan": _Consequence(
-        "positions were paid with a loan in their own currency, which cost no interest, so exchange rates acted on"
-        " their gains only",
-        Remedy("set {setting} or swaps", "venue.interest"),
     ),
     "unpriced_members": _Consequence(
         "members of the universe had no prices, so they could not be chosen; if they are the ones that failed, the"
@@ -353,7 +339,6 @@ def _faults(market: _Market) -> Iterator[tuple[str, str]]:
     yield from _of_prices(market)
     yield from _of_long_bars(market, closes=closes)
     if market.instrument.kind == "spot":
-        yield from _of_borrowing(market)
         yield from _of_jumps(market)
         if "raw" in market.noted and market.lacks_dividends:
             yield "no_dividends", ""
@@ -363,10 +348,8 @@ def _faults(market: _Market) -> Iterator[tuple[str, str]]:
         yield from _of_sessions(market)
 
 
-def _of_currencies(
-    book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], end: int
-) -> Iterator[tuple[str, str, str]]:
-    """Yield the pairs whose prices pause, begin late or end early, and the purchases in a borrowed currency."""
+def _of_currencies(book: Book, prices: Mapping[str, tuple[Ints, Floats]], end: int) -> Iterator[tuple[str, str, str]]:
+    """Yield the pairs whose prices pause, begin late or end early."""
     rates = Rates(book)
     start = min(int(at[0]) for at, _ in prices.values() if len(at))
     longest = MAX_RATE_AGE_NS + max(book.features.bar_s * NS_PER_S, book.mark_every_min * NS_PER_MIN)
@@ -374,16 +357,6 @@ def _of_currencies(
         at = np.concatenate(([start], prices.get(name, _NO_PRICES)[0], [end]))
         if pauses := at[:-1][np.diff(at) > longest].tolist():
             yield "no_exchange_rate", name, f"after {_days(pauses)}"
-    for k, currency in rates.foreign.items():
-        name = book.instruments[k].id
-        if (
-            k in rates.bought_outright
-            or currency in map(money_of, book.venue.interest)
-            or book.venue.at(name).has_swaps
-        ):
-            continue
-        if book.instruments[k].kind == "spot" and any(each.cost > 0 for each in watch.holdings[name].held):
-            yield "free_foreign_loan", name, currency
 
 
 def _of_membership(market: _Market) -> Iterator[tuple[str, str]]:
@@ -481,20 +454,6 @@ def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
         yield "inside_daily_bar", _days(ahead)
     if late := arrived[(into >= NS_PER_MIN) & (into <= HOUR_NS)].tolist():
         yield "missed_open", _days(late)
-
-
-def _of_borrowing(market: _Market) -> Iterator[tuple[str, str]]:
-    """Yield a notable fee that short positions did not pay. A currency pair has a swap instead."""
-    owed = 0.0
-    for short in (each for each in market.holdings.held if each.cost < 0):
-        until = min(short.until, market.end)
-        owed -= short.cost * (until - short.since)
-    fee = BORROW_RATE * (owed * float(market.instrument.multiplier)) / (365 * NS_PER_DAY)
-    fees = market.book.venue.at(market.instrument.id)
-    share = NOTABLE_SHARE / len(market.book.instruments)  # many small fees add up
-    is_notable = fee >= share * float(market.book.cash) and market.kind != "forex"
-    if is_notable and not (fees.borrow_pct or fees.swap_short_pct):
-        yield "free_short", f"{fee:,.2f} {market.instrument.quoted_in or market.book.currency}"
 
 
 def _of_jumps(market: _Market) -> Iterator[tuple[str, str]]:

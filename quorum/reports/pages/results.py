@@ -19,8 +19,14 @@ from quorum.reports.measures.exposure import PositionChanges
 from quorum.reports.measures.large_fills import of_volume
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, PESSIMISTIC, measure
 from quorum.reports.measures.open_trades import OpenTrades
+from quorum.reports.measures.overnight_rates import overnight_rates
 from quorum.reports.measures.own_time import FIRST_SIGNAL, OwnTime
-from quorum.reports.measures.pessimistic import pessimistic_caveat, pessimistic_return_pct
+from quorum.reports.measures.pessimistic import (
+    guessed_bars_caveat,
+    guessed_bars_note,
+    pessimistic_caveat,
+    pessimistic_return_pct,
+)
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.stored_caveats import as_record, frame_caveats
 from quorum.reports.measures.tally import Tally
@@ -190,8 +196,7 @@ def read_results(
     traded_to = int(curve.times[-1])
     exposure = tally.exposure.mean(curve.times, curve.values, prices)
     activity = trading.activity(marks.equity[marks.times <= traded_to], exposure, orders, start, traded_to)
-    is_financed = book.has_derivatives or not watch.overnight.keys().isdisjoint(("interest", "swap"))
-    debts = caveats.debt_caveats(marks, days, book.currency, has_margin=is_financed)
+    debts = caveats.debt_caveats(marks, days, book.currency)
     fall = deepest_drawdown(curve.times, curve.values)
     still_open = OpenTrades.of(book, trading, prices, activity.nets)
     of_log = (*debts, *still_open.caveats, *trading.slippage.caveats())
@@ -260,6 +265,7 @@ def _ended(
     has_texts = any(each["kind"] in ("news", "tweets") for each in facts.get("archive", ()))
     found: Iterable[Caveat] = (
         *[PARTIAL] * bool(facts.get("interrupted")),
+        *guessed_bars_caveat(book, equity, facts),
         *pessimistic_caveat(100 * (equity / float(book.cash) - 1), pessimistic_pct),
         *(frame_caveats(facts) or ()),
         *caveats.of_percents(book, watch),
@@ -281,6 +287,8 @@ def _ended(
     notes: Iterable[Caveat] = (
         *assumptions.notes(book, facts.get("unused", {})),
         *assumed_payments(book, watch, prices, noted),
+        *overnight_rates(book, watch),
+        *guessed_bars_note(book, equity, facts),
     )
 
     # Someone who has passed frames has imported nothing, and changes settings with keywords.

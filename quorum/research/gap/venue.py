@@ -178,6 +178,7 @@ class AdoptingExchange(SimulatedExchange):
         if live and live != held:
             paid = replace(paid, amount=quantize(paid.amount * held / live, FEE_STEP))
         self._state.net_outflow += paid.amount
+        self._by_name[paid.key].held.funded_at = paid.occurred_at  # so that no funding is assumed beside it
         self._review()
         return paid
 

@@ -13,6 +13,7 @@ from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.large_fills import MANY_TIMES, RARE_SHARE
 from quorum.reports.measures.trading_watch import IDLE_SHARE, Stop
 from quorum.research.screening.allow_list import NeedsEngineError
+from quorum.research.screening.debts import Debts
 from quorum.research.screening.market import ScreenedBars
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book
@@ -104,6 +105,8 @@ class ScreenedAccount:
         self.book = book
         self.market = market
         self.cash = float(book.cash)
+        """Before the borrowing fees, which `debts` has."""
+        self.debts = Debts(book, market)
         self.slippage = book.venue.slippage_bps / 10_000
         self.full_share = (book.risk.order_pct or book.equal_share_pct(0)) / 100
         self.orders = 0
@@ -148,12 +151,14 @@ class ScreenedAccount:
             raise NeedsEngineError("an order was canceled while it waited for trading to resume")
 
     def result(self, equity: Floats, *, ends_open: bool) -> ScreenResult:
-        """Return the result, given the equity at the `mark_rows` of the market."""
+        """Return the result, given the equity at the `mark_rows` of the market before the borrowing fees."""
         market = self.market
         for at, row, gain in self._payouts:
             is_between = (market.marks >= at) & (market.mark_rows < row)
             is_between[-1] = row == len(market)
             equity[is_between] += gain
+        if self.debts.paid:
+            equity -= self.debts.paid_by_marks()
         equity[0] = float(self.book.cash)
         if equity.min() <= 0:
             raise NeedsEngineError("the book has lost all its equity")

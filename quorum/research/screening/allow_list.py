@@ -13,7 +13,7 @@ SHORTEST_BAR_S = 60
 LONGEST_LATENCY_MS = 1_000
 """With these two, an order that is sent at a close still gets the next open."""
 
-_FEES = "maker_bps taker_bps fee_per_share fee_per_contract buy_tax_bps sell_tax_bps spread_bps"
+_FEES = "maker_bps taker_bps fee_per_share fee_per_contract buy_tax_bps sell_tax_bps spread_bps borrow_pct funding_pct"
 ALLOWED = {
     "": "name instruments calendars archive follow currency cash periods_per_year mark_every_min replay features text"
     " analysts consensus models budget on_unrecorded operators strategy exits risk breakers execution venue",
@@ -23,7 +23,7 @@ ALLOWED = {
     "risk": "order_pct order_quantity max_position_pct max_exposure_pct max_price_age_s max_order_delay_s log_checks",
     "breakers": "cooldown_min",
     "execution": "",
-    "venue": f"{_FEES} slippage_bps latency_ms max_volume_pct stop_overrun_pct fees",
+    "venue": f"{_FEES} slippage_bps latency_ms max_volume_pct stop_overrun_pct debit_pct fees",
 }
 """By section: the settings that screening follows, or that do nothing in such a book."""
 

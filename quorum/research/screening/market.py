@@ -48,6 +48,7 @@ class ScreenedBars:
         actions_before: By row, the actions between the previous close and this row's open.
         actions_at_close: By row, the actions at the very time of its close. They follow the strategy's answer.
         marks: The times of the equity curve. `mark_rows` has the newest row at each.
+        midnights: The midnights UTC from the first close until the last. `night_prices` has the last prices at each.
     """
 
     def __init__(self, book: Book, frames: Sequence[Frame], inputs: Iterable[Event]) -> None:
@@ -81,6 +82,7 @@ class ScreenedBars:
                 self._add_input(desk, event)
         self.actions_before = dict(self.actions_before)
         self.actions_at_close = dict(self.actions_at_close)
+        self._find_nights()
 
     def __len__(self) -> int:
         """Return the number of rows."""
@@ -124,6 +126,25 @@ class ScreenedBars:
         self.lengths: Ints = closes - opens
         """For how long each row's bars were traded."""
         self._opening = np.minimum(OPENING_SHARE * self.lengths, LONGEST_OPENING_NS)
+
+    def _find_nights(self) -> None:
+        """Work out the prices at which the simulated exchange charges each night."""
+        self._first_day = -(-self.times.item(0) // NS_PER_DAY)
+        self.midnights: Ints = np.arange(self._first_day * NS_PER_DAY, self.times.item(-1), NS_PER_DAY)
+        following = self.times.searchsorted(self.midnights, "right")
+        self.has_nights_in_bars = bool((self.times[following] - self.lengths[following] < self.midnights).any())
+
+        # An action changes the price from its own time on, which may lie between two nights.
+        self.night_prices: Floats = self.price[following - 1]
+        at_closes = [(row + 1, actions) for row, actions in self.actions_at_close.items()]
+        for row, actions in (*at_closes, *self.actions_before.items()):
+            until = following.searchsorted(row, "right")
+            for k, taken, applied in actions:
+                self.night_prices[self.nights_before(taken.observed_at) : until, k] = float(applied.price)
+
+    def nights_before(self, at: int) -> int:
+        """Return the number of `midnights` before a time."""
+        return min(max(-(-at // NS_PER_DAY) - self._first_day, 0), len(self.midnights))
 
     def _find_suspensions(self, book: Book) -> None:
         had_volume = np.logical_or.accumulate(self.volume > 0)

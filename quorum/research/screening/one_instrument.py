@@ -14,11 +14,13 @@ from quorum.agents.goals.adoption import SAME
 from quorum.agents.policy.rejections import retry_bars
 from quorum.ledger.money import PRICE_DIGITS
 from quorum.ledger.position import sign
+from quorum.market.frame import Floats, Ints
 from quorum.replay.exchange.costs import usual_overrun_pct
 from quorum.reports.measures.large_fills import MANY_TIMES
 from quorum.research.screening.account import ROUNDING, ScreenedAccount, ScreenResult, TradingTerms, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.answers import ScreenedAnswers
+from quorum.research.screening.debts import FEE_AT_LIMIT
 from quorum.research.screening.market import Action, ScreenedBars
 from quorum.schemas.book.book import Book
 from quorum.series.define import Want
@@ -90,7 +92,10 @@ class OneInstrument(ScreenedAccount):
 
         for action in market.actions_before.get(count, ()) if not self._is_delisted else ():
             self._follow_action(count, action)
+        self._pay_nights(market.times.item(-1))
         rows, cash, held = np.array(self._history).T
+        if min(cash.min(), held.min()) < 0:
+            self._check_margin(rows.astype(np.int64), cash, held)
         latest = rows.searchsorted(market.mark_rows, "right") - 1
         equity = cash[latest] + held[latest] * self._terms.units * market.price[market.mark_rows, 0]
         self.check_volume(self._beyond_volume, self.fills)
@@ -110,6 +115,22 @@ class OneInstrument(ScreenedAccount):
 
     # The venue
 
+    def _pay_nights(self, until: int) -> None:
+        self.debts.pay_until(until, -self._held if self._held < 0 else None)
+        if self._entry and self._held < 0 and self._max_share < inf:
+            reach = abs(self._entry) if self._exit else abs(self._entry + self._held)
+            if reach * self._terms.units * self._price > self._max_share * self._equity() * ROUNDING:
+                raise NeedsEngineError(FEE_AT_LIMIT)
+
+    def _check_margin(self, rows: Ints, cash: Floats, held: Floats) -> None:
+        """Raise NeedsEngineError if a position, from its row until the next booking, may have been liquidated."""
+        market = self.market
+        rows = np.minimum(rows, len(market) - 1)
+        highs = np.maximum.reduceat(market.high[:, 0], rows)
+        lows = np.minimum.reduceat(market.low[:, 0], rows)
+        values = held * self._terms.units * np.where(held < 0, highs, lows)
+        self.debts.check_margin(cash, values[:, None])
+
     def _pass_bar(self, row: int) -> None:
         """Apply the actions before a bar, fill the orders at its open, and let it reach the stop or the take-profit."""
         for action in self.market.actions_before.get(row, ()):
@@ -117,6 +138,7 @@ class OneInstrument(ScreenedAccount):
             if self._must_enter:
                 self._enter(row - 1, action.taken.observed_at)
 
+        self._pay_nights(self.market.times.item(row))
         if self._can_fill[row]:
             if self._held * self._entry > 0 and not self._below < self._opens[row] < self._above:
                 self._entry = 0.0  # it would add to a position that ends here
@@ -156,7 +178,7 @@ class OneInstrument(ScreenedAccount):
             lots = min(lots, floor(self._max_notional / (price * terms.units) * ROUNDING) - abs(self._held))
         if side > 0 and not self.asks_for_loan(self._size * self.full_share):
             cost = price * terms.units * (1 + terms.buy_fee) + terms.lot_fee
-            lots = min(lots, floor(self.cash / cost * ROUNDING))
+            lots = min(lots, floor((self.cash - self.debts.paid) / cost * ROUNDING))
         if lots <= 0:
             self._note_refusal(row)
             self._must_enter = not self._held
@@ -229,6 +251,9 @@ class OneInstrument(ScreenedAccount):
         self.fees += fee
         self.note_fill(self.market.times.item(row), was_flat=not self._held)
         self._book(row, -notional - fee, self._held + lots)
+        self.debts.check_balance(self.cash)
+        if self._held < 0:
+            self.debts.check_short()
 
     def _book(self, row: int, cash: float, held: float) -> None:
         if self._held and not held:
@@ -244,6 +269,7 @@ class OneInstrument(ScreenedAccount):
 
     def _decide(self, row: int, want: Want | None) -> None:
         """Follow a new answer and the actions at a close, and place the entry that is missing."""
+        self._pay_nights(self.market.times.item(row))
         self._price = self._closes[row]
         if want:
             self._adopt(row, want)
@@ -334,7 +360,7 @@ class OneInstrument(ScreenedAccount):
         self._must_enter = False
 
     def _equity(self) -> float:
-        equity = self.cash + self._held * self._terms.units * self._price
+        equity = self.cash - self.debts.paid + self._held * self._terms.units * self._price
         if equity <= 0:
             raise NeedsEngineError("the book has lost all its equity")
         return equity
@@ -415,6 +441,7 @@ class OneInstrument(ScreenedAccount):
         """Book a corporate action that comes before a row."""
         applied = action.applied
         at = action.taken.observed_at
+        self._pay_nights(at)
         value = self._held * self._terms.units
         price = float(applied.price)
         if applied.action == "delisting":

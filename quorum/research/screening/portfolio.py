@@ -16,6 +16,7 @@ from quorum.market.frame import Floats
 from quorum.reports.measures.large_fills import MANY_TIMES
 from quorum.research.screening.account import ROUNDING, ScreenedAccount, ScreenResult, TradingTerms, after_split
 from quorum.research.screening.allow_list import NeedsEngineError
+from quorum.research.screening.debts import FEE_AT_LIMIT
 from quorum.research.screening.market import Action, ScreenedBars
 from quorum.research.screening.targets import Targets
 from quorum.schemas.base import NS_PER_S
@@ -25,6 +26,8 @@ Mask = NDArray[np.bool_]
 SHORT_OF_CASH = "the cash was short while an order waited for trading to resume"
 MARGIN = 1 - 1e-9
 """Share of a limit from which the full engine must decide whether it binds."""
+NEAR_LIMIT = 1.01
+"""If an entry's price may grow by less than this factor, a borrowing fee may make it break a limit."""
 
 
 class ScreenedPortfolio(ScreenedAccount):
@@ -52,6 +55,8 @@ class ScreenedPortfolio(ScreenedAccount):
 
         # The positions, and the orders that wait for an open.
         self._held = np.zeros(count)
+        self._collateral = np.zeros(count)
+        """What the short positions were sold for. That cash bears no interest."""
         self._exits = np.zeros(count)
         self._exit_orders: dict[int, list[float]] = {}
         """The unsigned orders of exits that have several, because more was to be sold while the first one waited."""
@@ -79,6 +84,7 @@ class ScreenedPortfolio(ScreenedAccount):
             if is_busy or row in busy_rows:
                 is_busy = self._pass_row(row, stated.get(row), is_busy=is_busy)
 
+        self._pay_nights(market.times.item(-1))
         self._value_until(len(market))
         self._price = market.price[-1].copy()
         self._follow_actions(len(market), market.actions_before.get(len(market), []))
@@ -96,6 +102,7 @@ class ScreenedPortfolio(ScreenedAccount):
             if is_busy and self._must_enter.any():
                 self._enter(row - 1, market.actions_before[row][-1].taken.observed_at, self._must_enter)
 
+        self._pay_nights(market.times.item(row))
         self._has_booked = False
         if is_busy:
             self._fill_orders(row)
@@ -126,7 +133,29 @@ class ScreenedPortfolio(ScreenedAccount):
         self._equity[rows] = self.cash + (self.market.price[rows] * (self._held * self._units)).sum(axis=1)
         self._valued_until = row
 
+        if self.cash < 0 or self._collateral.any():
+            market = self.market
+            worst = np.where(self._held < 0, market.high[rows], market.low[rows])
+            worst = np.where(market.has_bar[rows], worst, market.price[rows])
+            self.debts.check_margin(self.cash, worst * (self._held * self._units))
+
     # The venue
+
+    def _pay_nights(self, until: int) -> None:
+        is_short = self._collateral.any()
+        paid_before = self.debts.paid
+        self.debts.pay_until(until, np.maximum(-self._held, 0.0) if is_short else None)
+        if self.debts.paid > paid_before and (self._max_price < NEAR_LIMIT * self._price)[self._entries != 0].any():
+            raise NeedsEngineError(FEE_AT_LIMIT)
+        self.debts.check_balance(self.cash - self._collateral.sum() if is_short else self.cash)
+
+    def _move_collateral(self, lots: Floats, notional: Floats) -> None:
+        """Add the proceeds of short sales to the collateral, and release that of the lots which are bought back."""
+        short = np.maximum(-self._held, 0.0)
+        kept = np.divide(short - np.clip(lots, 0.0, short), short, out=np.zeros_like(short), where=short > 0)
+        is_sold_short = (lots < 0) & (self._held <= 0)
+        self._collateral = self._collateral * kept - notional * is_sold_short
+        self.debts.check_short()
 
     def _fill_orders(self, row: int) -> None:
         market = self.market
@@ -181,7 +210,8 @@ class ScreenedPortfolio(ScreenedAccount):
         lot_value = self._price * self._units
         needed = (ordered * np.where(has_bar, lot_cost, lot_value)).sum()
         other_buys = np.maximum(self._exits, 0) + np.maximum(self._entries - ordered, 0)
-        cash = max(self.cash - (other_buys * np.where(has_bar & (ordered > 0), lot_cost, lot_value)).sum(), 0.0)
+        reserved = (other_buys * np.where(has_bar & (ordered > 0), lot_cost, lot_value)).sum()
+        cash = max(self.cash - self.debts.paid - reserved, 0.0)
         if (
             self._canceling.any()
             and needed
@@ -218,6 +248,8 @@ class ScreenedPortfolio(ScreenedAccount):
         notional = lots * self._units * np.where(is_buy, buy_price, sell_price)
         fees = float((np.abs(notional) * np.where(is_buy, self._buy_fee, self._sell_fee) + size * self._lot_fee).sum())
         self.note_fill(self.market.times.item(row), was_flat=not self._held.any())
+        if (np.minimum(self._held, self._held + lots) < 0).any():
+            self._move_collateral(lots, notional)
         self._held += lots
         self.cash -= float(notional.sum()) + fees
         self.fees += fees
@@ -332,7 +364,7 @@ class ScreenedPortfolio(ScreenedAccount):
             self._max_price[is_placed] = self._price[is_placed] * growth
 
     def _present_equity(self) -> float:
-        equity = self.cash + float((self._held * self._units * self._price).sum())
+        equity = self.cash - self.debts.paid + float((self._held * self._units * self._price).sum())
         if equity <= 0:
             raise NeedsEngineError("the book has lost all its equity")
         return equity
@@ -364,6 +396,7 @@ class ScreenedPortfolio(ScreenedAccount):
     def _follow_actions(self, row: int, actions: list[Action]) -> None:
         """Book the corporate actions that come before a row."""
         for k, taken, applied in actions:
+            self._pay_nights(taken.observed_at)
             value = self._held.item(k) * self._units.item(k)
             price = float(applied.price)
             if applied.action == "dividend":
@@ -379,6 +412,8 @@ class ScreenedPortfolio(ScreenedAccount):
 
     def _split(self, k: int, ratio: float, price: float) -> None:
         before = self._held.item(k)
+        if before * self._share[k] > 0 and self._exits[k] == -before:
+            raise NeedsEngineError("a split came while a weight was too small for a lot")
         self._entries[k] = after_split(self._entries.item(k), 0.0 if self._exits[k] else before, ratio)
         self._exits[k] = after_split(self._exits.item(k), before, ratio)
         self._held[k] = after_split(before, 0.0, ratio)
@@ -391,7 +426,7 @@ class ScreenedPortfolio(ScreenedAccount):
         if self._held[k]:
             self.trades += 1
             self.note_fill(at, was_flat=False)
-        for amounts in self._held, self._entries, self._exits, self._canceling, self._share:
+        for amounts in self._held, self._collateral, self._entries, self._exits, self._canceling, self._share:
             amounts[k] = 0.0
         for flags in self._must_enter, self._must_reduce, self._is_canceling_exit, self._is_listed:
             flags[k] = False

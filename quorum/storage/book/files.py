@@ -23,6 +23,7 @@ from quorum.connectors.files.weights import read_weights
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
+from quorum.schemas.book.costs import with_stored_rates
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.definitions import with_definitions
@@ -105,8 +106,7 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: s
     `archive` is that of `--archive`. Raises BookError if the file is unreadable or empty, or a path names no setting.
     """
     data = written_settings(path)
-    if not _is_stored(path):
-        data = with_instruments(overridden(data, path), path)
+    data = with_stored_rates(data) if _is_stored(path) else with_instruments(overridden(data, path), path)
     return with_archive(with_values(data, assignments(overrides)) if overrides else data, path.parent, archive)
 
 

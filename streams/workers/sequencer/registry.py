@@ -11,9 +11,13 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from itertools import chain
 from logging import getLogger
+from typing import TypeVar
+
+from msgspec.structs import replace
 
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book, book_of
+from quorum.schemas.book.book import Book, VenueSettings, book_of, has_rates
+from quorum.schemas.book.costs import Fees
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
@@ -27,6 +31,8 @@ LOST_SETTINGS = (
     " (docs/runbook/lost-topic.md)"
 )
 log = getLogger("quorum.registry")
+
+F = TypeVar("F", bound=Fees)
 
 
 class Registry(WorkerPart):
@@ -107,11 +113,11 @@ class Registry(WorkerPart):
             self.unreadable.pop(book.name, None)
 
             # The first settings stand for the book's file until a change brings the file along.
-            self.files = {book.name: book} | self.files
+            self.files = {book.name: file_of(event.settings)} | self.files
             if event.file:
                 with suppress(zlib.error, UnicodeError, BookError):  # the book runs whatever was sent along
                     text = zlib.decompressobj().decompress(event.file, 4 * MAX_SETTINGS_CHARS).decode()
-                    self.files = self.files | {book.name: book_of(text)}
+                    self.files = self.files | {book.name: file_of(text)}
 
             self._started_at = {book.name: event.observed_at} | self._started_at  # the first time stays
             self._running = self._running | {book.name: book}
@@ -164,3 +170,24 @@ class FollowingPart(WorkerPart):
 def _idle() -> Turns:
     while True:
         yield POLL_S
+
+
+def file_of(settings: str) -> Book:
+    """Return what the file from which these settings were read says now, if nobody has edited it. Raises BookError.
+
+    Where a release without default rates has read 0, the file now has the defaults. That is no edit, so a running book
+    keeps its rates.
+    """
+    book = book_of(settings)
+    if has_rates(settings):
+        return book
+
+    usual = VenueSettings()
+    fees = {name: _with_usual_rates(own) for name, own in book.venue.fees.items()}
+    interest = {name: replace(own, debit_pct=own.debit_pct or None) for name, own in book.venue.interest.items()}
+    venue = replace(_with_usual_rates(book.venue), debit_pct=usual.debit_pct, fees=fees, interest=interest)
+    return replace(book, venue=venue)
+
+
+def _with_usual_rates(fees: F) -> F:
+    return replace(fees, borrow_pct=fees.borrow_pct or None, funding_pct=Fees().funding_pct)

@@ -113,8 +113,10 @@ def test_missing_rates_count_from_the_fill_and_not_from_the_close_of_its_bar(tmp
 @pytest.mark.slow
 def test_a_sweep_and_a_run_without_a_log_warn_too_and_an_audit_agrees(folder: Path) -> None:
     book = folder / "book.yaml"
-    assert "paid nothing" in succeed("sweep", book, "--vary", "cash=1000,2000", "--workers", "1", "--out", folder / "s")
-    assert "paid nothing" in succeed("replay", book, "--log", "none", "--out", folder / "unlogged")
+    assert "no funding rate" in succeed(
+        "sweep", book, "--vary", "cash=1000,2000", "--workers", "1", "--out", folder / "s"
+    )
+    assert "no funding rate" in succeed("replay", book, "--log", "none", "--out", folder / "unlogged")
     assert "every byte equal" in succeed("audit", folder / "run")
 
 

@@ -18,7 +18,15 @@ FREE_OF_COSTS = {
     "features": {"bar_s": 86_400},
     "strategy": {"rule": "rule.py"},
     "risk": {"order_pct": 100, "max_position_pct": 100, "max_exposure_pct": 100, "max_price_age_s": 4_000_000},
-    "venue": {"latency_ms": 0, "taker_bps": 0, "maker_bps": 0, "slippage_bps": 0},
+    "venue": {
+        "latency_ms": 0,
+        "taker_bps": 0,
+        "maker_bps": 0,
+        "slippage_bps": 0,
+        "borrow_pct": 0,
+        "debit_pct": 0,
+        "funding_pct": 0,
+    },
     "breakers": {"max_drawdown_pct": None, "max_daily_loss_pct": None, "flash_move_pct": None, "max_move_pct": None},
 }
 

@@ -11,7 +11,14 @@ DAILY: dict[str, Any] = {
     "features": {"bar_s": 86_400},
     "mark_every_min": 1440,
     "risk": {"order_pct": 20, "max_exposure_pct": 50, "max_price_age_s": 172_800},
-    "venue": {"latency_ms": 0, "slippage_bps": 0, "max_volume_pct": None},
+    "venue": {
+        "latency_ms": 0,
+        "slippage_bps": 0,
+        "borrow_pct": 0,
+        "debit_pct": 0,
+        "funding_pct": 0,
+        "max_volume_pct": None,
+    },
 }
 
 

@@ -19,7 +19,9 @@ def week() -> dict[str, Any]:
 
 
 WANTED = {"wanted": [None, 1, None, 1, 0, 0, -1, -1]}
-FREE: dict[str, Any] = {"venue": {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}}
+FREE: dict[str, Any] = {
+    "venue": {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0, "borrow_pct": 0, "debit_pct": 0, "funding_pct": 0}
+}
 
 
 def check_signal(book: Path | None, frame: Any) -> None:

@@ -12,7 +12,7 @@ import quorum
 from quorum import rule
 
 CASH = 100_000
-FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}
+FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0, "borrow_pct": 0, "debit_pct": 0, "funding_pct": 0}
 Row = float | tuple[float, ...]
 """A bar with one price, with an open and a close, or with open, high, low and close."""
 

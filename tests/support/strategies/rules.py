@@ -60,4 +60,13 @@ EVERYTHING = rule_file(
 """A rule that uses state, terms, texts, its own indicator, another timeframe and another instrument."""
 
 
-FREE = {"slippage_bps": 0, "taker_bps": 0, "maker_bps": 0, "max_volume_pct": None, "stop_overrun_pct": 0}
+FREE = {
+    "slippage_bps": 0,
+    "borrow_pct": 0,
+    "debit_pct": 0,
+    "funding_pct": 0,
+    "taker_bps": 0,
+    "maker_bps": 0,
+    "max_volume_pct": None,
+    "stop_overrun_pct": 0,
+}

@@ -21,11 +21,12 @@ from quorum.schemas.events.operations import JournalProcessed, StateSaved
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS, STRATEGY_STATES
 from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
+from quorum.storage.rundir import BOOK
 from quorum.strategies.host.follower import StrategyFollower
 from quorum.streams.transports.kafka.wire import unpack
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.paper.account import PaperBook
+from quorum.streams.workers.sequencer.registry import file_of
 from quorum.streams.workers.strategy.worker import HostedBook
 from tests.support.upgrades.recordings import Recording
 
@@ -43,7 +44,7 @@ def incompatibilities(recording: Recording) -> Iterator[str]:
             return
     for run in recording.runs:
         book = run.name
-        if load_book(recording.folder / f"{book}.yaml") != RunDir(run).book():
+        if load_book(recording.folder / f"{book}.yaml") != file_of((run / BOOK).read_text("utf-8")):
             yield f"{book}: its unchanged file now has other settings, so `quorum live` would change the running book"
         try:
             audit(run)

@@ -17,7 +17,7 @@ from quorum.storage.book.files import load_book
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates
 
-FREE = ("venue.taker_bps=0", "venue.slippage_bps=0")
+FREE = ("venue.taker_bps=0", "venue.slippage_bps=0", "venue.borrow_pct=0", "venue.funding_pct=0")
 JUNE = dates("2024-06-03", 5)
 """A week in which nearly every exchange was open."""
 

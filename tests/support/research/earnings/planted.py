@@ -46,7 +46,15 @@ BOOK = pinned(
         },
         "exits": {"max_hold_min": 1080},
         "risk": {"order_quantity": 1, "scale_by_conviction": False, "max_price_age_s": 86_400},
-        "venue": {"maker_bps": 0, "taker_bps": 0, "slippage_bps": 0, "max_volume_pct": None},
+        "venue": {
+            "maker_bps": 0,
+            "taker_bps": 0,
+            "slippage_bps": 0,
+            "borrow_pct": 0,
+            "debit_pct": 0,
+            "funding_pct": 0,
+            "max_volume_pct": None,
+        },
     }
 )
 

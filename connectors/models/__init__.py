@@ -15,6 +15,7 @@ from quorum.connectors.models.agent.tools import Lookup
 from quorum.connectors.models.budget import Budget
 from quorum.connectors.models.client import Emit, ModelClient
 from quorum.connectors.models.comprehend import ComprehendVoter
+from quorum.connectors.models.keys import is_ollama
 from quorum.connectors.models.own.function import check_function
 from quorum.connectors.models.own.llama import check_installed
 from quorum.connectors.models.own.process import ProcessVoter
@@ -107,5 +108,6 @@ def provider_of(settings: ModelSettings, longest_s: float) -> Provider:
     """
     if settings.kind not in PROVIDERS:
         raise BookError(f"a model of kind {settings.kind} is not called over a network")
-    provider: Provider = resolve_name(f"{__package__}.{PROVIDERS[settings.kind]}")(settings, longest_s)
+    name = "ollama:OllamaChat" if is_ollama(settings) else PROVIDERS[settings.kind]
+    provider: Provider = resolve_name(f"{__package__}.{name}")(settings, longest_s)
     return provider

@@ -1,8 +1,8 @@
 """A voter backed by a provider. It pays for each call, emits its events, limits its time and parses its answer.
 
-A question costs at most two calls. The second is a request to correct an invalid answer, or a retry of a call that the
-provider did not accept or that had too little room to think. Refusals that teach the provider's dialect are free, and
-do not count. An invalid answer is never turned into an opinion.
+A question gets one retry: a request to correct an invalid answer, or the repetition of a call that the provider did not
+accept. Refusals that teach the provider's dialect do not count, and neither does the one call that shows a model to
+need more room to think. An invalid answer is never turned into an opinion.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.dialect import MAX_LESSONS
 from quorum.connectors.models.mask import scaled_back
 from quorum.connectors.models.pause import Pause
-from quorum.connectors.models.prices import Price, price_of, worst_cost
+from quorum.connectors.models.prices import Price, likely_reply_tokens, price_of, worst_cost
 from quorum.connectors.models.prompts import Rendered, render, sent_bytes, sent_sha256
 from quorum.connectors.models.provider import (
     FREE,
@@ -57,6 +57,8 @@ WAIT_S = 0.5
 """Pause before a retry, in seconds, if the provider does not suggest one."""
 CHAT_TOKENS = 4096
 """Limit of a reply in a conversation, if neither the request nor the book sets one."""
+ROOM_FACTOR = 4
+"""A model's first limit is this many times its likely reply, so that few calls are paid for and cut off."""
 MIN_CONTEXT_TOKENS = 1024
 """Smallest reported prompt size that can indicate a truncated prompt.
 
@@ -98,8 +100,9 @@ class _Room:
     """The limit of a model's replies, which may grow if the book sets none."""
 
     def __init__(self, settings: ModelSettings) -> None:
-        self._first = settings.first_reply_tokens
         self._most = settings.most_reply_tokens
+        self._first = min(max(settings.first_reply_tokens, ROOM_FACTOR * likely_reply_tokens(settings)), self._most)
+        self._least = settings.first_reply_tokens
         self.tokens = self._first
         self.most_billed = 0
         """Most reply tokens billed for one call. Some services do not count thinking against the limit."""
@@ -112,6 +115,7 @@ class _Room:
             self.tokens = self._most if self.tokens == limit else self.tokens
             error.outcome = "unavailable"
             error.detail = f"the model used up its {limit:,} tokens by thinking"
+            error.is_reworded = self.tokens > limit
         elif error.is_cut_off and 0 < error.reply.reply_tokens < self._first < limit:
             self.tokens = self._first
             error.may_retry = False
@@ -120,8 +124,8 @@ class _Room:
         elif "greater than `thinking.budget_tokens`" in error.complaint:  # Claude's least budget is our first limit
             self.tokens = self._most
             error.is_reworded = limit < self._most
-        elif limit > self._first and "token" in error.complaint and not error.is_reworded:
-            self.tokens = min(self.tokens, limit // 2)
+        elif limit > self._least and "token" in error.complaint and not error.is_reworded:
+            self.tokens = min(self.tokens, max(limit // 2, self._least))
             error.is_reworded = True
 
 
@@ -167,7 +171,7 @@ class ModelClient:
         calls: list[CompletedCall] = []
         correction = ""
         is_retry = False
-        for attempt in range(1, MAX_LESSONS + 3):
+        for attempt in range(1, MAX_LESSONS + 4):
             if until - time.monotonic() < MIN_CALL_S:
                 return self._answer(calls, "timeout", "no time is left for a call")
             if held := self._wait_out_pause(until):  # the provider's failure, which a live circuit must count

@@ -13,6 +13,8 @@ from quorum.schemas.errors import BookError
 
 NO_KEY = "none"
 """Sent to addresses that need no key, because the SDKs require one."""
+OLLAMA_PORT = 11434
+OLLAMA_PATH = "/api/chat"
 _VERSIONED = re.compile(r"(.+)\?api-version=([0-9]{4}-[0-9]{2}-[0-9]{2}(?:-preview)?|preview|latest|v1)")
 
 
@@ -45,6 +47,13 @@ def address_of(settings: ModelSettings, environment: Mapping[str, str] = VARIABL
     url = checked_address(endpoint).removesuffix("/chat/completions") or provider_url
     key = key_for(url, settings.api_key_env, environment)
     return Address(url, key or NO_KEY, is_own=origin_of(url) == origin_of(provider_url), api_version=api_version)
+
+
+def is_ollama(settings: ModelSettings) -> bool:
+    """Return whether a model's endpoint is Ollama's: it has its port, or the path of its own API."""
+    if settings.kind != "openai" or not settings.endpoint:
+        return False
+    return settings.endpoint.endswith(OLLAMA_PATH) or origin_of(address_of(settings).url).port == OLLAMA_PORT
 
 
 def checked_address(endpoint: str) -> str:

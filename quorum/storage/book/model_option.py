@@ -43,7 +43,9 @@ def model_named(option: str, folder: Path) -> tuple[str, dict[str, Any]]:
             settings |= {"usd_per_million_prompt_tokens": 0, "usd_per_million_reply_tokens": 0}
         elif provider not in HOSTED:
             settings |= {"kind": "openai", "endpoint": MODEL_SERVICES[provider]}
-        return _name(found["id"]), settings | ({"endpoint": found["endpoint"]} if found["endpoint"] else {})
+        if endpoint := found["endpoint"]:
+            settings["endpoint"] = _ollamas_own(endpoint) if provider == "ollama" else endpoint
+        return _name(found["id"]), settings
     if (path := Path(option)).suffix in FILES:
         kind, setting = FILES[path.suffix]
         return _name(path.stem), {"kind": kind, setting: os.path.relpath(path.resolve(), folder.resolve())}
@@ -51,6 +53,11 @@ def model_named(option: str, folder: Path) -> tuple[str, dict[str, Any]]:
         f"--model {option}: write PROVIDER:MODEL with one of {', '.join(PROVIDERS)}; or name a .py or .gguf"
         f" file, or one of {', '.join(VOTERS)}"
     )
+
+
+def _ollamas_own(endpoint: str) -> str:
+    """Return the address of Ollama's own API, by which a book tells it from other servers on any port."""
+    return re.sub(r"(/v1(/chat/completions)?|/api(/chat)?)?/?$", "/api/chat", endpoint, count=1)
 
 
 def _name(text: str) -> str:

@@ -248,6 +248,16 @@ def test_a_model_that_thinks_up_its_limit_gets_a_higher_one(content: str, server
     assert limits(server) == [1024, 16_384, 16_384]
 
 
+def test_a_model_that_is_known_to_think_has_room_at_once(server: Server) -> None:
+    assert votes(desk_of(server, VOTES, max_reply_tokens=None, reasoning_effort="medium"))
+    assert limits(server) == [7000]
+
+
+def test_a_higher_limit_uses_up_no_retry(server: Server) -> None:
+    assert votes(desk_of(server, says("", "length"), made({}, 503), VOTES, max_reply_tokens=None))
+    assert limits(server) == [1024, 16_384, 16_384]
+
+
 def test_the_higher_limit_is_halved_until_the_server_takes_it(server: Server) -> None:
     too_large = refuses("Invalid max_tokens value, the valid range of max_tokens is [1, 8192]")
     assert votes(desk_of(server, says("", "length"), too_large, VOTES, max_reply_tokens=None))

@@ -56,7 +56,7 @@ def main(example: str, python: str, into: str, until: str = "2025-04-02") -> boo
         counts: list[int] = []
         for run in ("first", "second"):
             span = "--from", "2025-03-03", "--to", until
-            quorum("replay", "book.yaml", "--cassette", "cassette", *span, "--out", run, "--no-report")
+            quorum("replay", "book.yaml", "--cassette", "cassette", "--yes", *span, "--out", run, "--no-report")
             counts.append(len(model.requests) - sum(counts))
     quorum("audit", "first")
     events = [event for _, event in read_cassette(folder / "cassette")]

@@ -57,9 +57,15 @@ def _models_named(options: Sequence[str], folder: Path) -> dict[str, Any]:
     return {f"{each}-{n}" if names.count(each) > 1 else each: model for n, (each, model) in enumerate(named, 1)}
 
 
-def confirm_recording(book: Book, sources: Sources, cassette: Path, *, yes: bool) -> Decimal | None:
+def needs_consent(book: Book) -> bool:
+    """Return whether a book would pay for answers without a cap of the user's. The one per day has a default."""
+    return book.budget.per_run_usd is None and not all(_is_free(book.models[name]) for name in book.asked)
+
+
+def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *, yes: bool) -> Decimal | None:
     """Show on standard error what the answers that a cassette lacks will cost, and ask before any is paid for.
 
+    The books are those of one replay or sweep, so they share their market data and texts.
     Returns the confirmed maximum in USD, or None if there is nothing to pay.
     Raises QuorumError if a key is missing, or if the book follows news and the period has none. Exits if declined.
     """
@@ -68,19 +74,21 @@ def confirm_recording(book: Book, sources: Sources, cassette: Path, *, yes: bool
     from quorum.replay.progress import replay_progress
     from quorum.reports.measures.caveats import of_cutoffs
 
+    book = books[0]
     span = ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns)
     archive = open_archive(span.archive, book, span.start_ns, span.end_ns)
     with interruptible(), replay_progress() as on_progress:
-        found = estimate(book, span, cassette, on_progress, archive)
+        found = [cost for each in books for cost in estimate(each, span, cassette, on_progress, archive)]
     if not (questions := sum(each.questions for each in found)):
         return None
     if book.follow and next(archive.texts(), None) is None:
         raise ArchiveError(
             f"{span.archive}: has no news in this period; choose another, or ask without news: --set follow=[]"
         )
-    require_callable(book)
+    for each in books:
+        require_callable(each)
     # Not the estimate's own figure: a free model's answer may lead to a question to one that costs money.
-    if all(map(_is_free, (book.models[name] for name in book.asked))):
+    if all(_is_free(each.models[name]) for each in books for name in each.asked):
         tell(f"asking {questions:,} questions, which cost nothing; the answers are kept in {cassette}")
         _warn_of_lacks(book, found)
         return None
@@ -100,7 +108,7 @@ def confirm_recording(book: Book, sources: Sources, cassette: Path, *, yes: bool
 def _warn_of_lacks(book: Book, found: list[Estimate]) -> None:
     from quorum.reports.measures.answer_coverage import lacks_in_words
 
-    for each in found:
+    for each in (each for each in found if each.model in book.models):
         tell(*(f"warning: {lack}" for lack in lacks_in_words(book, each.model, each.lacking, each.questions)))
 
 

@@ -42,7 +42,7 @@ Verdicts = Annotated[
 Cassette = Annotated[
     Path | None,
     typer.Option(
-        help="Folder of recorded model answers. A missing answer is requested once, within the budget, and saved there."
+        help="Folder of recorded answers. Missing ones are added if you confirm their price or set budget.per_run_usd."
     ),
 ]
 Allow = Annotated[

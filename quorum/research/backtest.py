@@ -6,6 +6,7 @@ import warnings
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import closing
 from datetime import date
+from decimal import Decimal
 from functools import partial
 from hashlib import sha256
 from os import fspath
@@ -100,8 +101,8 @@ def backtest(
         end: Date or time before which the backtest ends.
         verdicts: An earlier run or an archive. The models' answers that it recorded are reused before any model is
             asked.
-        cassette: Folder that caches model calls. A missing answer is requested from the model, within the book's
-            budget, and saved there.
+        cassette: Folder that caches model calls. A missing answer is requested from the model, and saved there. If
+            that costs money, the book needs a cap for the run, as in `budget={"per_run_usd": 5}`.
         out: Folder in which to keep the results, such as `runs/first`. Without it, they are in a temporary folder that
             is deleted when Python exits.
         log: `"decisions"` leaves the voters' questions and answers out of the log. That is faster, but the run cannot
@@ -194,7 +195,7 @@ def sweep(
         start: Date or time at which each backtest begins, in UTC unless it has a time zone.
         end: Date or time before which each backtest ends.
         verdicts: An earlier run or an archive whose recorded model answers are reused.
-        cassette: Folder that caches model calls.
+        cassette: Folder that caches model calls, as in `backtest`.
         out: Folder in which to keep the results. Without it, they are deleted when Python exits.
         workers: Number of processes. Each loads the whole archive into memory. Default: this one, and two others if
             the sweep takes more than a few seconds.
@@ -335,7 +336,12 @@ def sources_of(
     first, last = (None if at is None else str(at) for at in (start, end))
     place, recorded = (None if each is None else fspath(each) for each in (archive, verdicts))
     span = parse_span(first, last, ("start", "end"))
-    return Sources.of(book, path, place, span, recorded, cassette=None if cassette is None else Path(cassette))
+    if cassette is None:
+        return Sources.of(book, path, place, span, recorded)
+
+    # Nobody is there to confirm a price, so only a cap of the user's own allows a paid call.
+    confirmed_usd = Decimal(0) if book.budget.per_run_usd is None else None
+    return Sources.of(book, path, place, span, recorded, cassette=Path(cassette), confirmed_usd=confirmed_usd)
 
 
 def _folder(name: str, *inputs: object) -> Path:

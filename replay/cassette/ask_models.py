@@ -328,6 +328,11 @@ class Recording:
             refused = self._ask_once(left, show, stopping)
             left = refused if len(refused) < len(left) else []  # calls to other models may have held the budget
             if refused and not left and any(OVER_CONFIRMED in each.detail for each in self.asked.failed.values()):
+                if not self.paid():
+                    raise OverConfirmedError(
+                        f"{self._root} lacks answers that cost money, and nothing was paid: `quorum models record"
+                        " --estimate` shows their price; set budget.per_run_usd to the most that you will spend"
+                    )
                 raise OverConfirmedError(
                     f"{OVER_CONFIRMED}, so the recording has stopped after {dollars(self.paid())}; all answers are"
                     " kept: run the command again to see the price of the rest"

@@ -175,7 +175,7 @@ def test_every_answer_is_priced_in_advance_and_paid_for_once(
 @pytest.mark.parametrize("mask", [False, True])
 def test_a_recording_answers_one_arm(tmp_path: Path, stub: StubModel, mask: bool) -> None:
     args = command(tmp_path, stub, analysts={"models": ["one"], "every_min": 15, "mask": mask})
-    assert quorum("models", "record", *args[1:4]).code == 0
+    assert quorum("models", "record", *args[1:4], "--yes").code == 0
     result = quorum(*args, "--cutoff", "one=2030-01-01", "--questions", "30", "--estimate", "--json")
     assert json.loads(result.out)[-1]["questions"] == 90
     assert "only its recall is tested" in result.err

@@ -55,7 +55,7 @@ def run(command: str, folder: Path, server: Server, *options: str, **changes: An
     )
     (folder / "book.yaml").write_text(yaml.safe_dump(book | changes))
     out = () if command == "models record" else ("--out", str(folder / command))
-    return quorum(*command.split(), folder / "book.yaml", "--cassette", folder / "c", *out, *options)
+    return quorum(*command.split(), folder / "book.yaml", "--cassette", folder / "c", "--yes", *out, *options)
 
 
 def about_voters(caveats: list[str]) -> list[str]:

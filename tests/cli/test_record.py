@@ -14,7 +14,9 @@ from pathlib import Path
 import pytest
 import yaml
 
+from quorum import backtest, sweep
 from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.cassette import read_cassette
 from tests.support.cli.commands import ROOT, quorum, refusal
@@ -40,11 +42,36 @@ def write_book(folder: Path, stub: StubModel, **changes: object) -> Path:
         "instruments": [{"id": BTC}],
         "analysts": {"models": ["one"]},
         "consensus": {"agree": 1},
+        "budget": {"per_run_usd": 100},
         "models": {"one": {"kind": "openai", "model_id": "gpt-4o-mini", "endpoint": stub.url}},
     }
     path = folder / "book.yaml"
     path.write_text(yaml.safe_dump({**data, **changes}))
     return path
+
+
+@pytest.mark.parametrize("command", ["replay", "models record", "sweep --vary risk.order_pct=5,10 --workers 1"])
+def test_nothing_is_paid_without_consent_or_a_cap(
+    tmp_path: Path, stub: StubModel, command: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    words = *command.split(), write_book(tmp_path, stub, budget={}), "--cassette", "c"
+    refused = quorum(*words)
+    assert (refused.code, "add --yes" in refused.err, stub.calls) == (2, True, 0)
+    assert (quorum(*words, "--yes").code, stub.calls) == (0, QUESTIONS)
+    assert (quorum(*words).code, stub.calls) == (0, QUESTIONS)  # nothing is left to pay
+
+
+def test_python_pays_only_with_a_cap(tmp_path: Path, stub: StubModel) -> None:
+    book = write_book(tmp_path, stub, budget={})
+    with pytest.raises(QuorumError, match="per_run_usd"):
+        backtest(book, cassette=tmp_path / "c")
+    with pytest.raises(QuorumError, match="per_run_usd"):
+        sweep(book, {"risk.order_pct": [5, 10]}, cassette=tmp_path / "c", workers=1)
+    assert stub.calls == 0
+    backtest(book, cassette=tmp_path / "c", budget={"per_run_usd": 1})
+    backtest(book, cassette=tmp_path / "c")
+    assert stub.calls == QUESTIONS
 
 
 def test_estimate_prints_the_cost_without_calling_a_model(tmp_path: Path, stub: StubModel) -> None:

@@ -155,10 +155,11 @@ def replay(
     _check_engine(engine, settings)
     if out and not force:
         settings.check_replaceable(read)
-    if own and read.on_unrecorded == "ask":
-        from quorum.cli.model_spending import confirm_recording
+    if settings.cassette and read.on_unrecorded == "ask":
+        from quorum.cli.model_spending import confirm_recording, needs_consent
 
-        settings = replace(settings, confirmed_usd=confirm_recording(read, settings, own, yes=yes))
+        if own or (needs_consent(read) and not yes):
+            settings = replace(settings, confirmed_usd=confirm_recording([read], settings, settings.cassette, yes=yes))
     {"local": run_replay, "kafka": _rehearse}[engine](read, settings, as_json)
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.options import Allow, Archive, Cassette, End, Overrides, Start, Verdicts, refuse_options
+from quorum.cli.options import Allow, Archive, Cassette, End, Overrides, Start, Verdicts, Yes, refuse_options
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
@@ -57,6 +57,7 @@ def sweep(
     estimate: Annotated[
         bool, typer.Option("--estimate", help="For a matrix: print its size and cost, and run nothing.")
     ] = False,
+    yes: Yes = False,
 ) -> None:
     """Backtest many settings, rank them, and say whether the best could be luck.
 
@@ -78,9 +79,12 @@ def sweep(
     Example: quorum sweep matrix.yaml
     """
     with gc_paused(is_lasting=True):
+        from msgspec.structs import replace
+
+        from quorum.cli.model_spending import confirm_recording, needs_consent
         from quorum.replay.settings import Sources
         from quorum.reports.measures.caveat import with_allowed
-        from quorum.research.experiments.sweep import settings_of
+        from quorum.research.experiments.sweep import asking_books, settings_of
         from quorum.research.experiments.sweep_runner import PAGE, Sweeper, local_pool
         from quorum.storage.book.files import build_book, read_settings, written_settings
         from quorum.storage.study import BACKTESTS, STUDY_FILES, UNFINISHED, newest_study
@@ -107,7 +111,11 @@ def sweep(
         from quorum.cli.backtest.matrix import pool_of
 
         sources = sources.resolved()  # workers run in another folder
-    sweeper = Sweeper(data, settings, sources, partial(build_book, path=file))
+    build = partial(build_book, path=file)
+    sweeper = Sweeper(data, settings, sources, build)
+    if cassette and not yes and any(map(needs_consent, asking := asking_books(sweeper.books))):
+        confirmed_usd = confirm_recording(asking, sources, cassette, yes=False)
+        sweeper = Sweeper(data, settings, replace(sources, confirmed_usd=confirmed_usd), build)
     pool = pool_of(ray, None) if ray else local_pool(workers)
     with interruptible(f"nothing was written to {folder}"), closing(pool):
         outcomes, significance, is_interrupted, _ = sweeper.run_into(folder, pool, _print_screened)

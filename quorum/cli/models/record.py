@@ -8,8 +8,8 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.model_spending import print_estimate
-from quorum.cli.options import Archive, End, Overrides, Start
+from quorum.cli.model_spending import confirm_recording, needs_consent, print_estimate
+from quorum.cli.options import Archive, End, Overrides, Start, Yes
 from quorum.cli.printing import fail, say, tell
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.errors import BookError
@@ -28,12 +28,13 @@ def record(
     estimate: Annotated[
         bool, typer.Option("--estimate", help="Print the number of unanswered questions and their cost; make no calls.")
     ] = False,
+    yes: Yes = False,
 ) -> None:
     """Record the answers of a book's models, so that backtests can reuse them for free.
 
     The command asks every question that a backtest would ask, within the book's budget, and saves the answers in a
-    folder called a cassette. Questions that are already answered there are skipped. Ctrl-C keeps the answers so far,
-    and the same command resumes.
+    folder called a cassette. Questions that are already answered there are skipped. You confirm the price first,
+    unless the book sets budget.per_run_usd. Ctrl-C keeps the answers so far, and the same command resumes.
 
     Questions that timed out, did not reach the model or exceeded the budget are asked again the next time. The
     recording stops if a model fails 20 questions in a row. The exit code is 1 if a question is left without a vote.
@@ -46,6 +47,7 @@ def record(
     from quorum.replay.cassette.find_questions import estimate as estimated
     from quorum.replay.cassette.recorded import RecordedVerdicts
     from quorum.replay.progress import asking_progress, replay_progress
+    from quorum.replay.settings import Sources
     from quorum.reports.measures.caveats import of_text_keys, of_versions, of_web_search
     from quorum.storage.book.files import archive_of, cassette_of, load_book, period_of
 
@@ -64,9 +66,23 @@ def record(
         if count := submitted(cassette):
             say(f"Questions that wait in a batch: {count:,}. They are priced here, but will not be sent again.")
         return
+    confirmed_usd = None
+    if needs_consent(read) and not yes:
+        sources = Sources(archive=span.archive, start_ns=span.start_ns, end_ns=span.end_ns)
+        confirmed_usd = confirm_recording([read], sources, cassette, yes=False)
     stopping = threading.Event()
     with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked, gc_paused():
-        asked = record_span(read, span, cassette, RecordedVerdicts(), on_progress, on_asked, stopping, opened=source)
+        asked = record_span(
+            read,
+            span,
+            cassette,
+            RecordedVerdicts(),
+            on_progress,
+            on_asked,
+            stopping,
+            opened=source,
+            confirmed_usd=confirmed_usd,
+        )
     calls = sum(asked.calls.values())
     cost = sum(asked.cost_usd.values())
     failures = len(asked.failed) + asked.unusable

@@ -140,6 +140,12 @@ def asks(book: Book) -> bool:
     return book.on_unrecorded == "ask" and bool(asked_outside(book))
 
 
+def asking_books(books: Sequence[Book]) -> list[Book]:
+    """Return one book for each set of questions that a sweep may put to outside models."""
+    asking = (book for book in books if book.on_unrecorded == "ask" and parameters_of(book))
+    return list({question_settings(book): book for book in asking}.values())
+
+
 def ask_models(
     books: Sequence[Book],
     sources: Sources,
@@ -156,17 +162,28 @@ def ask_models(
     """
     from quorum.replay.cassette.ask_models import recorded_run  # noqa: PLC0415 - imports model clients
 
-    asking = [book for book in books if book.on_unrecorded == "ask" and parameters_of(book)]
-    if sources.cassette is None or not asking:
+    distinct = asking_books(books)
+    if sources.cassette is None or not distinct:
         return []
     recorded = RecordedVerdicts.load(sources.verdicts) if sources.verdicts else RecordedVerdicts()
     span = ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns)
-    distinct = list({question_settings(book): book for book in asking}.values())
     run = recorded_run(distinct[0], *span[:3])
     usd = NOTHING
     for book in distinct:
         ends = book is distinct[-1]
-        asked = record_span(book, span, sources.cassette, recorded, on_progress, on_asked, stopping, run=run, ends=ends)
+        left_usd = sources.confirmed_usd and max(sources.confirmed_usd - usd, NOTHING)
+        asked = record_span(
+            book,
+            span,
+            sources.cassette,
+            recorded,
+            on_progress,
+            on_asked,
+            stopping,
+            run=run,
+            ends=ends,
+            confirmed_usd=left_usd,
+        )
         check_answered(book, asked)
         usd += sum(asked.cost_usd.values())
     paid = f"Models cost ${usd:,.4f} in this sweep; returns are before these costs."

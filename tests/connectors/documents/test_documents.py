@@ -203,7 +203,7 @@ def replayed(folder: Path, endpoint: str, future: int) -> list[QuestionAsked]:
         "consensus": {"agree": 1},
     }
     (folder / "b.yaml").write_text(json.dumps(book))
-    options = "--cassette", folder.parent / "c", "--out", folder / "run", "--from", "2024-01-01T01:00"
+    options = "--cassette", folder.parent / "c", "--yes", "--out", folder / "run", "--from", "2024-01-01T01:00"
     succeeds("replay", folder / "b.yaml", *options)
     return list(RunDir(folder / "run").events("verdict-requests", QuestionAsked))
 

@@ -195,7 +195,7 @@ def test_a_consensus_with_its_own_questions_is_paid_for_only_if_it_can_be_ranked
     Path("p.md").write_text(head + "Vote.\n---\n{{close}}\n{{account}}\n")
     with stub_model() as stub:
         stub.answer = lambda _: json.dumps({"action": "BUY", "confidence": 0.9, "reasoning": "It rises."})
-        args = f"--model=ollama:m@{stub.url}", "--samples=1", "--to=2017-07-22", "--set=analysts.prompt=p.md"
+        args = f"--model=vllm:m@{stub.url}", "--samples=1", "--to=2017-07-22", "--set=analysts.prompt=p.md"
         unused = "--set=models.unused={kind: openai, model_id: gpt-4o, batch: true}"
         alone = json.loads(quorum("arena", "b.yaml", *args, unused, "--estimate", "--json").out)[0]["questions"]
         arena(*args, *voters(other=other), code=code)
@@ -288,7 +288,7 @@ def test_a_replay_with_a_second_round_resumes_repeats_passes_its_audit_and_is_ex
         enter(stub.url, second_round=True, seer={"role": "Seer"}, bull={})
         assert "over budget" in quorum("models", "record", *args, "--set=budget.per_run_usd=0.005").err
         assert 0 < 0.15 * stub.prompt_tokens + 0.6 * stub.reply_tokens <= 5_000
-        assert quorum("models", "record", *args).code == 0
+        assert quorum("models", "record", *args, "--yes").code == 0
     assert quorum("replay", *args, "--out=run").code == quorum("audit", "run").code == 0
     run = RunDir(Path("run"))
     verdicts = list(run.events(JOURNAL, VerdictGiven))

@@ -19,7 +19,7 @@ open("ran", "w").close()
 def vote(question):
     return {BUY} | dict(confidence=random.random())
 """
-REPLAY = ("replay", "book.yaml", "--cassette", "c", "--out", "run", "--force", "--no-report")
+REPLAY = ("replay", "book.yaml", "--cassette", "c", "--yes", "--out", "run", "--force", "--no-report")
 TEST = ("models", "test", "book.yaml", "--within", str(PATIENCE_S))
 
 

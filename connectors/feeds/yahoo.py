@@ -18,6 +18,7 @@ import yfinance
 from quorum.connectors.feeds.corporate_actions import Announced
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.lazy_ccxt import ccxt
+from quorum.connectors.sources.spelling import yahoo_symbol
 from quorum.schemas.errors import FeedError
 
 Row = dict[str, Any]
@@ -127,7 +128,7 @@ def _history(symbol: str, **query: str) -> list[Row]:
     yfinance.config.debug.hide_exceptions = False
     yfinance.data.YfData.cache_get.cache_clear()  # it would keep an outage's page as the ticker's time zone
     try:
-        table = yfinance.Ticker(symbol.removesuffix("/USD")).history(auto_adjust=False, **query)
+        table = yfinance.Ticker(yahoo_symbol(symbol.removesuffix("/USD"))).history(auto_adjust=False, **query)
     except yfinance.exceptions.YFTickerMissingError:
         return []
     except yfinance.exceptions.YFRateLimitError as error:

@@ -16,6 +16,7 @@ from typing import Annotated, Any, ClassVar, NamedTuple, Protocol
 import finnhub
 import requests
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import utc
@@ -29,6 +30,7 @@ from quorum.connectors.sources.service import (
     ns_of,
     time_at,
 )
+from quorum.connectors.sources.spelling import exchange_symbol, yahoo_symbol
 from quorum.connectors.text_cleaning import text_hash
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import FeedError
@@ -49,6 +51,11 @@ class NewsSubject(NamedTuple):
     """What the press calls it, such as `("Alphabet", "Google")`. GDELT searches for these; see `press_names`."""
     is_coin: bool = False
 
+    def named_in(self, articles: Iterable[NewsPublished]) -> list[NewsPublished]:
+        """Return the articles whose headlines name it."""
+        mentions = Mentions(self.symbol, self.names)
+        return [each for each in articles if mentions.find(each.title) is not None]
+
 
 class NewsSource(Protocol):
     """One service's news about one subject."""
@@ -62,6 +69,9 @@ class NewsSource(Protocol):
 
         Raises FeedError.
         """
+
+    def latest(self, since_ns: int, until_ns: int) -> list[NewsPublished]:
+        """Return as many of the newest of those articles as one request gives. Raises FeedError."""
 
 
 def _found(
@@ -100,7 +110,7 @@ class AlpacaNews:
         from quorum.connectors.lazy_ccxt import ccxt  # noqa: PLC0415 - slow to import
 
         self._service = PacedSession("Alpaca", 60 / 190, self.KEYS)  # the free plan allows 200 a minute
-        self._symbol = f"{subject.symbol}USD" if subject.is_coin else _with_class(subject.symbol)
+        self._symbol = f"{subject.symbol}USD" if subject.is_coin else exchange_symbol(subject.symbol)
         key, secret = self._service.keys
         session = {"session": self._service, "enableRateLimit": False, "requests_trust_env": True}
         self._client = ccxt.alpaca({"apiKey": key, "secret": secret, **session})
@@ -112,28 +122,28 @@ class AlpacaNews:
         """
         events = []
         try:
-            for article in self._articles(since_ns, until_ns):
-                events.append(article.event())  # noqa: PERF401 - those before a failure are kept
+            for page in self._pages(since_ns, until_ns, "asc"):
+                events += [each.event() for each in page]
         except FeedError as error:
             raise BrokenOffError(error, _found(events), since_ns) from None
         return _found(events)
 
-    def _articles(self, since_ns: int, until_ns: int) -> Iterator[_AlpacaArticle]:
+    def latest(self, since_ns: int, until_ns: int) -> list[NewsPublished]:
+        """Return the newest page of articles, oldest first."""
+        page = next(self._pages(since_ns, until_ns, "desc"))
+        return [*_found(each.event() for each in page).events]
+
+    def _pages(self, since_ns: int, until_ns: int, order: str) -> Iterator[list[_AlpacaArticle]]:
         start, end = (utc(at - at % NS_PER_S) for at in (since_ns, until_ns - 1))
-        query = {"symbols": self._symbol, "start": start, "end": end, "sort": "asc", "limit": 50}
+        query = {"symbols": self._symbol, "start": start, "end": end, "sort": order, "limit": 50}
         while True:
             page = self._service.checked(self._client.market_private_get_v1beta1_news(query), _AlpacaPage)
-            yield from page.news
+            yield page.news
             if not page.next_page_token:
                 return
             if page.next_page_token == query.get("page_token"):
                 raise self._service.unexpected("the same page twice")
             query["page_token"] = page.next_page_token
-
-
-def _with_class(symbol: str) -> str:
-    """Return Yahoo's `BRK-B` as `BRK.B`."""
-    return symbol.replace("-", ".")
 
 
 class _FinnhubArticle(Struct):
@@ -167,13 +177,22 @@ class Finnhub:
             raise FeedError("Finnhub has no past news of coins; use alpaca or gdelt")
         self._service = PacedSession("Finnhub", 60 / 55, self.KEYS)  # the free plan allows 60 a minute
         self._service.headers["X-Finnhub-Token"] = self._service.keys[0]
-        self._symbol = _with_class(subject.symbol)
+        self._symbol = exchange_symbol(subject.symbol)
         self._client = finnhub.Client("")
         self._client._session = self._service  # noqa: SLF001 - its own session puts the key into every address
 
     def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
         """Return the articles that became known from `since_ns` to before `until_ns`."""
-        answers = dict(self._answers(time_at(since_ns, NEW_YORK).date(), time_at(until_ns - 1).date()))
+        return self._within(dict(self._answers(*_finnhub_days(since_ns, until_ns))), since_ns, until_ns)
+
+    def latest(self, since_ns: int, until_ns: int) -> list[NewsPublished]:
+        """Return the articles of one response, which has the newest."""
+        first, last = _finnhub_days(since_ns, until_ns)
+        return [*self._within({first: self._articles(first, last)}, since_ns, until_ns).events]
+
+    def _within(
+        self, answers: Mapping[date, list[_FinnhubArticle]], since_ns: int, until_ns: int
+    ) -> FetchedEvents[NewsPublished]:
         articles = [each for answer in answers.values() for each in answer]
         events = [each.event() for each in articles if EARLIEST_NS < each.datetime * NS_PER_S < LATEST_NS]
         return _found(
@@ -184,17 +203,24 @@ class Finnhub:
 
     def _answers(self, first: date, last: date) -> Iterator[tuple[date, list[_FinnhubArticle]]]:
         """Yield responses with their first days. The days of a full response are requested again in halves."""
-        try:
-            answer = self._client.company_news(self._symbol, str(first), str(last))
-        except finnhub.FinnhubRequestException as error:
-            raise self._service.unexpected(error.message) from None
-        articles = self._service.checked(answer, list[_FinnhubArticle])
+        articles = self._articles(first, last)
         if len(articles) < self.FULL or first >= last:
             yield first, articles
         else:
             middle = first + (last - first) // 2
             yield from self._answers(first, middle)
             yield from self._answers(middle + timedelta(1), last)
+
+    def _articles(self, first: date, last: date) -> list[_FinnhubArticle]:
+        try:
+            answer = self._client.company_news(self._symbol, str(first), str(last))
+        except finnhub.FinnhubRequestException as error:
+            raise self._service.unexpected(error.message) from None
+        return self._service.checked(answer, list[_FinnhubArticle])
+
+
+def _finnhub_days(since_ns: int, until_ns: int) -> tuple[date, date]:
+    return time_at(since_ns, NEW_YORK).date(), time_at(until_ns - 1).date()
 
 
 class _GdeltArticle(Struct):
@@ -240,15 +266,17 @@ class Gdelt:
     BATCH_NS = 15 * NS_PER_MIN
     """GDELT dates articles by their batch, which is complete this much later."""
 
-    def __init__(self, subject: NewsSubject) -> None:
+    def __init__(self, subject: NewsSubject, *others: NewsSubject) -> None:
+        """`latest` also searches for the `others`."""
         if not subject.names:
             raise FeedError(f"GDELT knows no tickers; give the name of {subject.symbol}, as in --name Nvidia")
-        terms = [term for name in subject.names for term in _search_terms(name)]
+        subjects = subject, *others
+        terms = [*dict.fromkeys(term for each in subjects for name in each.names for term in _search_terms(name))]
         named = f"({' OR '.join(terms)})" if len(terms) > 1 else terms[0]
-        topic = "crypto OR cryptocurrency" if subject.is_coin else "stock OR shares OR earnings"
+        topics = ("crypto OR cryptocurrency" if each.is_coin else "stock OR shares OR earnings" for each in subjects)
         self._service = _GdeltService("GDELT", 5.5)
-        self._query = f"{named} ({topic}) sourcelang:english"
-        self._mentions = Mentions(subject.symbol, subject.names)
+        self._query = f"{named} ({' OR '.join(dict.fromkeys(topics))}) sourcelang:english"
+        self._subject = subject
 
     def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
         """Return the headlines from `since_ns` to before `until_ns` that name the stock or coin.
@@ -260,7 +288,7 @@ class Gdelt:
         at = since_ns - self.BATCH_NS
         while at < until_ns - self.BATCH_NS:
             try:
-                page = self._page(at, until_ns)
+                page = self._page(at, until_ns, "dateasc")
             except FeedError as error:
                 raise BrokenOffError(error, self._named(seen.values(), capped), at + self.BATCH_NS) from None
             seen = {each.id: each for each in page if since_ns <= each.observed_at < until_ns} | seen
@@ -276,13 +304,19 @@ class Gdelt:
             at = last if last > at else at + self.BATCH_NS
         return self._named(seen.values(), capped)
 
+    def latest(self, since_ns: int, until_ns: int) -> list[NewsPublished]:
+        """Return the newest page of articles, oldest first, whatever their headlines name."""
+        page = self._page(since_ns, until_ns, "datedesc")
+        known_by_now = (replace(each, observed_at=min(each.observed_at, until_ns)) for each in page)
+        return [*_found(each for each in known_by_now if each.occurred_at <= until_ns).events]
+
     def _named(self, articles: Collection[NewsPublished], capped: Iterable[date]) -> FetchedEvents[NewsPublished]:
-        named = [each for each in articles if self._mentions.find(each.title) is not None]
+        named = self._subject.named_in(articles)
         return _found(named, capped, ["the headline is about something else"] * (len(articles) - len(named)))
 
-    def _page(self, since_ns: int, until_ns: int) -> list[NewsPublished]:
+    def _page(self, since_ns: int, until_ns: int, order: str) -> list[NewsPublished]:
         start, end = (f"{time_at(at):%Y%m%d%H%M%S}" for at in (since_ns - NS_PER_S, until_ns))  # both are exclusive
-        query = {"query": self._query, "mode": "artlist", "format": "json", "sort": "dateasc"}
+        query = {"query": self._query, "mode": "artlist", "format": "json", "sort": order}
         query |= {"maxrecords": str(self.FULL), "startdatetime": start, "enddatetime": end}
         body = self._service.get("https://api.gdeltproject.org/api/v2/doc/doc", params=query).content
         # Headlines come with stray backslashes, and with control characters that only the standard parser accepts.
@@ -300,7 +334,7 @@ class YahooNews:
 
     def __init__(self, subject: NewsSubject) -> None:
         self._service = PacedSession("Yahoo", 1.0)
-        self._symbol = f"{subject.symbol}-USD" if subject.is_coin else subject.symbol
+        self._symbol = f"{subject.symbol}-USD" if subject.is_coin else yahoo_symbol(subject.symbol)
 
     def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
         """Return the stories from `since_ns` to before `until_ns`. Days up to that of the oldest count as capped."""
@@ -323,6 +357,10 @@ class YahooNews:
             (time_at(day * NS_PER_DAY).date() for day in lacking),
             ["no time or no address"] * (len(entries) - len(events)),
         )
+
+    def latest(self, since_ns: int, until_ns: int) -> list[NewsPublished]:
+        """Return the same stories as `fetch`."""
+        return [*self.fetch(since_ns, until_ns).events]
 
 
 def _yahoo_event(entry: Mapping[str, Any]) -> NewsPublished:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from datetime import UTC, date, datetime, tzinfo
 from http import HTTPStatus
 from importlib.metadata import version
@@ -42,6 +44,7 @@ _BACKOFF = tenacity.wait_exponential(5)
 _next_turn: dict[str, float] = {}
 """When each service may be asked again. All threads share its limit."""
 _taking_turns = threading.Lock()
+_hurried_s: ContextVar[float | None] = ContextVar("hurried_s", default=None)
 T = TypeVar("T")
 E_co = TypeVar("E_co", bound=Event, covariant=True)
 
@@ -74,6 +77,16 @@ class _TemporaryError(FeedError):
     """The same request may succeed later."""
 
 
+@contextmanager
+def hurried(timeout_s: float) -> Iterator[None]:
+    """Give each request of this thread a single attempt of `timeout_s`, because a person is waiting."""
+    token = _hurried_s.set(timeout_s)
+    try:
+        yield
+    finally:
+        _hurried_s.reset(token)
+
+
 class PacedSession(requests.Session):
     """A session that keeps a service's pace, retries, and raises FeedError for any response but a success."""
 
@@ -94,14 +107,16 @@ class PacedSession(requests.Session):
 
     def request(self, *arguments: Any, **options: Any) -> requests.Response:  # noqa: ANN401 - those of requests
         """Return a successful response. Redirects are refused, since they would take the keys to another host."""
+        hurried_s = _hurried_s.get()
         retrying = tenacity.Retrying(
             retry=tenacity.retry_if_exception_type(_TemporaryError),
-            stop=tenacity.stop_after_attempt(ATTEMPTS),
+            stop=tenacity.stop_after_attempt(1 if hurried_s else ATTEMPTS),
             wait=_wait_s,
             sleep=sleep,
             reraise=True,
         )
-        return retrying(self._attempt, *arguments, **options | {"timeout": TIMEOUT_S, "allow_redirects": False})
+        options |= {"timeout": hurried_s or TIMEOUT_S, "allow_redirects": False}
+        return retrying(self._attempt, *arguments, **options)
 
     def read(self, url: str, shape: type[T], **query: str | int) -> T:
         """Return the JSON at an address."""

@@ -107,8 +107,7 @@ def download_news(
         return service.fetch(since_ns, until_ns)
 
     service = open_news(source, subject)
-    searched = "|".join(subject.names) if source == "gdelt" else subject.symbol + "/USD" * subject.is_coin
-    request = _request("news", source, searched, base_of(instrument), span_ns)
+    request = _news_request(source, subject, instrument, span_ns)
     download = _Download(into, request)
     coverage = download.run(fetch, PORTION_DAYS.get(source, 7), progress)
     times = list(download.stored_times())
@@ -116,6 +115,21 @@ def download_news(
     coverage.empty_days = [day for day in _days([(request.since_ns, request.until_ns)]) if day not in explained]
     coverage.revised = sum(known - published > REVISED_NS for published, known in times)
     return coverage
+
+
+def store_news(
+    source: str, subject: NewsSubject, into: Path, instrument: str, span_ns: Span, articles: Sequence[Event]
+) -> None:
+    """Add some of a span's articles, oldest first, to what `download_news` has stored. The span stays incomplete."""
+    if articles:
+        download = _Download(into, _news_request(source, subject, instrument, span_ns))
+        download.store(articles)
+        download.add_to_catalog()
+
+
+def _news_request(source: str, subject: NewsSubject, instrument: str, span_ns: Span) -> BackfillRequest:
+    searched = "|".join(subject.names) if source == "gdelt" else subject.symbol + "/USD" * subject.is_coin
+    return _request("news", source, searched, base_of(instrument), span_ns)
 
 
 def download_filings(symbol: str, into: Path | Store, instrument: str, span_ns: Span) -> SourceCoverage:
@@ -211,9 +225,13 @@ class _Download:
 
         coverage.rows = sum(1 for _ in self.stored_times())
         if coverage.rows:
-            with changing_catalog(self._store) as catalog:
-                catalog.extras.setdefault(request.instrument, set()).add(request.kind)
+            self.add_to_catalog()
         return coverage
+
+    def add_to_catalog(self) -> None:
+        """Note that the archive has this kind of data about the subject."""
+        with changing_catalog(self._store) as catalog:
+            catalog.extras.setdefault(self._request.instrument, set()).add(self._request.kind)
 
     def store(self, events: Sequence[Event]) -> int:
         """Add events, which must be in order of time, to the files of their months. Return how many are new."""

@@ -5,6 +5,7 @@ The whole period is fetched each time: it takes a request or two, and both sourc
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
@@ -17,11 +18,14 @@ from quorum.connectors.external_data import printable
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.files.csv_writer import write_rows
 from quorum.connectors.keys import ALPACA_KEYS
+from quorum.connectors.sources.spelling import exchange_symbol, yahoo_symbol
 from quorum.schemas.currencies import SUBUNITS
 from quorum.schemas.errors import ArchiveError
 
 DOWNLOADS = "_downloads"
 """Folder of the archive with the downloaded files. Readers skip it."""
+LAST_MINUTES = timedelta(minutes=30)
+"""Intraday prices that end earlier before the close say too little about it."""
 
 
 class Stock(NamedTuple):
@@ -34,12 +38,17 @@ class Stock(NamedTuple):
     name: str = ""
 
 
-def _from_yahoo(symbol: str, since: datetime) -> Stock:
-    """Yahoo divides earlier prices and dividends by every split up to today, which is undone here."""
+def _at_yahoo(symbol: str) -> Any:  # noqa: ANN401 - the library has no types
     import yfinance  # noqa: PLC0415 - an extra
 
     yfinance.config.debug.hide_exceptions = False
-    ticker = yfinance.Ticker(symbol)
+    warnings.filterwarnings("ignore", category=DeprecationWarning, module="yfinance")  # its own use of pandas
+    return yfinance.Ticker(symbol)
+
+
+def _from_yahoo(symbol: str, since: datetime) -> Stock:
+    """Yahoo divides earlier prices and dividends by every split up to today, which is undone here."""
+    ticker = _at_yahoo(symbol)
     table = ticker.history(start=f"{since:%Y-%m-%d}", auto_adjust=False)
     currency = ticker.history_metadata["currency"]
     whole = "USD" if currency == "USX" else SUBUNITS.get(currency, currency)  # a future's multiplier expects its cents
@@ -113,7 +122,10 @@ def fetch_stock(source: str, symbol: str, since: datetime, until: datetime) -> S
     `source` is `yahoo` or `alpaca`. Raises ArchiveError if the download fails or has no bars.
     """
     try:
-        stock = (_from_yahoo if source == "yahoo" else _from_alpaca)(symbol, since)
+        if source == "yahoo":
+            stock = _from_yahoo(yahoo_symbol(symbol), since)
+        else:
+            stock = _from_alpaca(exchange_symbol(symbol), since)
     except ImportError:
         raise
     except Exception as error:  # noqa: BLE001 - both libraries pass on those of their HTTP clients and parsers
@@ -126,17 +138,34 @@ def fetch_stock(source: str, symbol: str, since: datetime, until: datetime) -> S
     return stock._replace(bars=bars, actions=actions)
 
 
-def _earnings_dates(symbol: str) -> list[date]:
-    import yfinance  # noqa: PLC0415 - an extra
+def rebuilt_bar(symbol: str, day: str, closed_at: datetime) -> tuple[Any, ...] | None:
+    """Return a recent day's bar, built from Yahoo's intraday prices; None unless those reach to its close."""
+    try:
+        return _from_minutes(yahoo_symbol(symbol), day, closed_at)
+    except Exception:  # noqa: BLE001 - as in `fetch_stock`
+        return None
 
-    yfinance.config.debug.hide_exceptions = False
-    return list(yfinance.Ticker(symbol).calendar.get("Earnings Date", ()))
+
+def _from_minutes(symbol: str, day: str, closed_at: datetime) -> tuple[Any, ...] | None:
+    ticker = _at_yahoo(symbol)
+    table = ticker.history(start=day, end=closed_at, interval="5m", auto_adjust=False).dropna(subset="Close")
+    table = table[table.index.strftime("%Y-%m-%d") == day]
+    if table.empty or table.index[-1] < closed_at - LAST_MINUTES:
+        return None
+
+    unit = 100 if ticker.history_metadata["currency"] in SUBUNITS else 1
+    prices = table["Open"].iloc[0], table["High"].max(), table["Low"].min(), table["Close"].iloc[-1]
+    return day, *(f"{price / unit:.7g}" for price in prices), int(table["Volume"].sum())
+
+
+def _earnings_dates(symbol: str) -> list[date]:
+    return list(_at_yahoo(symbol).calendar.get("Earnings Date", ()))
 
 
 def fetch_next_earnings(symbol: str, today: date) -> date | None:
     """Return the day on which Yahoo expects a company's next results; None if it names none, or does not answer."""
     try:
-        return min((day for day in _earnings_dates(symbol) if day >= today), default=None)
+        return min((day for day in _earnings_dates(yahoo_symbol(symbol)) if day >= today), default=None)
     except Exception:  # noqa: BLE001 - as in `fetch_stock`; a fund gets an error too
         return None
 

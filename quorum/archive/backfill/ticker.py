@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import re
 from datetime import UTC, datetime
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
 from quorum.archive.backfill.progress import BackfillRequest, Span
-from quorum.archive.backfill.stocks import fetch_stock, write_stock
+from quorum.archive.backfill.stocks import Stock, fetch_stock, write_stock
 from quorum.archive.importers.report import findings_in_words
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import ImportSettings
@@ -22,10 +23,12 @@ from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import printable
 from quorum.connectors.files import calendars
 from quorum.connectors.keys import ALPACA_KEYS
+from quorum.connectors.sources.spelling import exchange_symbol, yahoo_symbol
 from quorum.connectors.store.opening import open_store
-from quorum.market.calendar import calendar_of
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.market.calendar import Calendar, calendar_of
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.hours import TradingHours
+from quorum.schemas.currencies import NATIONAL
 from quorum.schemas.errors import ArchiveError
 
 WARM_UP_NS = 400 * NS_PER_DAY
@@ -46,11 +49,25 @@ COIN_NAMES = {
     "LTC": "Litecoin",
     "SOL": "Solana",
 }
-_FORM = re.compile(r"(?P<base>[A-Z0-9][A-Z0-9.&-]{0,19}?)(?:(?:/|-(?=USD))(?P<quote>[A-Z]{3,5}))?(?:@(?P<venue>\w+))?")
+_DAY_MS = NS_PER_DAY // NS_PER_MS
+_RATE = "=X"
+_FORM = re.compile(
+    r"(?P<base>[A-Z]{6}=X|[A-Z0-9][A-Z0-9.&-]{0,19}?)"
+    r"(?:(?:/|-(?=USD|EUR|BTC|ETH))(?P<quote>[A-Z]{3,5}))?"
+    r"(?:@(?P<venue>\w+))?"
+)
+
+
+class Session(NamedTuple):
+    """A trading day, in ns."""
+
+    day: int
+    """Its date, as midnight in UTC."""
+    opened_at: int
 
 
 class Ticker(NamedTuple):
-    """A stock or a coin, and the source of its prices."""
+    """A stock, a coin or an exchange rate, and the source of its prices."""
 
     base: str
     venue: str
@@ -63,20 +80,46 @@ class Ticker(NamedTuple):
         return self.venue not in STOCK_SOURCES
 
     @property
+    def is_rate(self) -> bool:
+        """Whether it is one of Yahoo's exchange rates, such as `USDJPY=X`."""
+        return self.base.endswith(_RATE)
+
+    @property
     def is_us_stock(self) -> bool:
         """Whether it is a stock without the suffix of a foreign exchange."""
-        return not (self.is_coin or _is_foreign(self.base))
+        return not (self.is_coin or self.is_rate or _is_foreign(self.base))
+
+    @property
+    def market_name(self) -> str:
+        """Its name, whichever source it comes from and however it was spelled: `BRK-B`, or `ETH/BTC`."""
+        return f"{self.base}/{self.quote}" if self.is_coin else yahoo_symbol(self.base)
+
+    @property
+    def calendar(self) -> Calendar | None:
+        """The sessions of a stock's exchange; None for anything else, or if they are unknown."""
+        if self.is_coin or self.is_rate:
+            return None
+        return _calendar("XNYS" if self.is_us_stock else str(value_of(listing(self.base)[1], "exchange")))
 
     def finished_until(self, now: int) -> int:
         """Return where a download must end at `now` to have each daily bar that has closed, and no other, in ns."""
         today = now - now % NS_PER_DAY
         if self.is_coin:
             return today + 1
-        exchange = "XNYS" if self.is_us_stock else str(value_of(listing(self.base)[1], "exchange"))
-        if exchange not in calendars.names():
+        if not (calendar := self.calendar):
             return today
-        calendar = calendar_of(msgspec.convert(calendars.stored(calendars.names()[exchange]), TradingHours))
-        return int(calendar.days[calendar.day_closes.searchsorted(now - SETTLING_NS, "right") - 1]) + NS_PER_DAY
+        return int(calendar.days[_first_unfinished(calendar, now) - 1]) + NS_PER_DAY
+
+    def unfinished_session(self, now: int) -> Session | None:
+        """Return the session that has opened by `now`, and whose bar is not final; None if no such one is known."""
+        if self.is_coin:
+            today = now - now % NS_PER_DAY
+            return Session(today, today)
+        if not (calendar := self.calendar):
+            return None
+        index = _first_unfinished(calendar, now)
+        session = Session(int(calendar.days[index]), int(calendar.day_opens[index]))
+        return session if session.opened_at <= now else None
 
     @property
     def market(self) -> Ticker | None:
@@ -88,6 +131,17 @@ class Ticker(NamedTuple):
         else:
             base = self.base
         return None if base in (self.base, self.quote) else self._replace(base=base)
+
+
+@cache
+def _calendar(exchange: str) -> Calendar | None:
+    if exchange not in calendars.names():
+        return None
+    return calendar_of(msgspec.convert(calendars.stored(calendars.names()[exchange]), TradingHours))
+
+
+def _first_unfinished(calendar: Calendar, now: int) -> int:
+    return int(calendar.day_closes.searchsorted(now - SETTLING_NS, "right"))
 
 
 class DownloadedPrices(NamedTuple):
@@ -119,10 +173,19 @@ def parse_ticker(text: str) -> Ticker:
         raise ArchiveError(
             f"{base} may be a coin or a stock; write {base}/USD for {COIN_NAMES[base]}, or {base}@yahoo for a stock"
         )
-    return Ticker(base, "alpaca" if any(map(VARIABLES.get, ALPACA_KEYS)) and not _is_foreign(base) else "yahoo")
+
+    at_yahoo = Ticker(yahoo_symbol(base), "yahoo")
+    has_alpaca = any(map(VARIABLES.get, ALPACA_KEYS))
+    return Ticker(exchange_symbol(base), "alpaca") if has_alpaca and at_yahoo.is_us_stock else at_yahoo
+
+
+def dollar_rate(currency: str) -> Ticker:
+    """Return the ticker whose price converts between the dollar and another currency, which may be a coin."""
+    return Ticker(f"USD{currency}{_RATE}", "yahoo") if currency in NATIONAL else Ticker(currency, "coinbase")
 
 
 def _is_foreign(symbol: str) -> bool:
+    symbol = yahoo_symbol(symbol)
     return "." in symbol and bool(listing(symbol)[1])
 
 
@@ -131,13 +194,20 @@ def download_prices(ticker: Ticker, span: Span, into: Path) -> DownloadedPrices:
 
     Raises ArchiveError or VenueError if the source does not know the ticker, or cannot be reached.
     """
-    return asyncio.run(_of_coin(ticker, span, into)) if ticker.is_coin else _of_stock(ticker, span, into)
-
-
-def _of_stock(ticker: Ticker, span: Span, into: Path) -> DownloadedPrices:
+    if ticker.is_coin:
+        return asyncio.run(download_coin(ticker, span, into))[0]
     stock = fetch_stock(ticker.venue, ticker.base, *(datetime.fromtimestamp(at / NS_PER_S, UTC) for at in span))
-    instrument = f"{ticker.base}/{stock.currency}@{ticker.venue}"
-    facts = {"kind": "stock"} | ({"exchange": "US"} if ticker.is_us_stock else {})
+    return store_stock(ticker, stock, into)
+
+
+def store_stock(ticker: Ticker, stock: Stock, into: Path) -> DownloadedPrices:
+    """Import the bars and corporate actions of a stock, or the bars of an exchange rate. Raises ArchiveError."""
+    if ticker.is_rate:
+        instrument = f"{ticker.base}@{ticker.venue}"
+        facts = {"kind": "forex"}
+    else:
+        instrument = f"{ticker.base}/{stock.currency}@{ticker.venue}"
+        facts = {"kind": "stock"} | ({"exchange": "US"} if ticker.is_us_stock else {})
     settings = ImportSettings(
         kind="auto", instrument=instrument, define=facts, interval_ns=NS_PER_DAY, max_lost_pct=100, is_own_file=False
     )
@@ -147,7 +217,10 @@ def _of_stock(ticker: Ticker, span: Span, into: Path) -> DownloadedPrices:
     return DownloadedPrices(instrument, stock.name, warnings)
 
 
-async def _of_coin(ticker: Ticker, span: Span, into: Path) -> DownloadedPrices:
+async def download_coin(
+    ticker: Ticker, span: Span, into: Path, now: int = 0
+) -> tuple[DownloadedPrices, dict[int, float]]:
+    """Like `download_prices`. With `now`, also return the closes of yesterday and of today so far, by their days."""
     from quorum.archive.backfill.exchange_history import ExchangeMarket, connect  # noqa: PLC0415 - a stock needs no ccxt
     from quorum.archive.backfill.run import backfill, define_market  # noqa: PLC0415
 
@@ -167,7 +240,10 @@ async def _of_coin(ticker: Ticker, span: Span, into: Path) -> DownloadedPrices:
         outcome = await backfill(venue, store, request)
         if not define_market(store, request, venue.facts(), ImportEvidence({})):
             raise ArchiveError(f"{ticker.venue} has no prices of {symbol} in this period; choose a later one")
+        yesterday_ms = (now // NS_PER_DAY - 1) * _DAY_MS
+        latest = await venue.candles("1d", yesterday_ms, now // NS_PER_MS, _DAY_MS) if now else []
     warnings = findings_in_words("bars", outcome.dropped, outcome.widened)
     if outcome.gaps and outcome.gaps.holes:
         warnings.append(f"some days are missing; `quorum data check {into}` lists them")
-    return DownloadedPrices(request.instrument, COIN_NAMES.get(ticker.base, ""), warnings)
+    closes = {candle[0] * NS_PER_MS: float(candle[4]) for candle in latest}
+    return DownloadedPrices(request.instrument, COIN_NAMES.get(ticker.base, ""), warnings), closes

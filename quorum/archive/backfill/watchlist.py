@@ -60,8 +60,13 @@ def news_sources(ticker: Ticker, chosen: Sequence[str] = ()) -> list[str]:
     return sources
 
 
+def nameless(subject: NewsSubject) -> str:
+    """Return why GDELT cannot be searched for a subject without names."""
+    return f"no source has told the name of {subject.symbol}; set its `name` in the book"
+
+
 class WatchlistDownloads:
-    """Downloads into one archive. A source of news that has failed is not tried again for the next ticker."""
+    """Downloads into one archive. A source that has failed is not tried again for the next ticker."""
 
     def __init__(self, archive: Path) -> None:
         self._archive = archive
@@ -69,6 +74,8 @@ class WatchlistDownloads:
 
     def reports(self, ticker: Ticker, instrument: str, span: Span) -> Reports:
         """Download a US company's filings of a span, in ns, and its statements."""
+        if failure := self._down.get("edgar"):
+            return Reports(why_none=str(failure), is_followed=True)
         try:
             company = Edgar().company(ticker.base)
             filings = download_filings(ticker.base, self._archive, instrument, span)
@@ -78,6 +85,7 @@ class WatchlistDownloads:
         except SecretError as error:
             return Reports(why_none=str(error))
         except FeedError as error:
+            self._down["edgar"] = error
             return Reports(why_none=str(error), is_followed=True)
 
         failure = filings.failure or figures.failure
@@ -97,7 +105,7 @@ class WatchlistDownloads:
 
     def _add(self, found: News, source: str, subject: NewsSubject, instrument: str, span: Span) -> None:
         if source == "gdelt" and not subject.names:
-            found.problems.append(f"no source has told the name of {subject.symbol}; set its `name` in the book")
+            found.problems.append(nameless(subject))
             return
 
         with fetch_progress(f"{subject.symbol}: news from {source}", span[1] - span[0]) as progress:

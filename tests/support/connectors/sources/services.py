@@ -130,6 +130,7 @@ class Services:
 
     def _alpaca(self, query: Query) -> object:
         found = self._between(query["start"], query["end"])
+        found = found if query["sort"] == "asc" else found[::-1]
         start = int(query.get("page_token", 0))
         end = start + min(50, int(query["limit"]))
         news = [
@@ -158,6 +159,7 @@ class Services:
         ]
 
     def _gdelt(self, query: Query) -> object:
+        found = self._between(query["startdatetime"], query["enddatetime"])
         articles = [
             {
                 "url": f"https://example.com/{n}",
@@ -165,7 +167,7 @@ class Services:
                 "domain": x.domain,
                 "seendate": x.at.replace("-", "").replace(":", ""),
             }
-            for x, n in self._between(query["startdatetime"], query["enddatetime"])[:250]
+            for x, n in (found if query["sort"] == "dateasc" else found[::-1])[:250]
         ]
         return {"articles": articles} if articles else {}
 

@@ -1,0 +1,24 @@
+"""Runs a function in a thread that neither Ctrl-C nor the end of the process waits for."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import Future
+from threading import Thread
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+def in_background(work: Callable[[], T]) -> Future[T]:
+    """Start `work`, and return the future of its result or its error."""
+    result = Future[T]()
+
+    def run() -> None:
+        try:
+            result.set_result(work())
+        except Exception as error:  # noqa: BLE001 - raised again by the caller
+            result.set_exception(error)
+
+    Thread(target=run, daemon=True).start()
+    return result

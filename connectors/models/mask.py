@@ -146,7 +146,7 @@ def _masked(
     """Return a part with numbers under the mask; None for any that is not known to be safe."""
     match part:
         case TermsPart() | ReturnsPart():
-            return replace(part, name="", zone="") if isinstance(part, TermsPart) else replace(part, market="")
+            return _masked_terms(part, price) if isinstance(part, TermsPart) else replace(part, market="")
         case VotePart():
             return part
         case ValuePart(about=0):
@@ -160,6 +160,11 @@ def _masked(
             columns = {name: tuple(float(f"{x * by:.6g}") for x in getattr(part, name)) for name, by in factors.items()}
             return replace(part, last_price=BASE, opened_s=(), days=(), **columns)  # holidays would give the date away
     return None
+
+
+def _masked_terms(terms: TermsPart, price: PricePart) -> TermsPart:
+    last_close = terms.last_close and scaled(terms.last_close, price.close, BASE)
+    return replace(terms, name="", zone="", last_close=last_close)
 
 
 def _opinions(request: QuestionEvent) -> list[OpinionPart]:
@@ -200,7 +205,8 @@ def relabeled(request: Q, instrument: str, at: int) -> Q:
             shorts = tuple(map(trade, part.similar_shorts))
             part = replace(part, instrument=instrument, similar_longs=longs, similar_shorts=shorts)
         elif isinstance(part, TermsPart) and part.asked_at:
-            part = replace(part, asked_at=part.asked_at + shift)
+            last_asked_at = part.last_asked_at and part.last_asked_at + shift
+            part = replace(part, asked_at=part.asked_at + shift, last_asked_at=last_asked_at)
         elif isinstance(part, CandlesPart):
             part = replace(part, instrument=instrument if part.instrument == request.instrument else NAME)
         return (

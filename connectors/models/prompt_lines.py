@@ -46,10 +46,16 @@ def _date(day: int) -> date:
 
 
 def time(terms: TermsPart) -> Iterator[str]:
-    """Yield the prompt's lines on the market's local time, unless that is masked, and on when a closed market opens."""
+    """Yield the prompt's lines on the market's local time, unless that is masked, and on the state of its session."""
     if terms.zone:
         local = datetime.fromtimestamp(terms.asked_at // NS_PER_S, zone_of(terms.zone))
         yield f"Now: {_WEEKDAYS[local.weekday()]} {local:%Y-%m-%d %H:%M} ({terms.zone})"
+    if terms.last_close is not None:
+        state = "has paused or ended" if terms.opens_in_min else "is running"
+        yield (
+            f"Today's session {state}, and the price is today's. The candles and indicators end at the close before"
+            f" it, {number(terms.last_close)}."
+        )
     if terms.opens_in_min:
         yield f"The market opens in {_length(60 * terms.opens_in_min)}, and may open far from the last price."
 
@@ -120,10 +126,18 @@ def horizon(terms: TermsPart) -> Iterator[str]:
         yield (
             f"Horizon: {span} of trading. Your vote is in force that long, or until the next one. Unless you name"
             f" another horizon, it is scored at the first question after {'that' if days < _SCORED_DAYS else '7 days'}."
-            f" Questions are {_length(60 * terms.every_min)} apart{unless}."
+            f" {_spacing(terms, unless)}"
         )
     elif terms.every_min:
         yield f"Horizon: {_length(60 * terms.every_min)}, until the next question{unless}."
+
+
+def _spacing(terms: TermsPart, unless: str) -> str:
+    if terms.every_min:
+        return f"Questions are {_length(60 * terms.every_min)} apart{unless}."
+    if terms.last_asked_at:
+        return f"The last question was {age(terms.last_asked_at, terms.asked_at or terms.observed_at)} ago."
+    return "This is the first question."
 
 
 def costs(terms: TermsPart) -> Iterator[str]:
@@ -159,14 +173,14 @@ def account(part: AccountPart | None, price: PricePart | None) -> Iterator[str]:
     """Yield the prompt's lines on the position in the instrument, and on the account's equity and cash."""
     if part is None or price is None:
         return
-    if part.entry_price:
+    if part.entry_price or part.position_pct:
         side, name = (1, "long") if part.position_pct >= 0 else (-1, "short")
         size = f" {number(abs(part.quantity), 8)}" if part.quantity else ""
-        gain = 100 * side * (price.close - part.entry_price) / abs(part.entry_price)
-        yield (
-            f"Position: {name}{size} from {number(part.entry_price)}, {gain:+z.2f} % before costs,"
-            f" {abs(part.position_pct):.1f} % of equity."
-        )
+        entry = ""
+        if part.entry_price:
+            gain = 100 * side * (price.close - part.entry_price) / abs(part.entry_price)
+            entry = f" from {number(part.entry_price)}, {gain:+z.2f} % before costs"
+        yield f"Position: {name}{size}{entry}, {abs(part.position_pct):.1f} % of equity."
     else:
         yield "Position: none."
     equity = "" if part.equity is None else f"equity {number(part.equity)} {part.currency}, "

@@ -134,6 +134,8 @@ def _now(request: QuestionEvent) -> int:
 def _pieces(request: QuestionEvent) -> Iterator[tuple[str, str]]:
     """Yield the text of a question piece by piece, each with the name of its part, if it is one."""
     question = parts_of(_all(request, InstructionPart)[0].text)[1] or QUESTION
+    if any(terms.last_close is not None for terms in _all(request, TermsPart)):
+        question = question.replace("Last close:", "Last price:")  # the built-in prompts' label
     price = next(iter(_all(request, PricePart)), None)
     end = 0
     now = _now(request)

@@ -18,13 +18,14 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, text_keys_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.control import HistoryGiven
+from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.texts import FILINGS, NewsPublished
 from quorum.schemas.fields import MAX_ITEMS
 from quorum.storage.warm_up_events import WarmUpBuilder, bar_tables
 from quorum.streams.asking.session import OPERATOR
 
-NEWS_NS = 3 * NS_PER_DAY
-"""How old a story may be. On Monday morning, this includes Friday evening."""
+NEWS_NS = 4 * NS_PER_DAY
+"""How old a story may be when it is first read. After a long weekend, this includes Friday evening."""
 FILINGS_NS = 7 * NS_PER_DAY
 RECENT_NS = 30 * NS_PER_DAY
 """A time in which any listed instrument has a price."""
@@ -38,13 +39,13 @@ class ArchiveInputs:
         self._now = now
 
     def prices_since(self, desk: Desk) -> list[Event]:
-        """Return the bars and corporate actions that follow the last price of each instrument that has one."""
-        priced_at = {each.name: each.market.priced_at for each in desk.listed if each.market.priced_at}
-        if not priced_at:
+        """Return the bars and corporate actions that follow the last bar of each instrument that has one."""
+        closed_at = {each.name: each.market.closed_at for each in desk.listed if each.market.closed_at}
+        if not closed_at:
             return []
         with suppress(NoMarketDataError):
-            archive = open_archive(self._archive, desk.book, min(priced_at.values()), self._now)
-            return [each for each in _prices(archive) if each.occurred_at > priced_at.get(each.key, self._now)]
+            archive = open_archive(self._archive, desk.book, min(closed_at.values()), self._now)
+            return [each for each in _prices(archive) if each.occurred_at > closed_at.get(each.key, self._now)]
         return []
 
     def start_of(self, book: Book, instrument: str) -> tuple[list[HistoryGiven], list[Event]]:
@@ -61,6 +62,12 @@ class ArchiveInputs:
             actions = past.corporate_actions()
             history = WarmUpBuilder(alone).events(bars, lambda: frames, cut - 1, OPERATOR, actions)
         return history, [*_prices(open_archive(self._archive, alone, cut, self._now))]
+
+    def tick(self, instrument: str, price: float) -> TradeTicked:
+        """Return the present price in a running session, as an event. Its size is unknown."""
+        now = self._now
+        id_ = f"{instrument}/present/{now}"
+        return TradeTicked(id=id_, key=instrument, occurred_at=now, observed_at=now, price=price, size=1.0)
 
     def about(self, desk: Desk, instrument: str) -> tuple[list[HistoryGiven], list[Event]]:
         """Return an instrument's latest figures, if it has any, and its recent texts."""

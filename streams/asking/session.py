@@ -25,6 +25,8 @@ from quorum.schemas.errors import BookError, LogError
 from quorum.schemas.events.control import AnalysisRequested, BookChangeRequested
 from quorum.schemas.events.lifecycle import BookChangeRefused
 from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.events.parts import AccountPart
+from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.topics import BOOKS, DEAD_LETTERS, JOURNAL, ORDERS
 from quorum.storage.atomic_folder import NewFolder
 from quorum.storage.rundir import RUN_FILES
@@ -89,9 +91,17 @@ class AskSession:
             raise BookError(f"{self._folder}: the book's simulated account refuses the new settings: {refusal.reason}")
         return cast("Desk", self.desk)
 
-    def request_vote(self, instrument: str) -> None:
-        """Have the desk ask its models about an instrument."""
-        self.take([AnalysisRequested(**self._command("vote"), instrument=instrument)])
+    def vote_request(self, instrument: str, account: AccountPart) -> AnalysisRequested:
+        """Return the command that has the desk ask its models about an instrument, once it is taken."""
+        last_asked_at = self.last_answered_at(instrument)
+        return AnalysisRequested(
+            **self._command("vote"), instrument=instrument, account=account, last_asked_at=last_asked_at
+        )
+
+    def last_answered_at(self, instrument: str) -> int:
+        """Return when a model last answered about an instrument, in ns; 0 if none ever has."""
+        verdicts = (each for each in reversed(self.journal) if isinstance(each, VerdictGiven | VerdictFailed))
+        return next((each.observed_at for each in verdicts if each.instrument == instrument), 0)
 
     def since(self, seq: int, topic: str, kind: type[E]) -> list[E]:
         """Return the events of a type that have followed from the records after `seq`, oldest first."""

@@ -52,8 +52,8 @@ def test_three_tickers_get_votes_stories_positions_and_a_bill(user: Mornings) ->
     assert nvda["price"] == next(bar.close for bar in user.bars["NVDA"] if bar.day == "2026-02-03")
 
     # Each wants 20 % of equity times a confidence of 0.9, and all together may have 50 %.
-    assert [round(each["position"]["equity_pct"]) for each in found["symbols"]] == [18, 18, 14]
-    assert "max_exposure_pct" in aapl["position"]["limits"][-1]
+    assert [round(each["position"]["equity_pct"]) for each in found["symbols"]] == [17, 17, 17]
+    assert aapl["position"]["binding_limit"] == "max_exposure_pct"
     assert "news" in aapl["lacks"]
     assert "no news" in user.run(WEDNESDAY, "AAPL").out
 
@@ -76,13 +76,14 @@ def test_a_first_question_at_any_hour_gets_the_position_that_the_limits_allow(us
     assert round(nvda["position"]["equity_pct"]) == 18, nvda["position"]
 
 
-def test_asking_again_on_the_same_day_is_free(user: Mornings) -> None:
+def test_asking_again_is_free_while_nothing_has_changed(user: Mornings) -> None:
     first = user.ask(WEDNESDAY, "NVDA", *user.option)
     log = log_sha256_of(FOLDER)
-    user.services.requests.clear()
-    again = user.ask("2026-02-04T22:00", "NVDA", *user.option)
+    again = user.ask("2026-02-04T14:20", "NVDA", *user.option)
     assert (again["symbols"], again["bill_usd"]) == (first["symbols"], "0")
-    assert (len(user.model.requests), user.services.requests, log_sha256_of(FOLDER)) == (1, [], log)
+    assert (len(user.model.requests), log_sha256_of(FOLDER)) == (1, log)
+    user.ask("2026-02-04T14:25", "--again")
+    assert len(user.model.requests) == 2
 
 
 def test_only_what_is_added_on_the_same_day_is_paid(user: Mornings) -> None:
@@ -99,23 +100,19 @@ def test_only_what_is_added_on_the_same_day_is_paid(user: Mornings) -> None:
     assert quorum("audit", FOLDER).code == 0
 
 
-def test_the_next_question_has_the_position_the_last_vote_and_only_new_stories_first(user: Mornings) -> None:
+def test_the_next_question_has_the_last_vote_and_new_stories_first(user: Mornings) -> None:
     user.ask(WEDNESDAY, "NVDA", *user.option)
     assert "Position: none" in user.last_question
-    assert re.search(r'"example.com", 3 h old\n> "Google|"example.com", 2 h old\n> "Google', user.last_question)
+    assert re.search(r'"example.com", 3 h old\n> "Google', user.last_question)
     user.services.articles.append(Article("2026-02-04T19:00:00Z", "Nvidia names a new finance chief"))
     user.answers("HOLD")
     found = user.ask(THURSDAY)
 
     (fill,) = RunDir(FOLDER).events(JOURNAL, OrderFilled)
     assert float(fill.price) == pytest.approx(next(x.open for x in user.bars["NVDA"] if x.day == "2026-02-04"), 2e-4)
-    assert all(each in user.last_question for each in ("Position: long", "BUY with confidence 0.90"))
+    assert all(each in user.last_question for each in ("Position: none", "BUY with confidence 0.90"))
     assert found["symbols"][0]["stories"][0]["headline"] == "Nvidia names a new finance chief"
-    assert Decimal(found["symbols"][0]["position"]["held"]) == fill.quantity
-
-    user.answers("SELL")
-    assert "would be closed" in user.run("2026-02-06T13:00").out
-    assert "HOLD with confidence" in user.last_question
+    assert found["symbols"][0]["position"]["held"] == "0"  # only the simulated account has bought
 
 
 def test_a_question_has_the_filing_the_valuation_and_the_next_earnings(user: Mornings) -> None:
@@ -168,7 +165,7 @@ def test_the_record_of_thirty_mornings_equals_a_calculation_by_hand(user: Mornin
         symbols = random.sample(["NVDA", "GOOGL", "AAPL"], random.randint(1, 3))
         action = random.choice(["BUY", "BUY", "SELL", "HOLD"])
         user.answers(action)
-        found = user.ask(at, *symbols, *user.option, *["--model", "trend"] * random.randint(0, 1))
+        found = user.ask(at, *symbols, *user.option, *["--model", "trend"] * random.randint(0, 1), "--again")
         said += [Said(datetime.fromisoformat(at), symbol, action) for symbol in symbols]
 
     # A skipped day was never asked.
@@ -184,7 +181,7 @@ def test_the_record_of_thirty_mornings_equals_a_calculation_by_hand(user: Mornin
     # A backtest pays for answers about earlier days, which must not count.
     assert quorum("replay", BOOK, "--from", "2026-02-02", "--to", "2026-02-05", "--yes", "--set", "follow=[]").code == 0
     assert len(user.model.requests) > len(said)
-    assert user.ask(f"{days[-1]}T17:00", *symbols, *user.option)["records"]["reader"] == record
+    assert user.ask(at, *symbols, *user.option)["records"]["reader"] == record
 
 
 def test_an_unknown_symbol_a_failing_model_and_a_source_that_is_down_stop_nothing_else(user: Mornings) -> None:
@@ -234,7 +231,7 @@ def test_another_model_under_the_same_name_is_asked_again_and_starts_a_new_recor
 def test_of_a_weekends_answers_only_the_last_is_a_call(user: Mornings) -> None:
     for day, action in (("07", "SELL"), ("08", "SELL"), ("09", "BUY")):
         user.answers(action)
-        user.ask(f"2026-02-{day}T13:00", "NVDA", *user.option)
+        user.ask(f"2026-02-{day}T13:00", "NVDA", *user.option, "--again")
     record = user.ask("2026-02-17T13:00")["records"]["reader"]
     expected = by_hand([Said(datetime.fromisoformat("2026-02-09T13:00"), "NVDA", "BUY")], user.bars, "2026-02-17")
     assert (record["calls"], record["right"]) == (1, expected["right"])
@@ -255,7 +252,7 @@ def test_changes_to_the_book_are_kept_and_followed(user: Mornings) -> None:
     edited = BOOK.read_text().replace("[Google]", "[Google, Waymo]").replace("order_pct: 20.0", "order_pct: 10.0")
     BOOK.write_text(f"{edited}# my note\n")
     user.services.articles.append(Article("2026-02-05T09:00:00Z", "Waymo drives in Lisbon"))
-    googl, nvda = user.ask(THURSDAY, "GOOGL", "NVDA", *user.option, "--model", "vader")["symbols"]
+    googl, nvda = user.ask(THURSDAY, "GOOGL", "NVDA", *user.option, "--model", "vader", "--save")["symbols"]
     assert googl["stories"][0]["headline"] == "Waymo drives in Lisbon"
     assert (load_book(BOOK).risk.order_pct, load_book(BOOK).consensus.agree) == (10, 2)
     assert (nvda["name"], BOOK.read_text().endswith("# my note\n")) == ("Nvidia", True)
@@ -287,6 +284,8 @@ def test_the_result_goes_to_the_channels_that_take_summaries(user: Mornings, mon
         ("NVDA --model anthropic:claude-haiku-4-5", "ANTHROPIC_API_KEY"),
         ("NVDA --model openai:unlisted@http://127.0.0.1:1/v1", "=0.5/2"),
         ("NVDA --model finance --folder .", "--folder"),
+        ("NVDA --model finance --hold NVDA=1,200", "NVDA=120@95.5"),
+        ("NVDA --model finance --cash 25k", "plain number"),
     ],
 )
 def test_a_mistake_gets_one_sentence_before_any_download(user: Mornings, words: str, hint: str) -> None:

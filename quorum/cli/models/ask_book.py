@@ -1,37 +1,41 @@
-"""Keeps the book and the archive of `quorum ask` up to date with the symbols and models that the user names.
+"""The book of `quorum ask`: the daily job in its file, and what one command asks beyond that.
 
-The book's file belongs to the user. Only its instruments, its models and their majority are rewritten.
+The file belongs to the user. After the first command, only `--save` rewrites it, and only the sections that it names.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.archive.backfill.published import store_next_earnings
-from quorum.archive.backfill.stocks import fetch_next_earnings
-from quorum.archive.backfill.ticker import WARM_UP_NS, DownloadedPrices, Ticker, download_prices, parse_ticker
-from quorum.archive.backfill.watchlist import WatchlistDownloads, book_entry, news_sources
+from quorum.archive.backfill.latest_news import PATIENCE_S
+from quorum.archive.backfill.ticker import WARM_UP_NS, DownloadedPrices, Ticker, dollar_rate, parse_ticker
+from quorum.archive.backfill.watchlist import book_entry, news_sources
 from quorum.cli.model_spending import callable_models, require_callable
+from quorum.cli.models.ask_downloads import AskDownloads
+from quorum.cli.models.ask_holdings import with_options
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.connectors.sources.edgar import IDENTITY, Edgar
-from quorum.connectors.sources.service import time_at
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S, base_of
+from quorum.connectors.sources.service import hurried, time_at
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.holdings import HeldPosition, Holdings
 from quorum.schemas.currencies import currency_of, money_of
-from quorum.schemas.errors import ArchiveError, BookError, FeedError, SecretError, VenueError
+from quorum.schemas.errors import ArchiveError, BookError, FeedError, SecretError
 from quorum.schemas.zones import DAY_S
-from quorum.storage.book.files import load_book, parse_settings, written_settings
+from quorum.storage.book.files import build_book, parse_settings, read_settings, written_settings
 from quorum.storage.book.fitting import fitted_to
 from quorum.storage.book.starter import ticker_yaml, with_sections, write_book
 from quorum.storage.time_span import parse_time
-from quorum.streams.asking.inputs import FILINGS_NS, NEWS_NS
+from quorum.streams.asking.inputs import FILINGS_NS
 
+Entries = dict[str, dict[str, Any]]
+"""Entries of a book's `instruments`, by id."""
 BOOK_FILE = "book.yaml"
 ARCHIVE = "archive"
 CASSETTE = "cassette"
@@ -48,23 +52,33 @@ class AskFolder:
         """Read the book's file, if there is one. Nothing is written yet."""
         self.file = folder / BOOK_FILE
         self.archive = folder / ARCHIVE
-        self._now = now
         self._written = written_settings(self.file) if self.file.is_file() else {}
         _check_is_ours(folder, self._written)
+        if self._written:
+            parse_settings(self._written, self.file)  # its sections are read below as they should be
 
         self.name: str = self._written.get("name") or _book_name(folder)
-        self._instruments: dict[str, dict[str, Any]] = {x["id"]: x for x in self._written.get("instruments", ())}
-        self._sections: dict[str, Any] = {}
-        self._downloads = WatchlistDownloads(self.archive)
         self._first_day: str = self._written.get("replay", {}).get("from") or str(time_at(now).date())
-        self._priced: set[str] = set()
+        self.downloads = AskDownloads(self.archive, (parse_time(self._first_day) or now) - WARM_UP_NS, now)
+        self._saved: Entries = {each["id"]: each for each in self._written.get("instruments", ())}
+        self._instruments = dict(self._saved)
+        self._sections: dict[str, Any] = {}
+        """Those of the book that this command replaces."""
         self.failures: list[str] = []
         """A sentence for each symbol that gets no answer."""
-        self.warnings: dict[str, None] = {}
-        """A sentence for each source that has left something out, in order."""
+
+    @property
+    def is_new(self) -> bool:
+        """Whether the folder had no book."""
+        return not self._written
+
+    @property
+    def job(self) -> tuple[list[str], list[str]]:
+        """The instruments and the models of the daily job, as they were in the file."""
+        return _traded(self._saved), self._written.get("analysts", {}).get("models", [])
 
     def choose_models(self, options: Sequence[str]) -> None:
-        """Let the models of `--model` vote, or else those of the last time. Each needs its key and its price."""
+        """Let the models of `--model` vote, or else those of the book. Each needs its key and its price."""
         if not options:
             return
 
@@ -84,113 +98,141 @@ class AskFolder:
             self._sections["analysts"] = analysts | {"models": list(models)}
             self._sections["consensus"] = self._written.get("consensus", {}) | {"agree": len(models) // 2 + 1}
 
+    def choose_holdings(self, held: Sequence[str], cash: str) -> None:
+        """Let the values of `--hold` and `--cash` replace those of the book."""
+        if held or cash:
+            self._sections["holdings"] = with_options(self._written.get("holdings", {}), held, cash)
+
     def choose_symbols(self, symbols: Sequence[str]) -> list[str]:
-        """Return the instruments for some tickers, or else all in the book. A new one's prices are downloaded."""
-        if not symbols and not self._written:
+        """Return the instruments for some tickers, or else those of the book. A new one's prices are downloaded."""
+        if not symbols and self.is_new:
             raise BookError("name the stocks or coins to ask about, as in `quorum ask NVDA BTC --model …`")
         if not symbols:
-            return [name for name, entry in self._instruments.items() if entry.get("traded", True)]
+            return _traded(self._saved)
 
-        chosen = []
+        tickers = []
         for symbol in symbols:
             try:
-                chosen.append(self._instrument_of(symbol))
-            except (ArchiveError, VenueError) as error:
+                tickers.append(parse_ticker(symbol))
+            except ArchiveError as error:
                 self.failures.append(str(error))
-        return list(dict.fromkeys(chosen))
 
-    def _instrument_of(self, symbol: str) -> str:
-        """Return a ticker's instrument. Add it to the book if it is new, and with it the benchmark of its market."""
-        ticker = parse_ticker(symbol)
-        instrument = self._listed(ticker)
-        if instrument and self._instruments[instrument].get("traded", True):
-            return instrument
+        self.failures += self._add(self._instruments, tickers)
+        chosen = [ticker for ticker in tickers if _listed(_traded(self._instruments), ticker)]
+        self._add_benchmarks(chosen)
+        return list(dict.fromkeys(_listed(self._instruments, ticker) for ticker in chosen))
 
-        found = self._download_prices(parse_ticker(instrument) if instrument else ticker)
-        self._check_currency(found.instrument)
-        self._instruments[found.instrument] = book_entry(ticker, found.instrument, found.name or _registered(ticker))
-        if ticker.market and not self._listed(ticker.market):
+    def _add(self, entries: Entries, tickers: Sequence[Ticker]) -> list[str]:
+        """Give each ticker a traded entry, with the exchange rates that it needs. Return why some have got none."""
+        new = [each for each in tickers if not _listed(_traded(entries), each)]
+        new = [parse_ticker(benchmark) if (benchmark := _listed(entries, each)) else each for each in new]
+        self.downloads.add_prices(new)
+
+        failures = []
+        for ticker in new:
             try:
-                market = self._download_prices(ticker.market).instrument
-                self._instruments[market] = {"id": market, "traded": False}
-            except (ArchiveError, VenueError) as error:
-                self.warnings[f"questions lack the market's return, because {error}"] = None
-        return found.instrument
+                found = self._prices_of(ticker)
+                self._add_rates(entries, currency_of(found.instrument))
+            except ArchiveError as error:
+                failures.append(str(error))
+            else:
+                entries[found.instrument] = book_entry(ticker, found.instrument, found.name or _registered(ticker))
+        return failures
 
-    def _listed(self, ticker: Ticker) -> str:
-        """Return the book's instrument for a ticker, whichever source its prices come from; empty if there is none."""
-        for instrument in self._instruments:
-            listed = parse_ticker(instrument)
-            if (listed.base, listed.is_coin) == (ticker.base, ticker.is_coin):
-                return instrument
-        return ""
+    def _prices_of(self, ticker: Ticker) -> DownloadedPrices:
+        self.downloads.add_prices([ticker])
+        if error := self.downloads.errors.get(ticker.market_name):
+            raise ArchiveError(error)
+        return self.downloads.prices[ticker.market_name].downloaded
 
-    def _check_currency(self, instrument: str) -> None:
-        first = next(iter(self._instruments), instrument)
-        own = currency_of(instrument)
-        if money_of(own) != money_of(self._written.get("currency") or currency_of(first)):
-            raise ArchiveError(f"{base_of(instrument)} is quoted in {own}, unlike this book; give it its own --folder")
+    def _add_rates(self, entries: Entries, currency: str) -> None:
+        """Add the exchange rates that convert between a currency and those of the entries, by way of the dollar."""
+        currencies = {money_of(each) for each in (currency, *map(currency_of, _traded(entries)))}
+        currencies.add(money_of(self._written.get("currency", currency)))
+        for foreign in sorted(currencies - {"USD"}) if len(currencies) > 1 else ():
+            if not _listed(entries, rate := dollar_rate(foreign)):
+                instrument = self._prices_of(rate).instrument
+                entries[instrument] = {"id": instrument, "traded": False}
 
-    def _download_prices(self, ticker: Ticker) -> DownloadedPrices:
-        since = (parse_time(self._first_day) or self._now) - WARM_UP_NS
-        found = download_prices(ticker, (since, ticker.finished_until(self._now)), self.archive)
-        self._priced.add(found.instrument)
-        return found
+    def _add_benchmarks(self, tickers: Sequence[Ticker]) -> None:
+        new = (each for each in tickers if not _listed(_traded(self._saved), each))
+        for market in dict.fromkeys(each.market for each in new):
+            if market and not _listed(self._instruments, market):
+                try:
+                    instrument = self._prices_of(market).instrument
+                    self._instruments[instrument] = {"id": instrument, "traded": False}
+                except ArchiveError as error:
+                    self.downloads.warnings[f"questions lack the market's return, because {error}"] = None
 
-    def save(self) -> Book:
-        """Write the book's file if it is new or has changed, and return the settings for asking its models."""
-        sources = [source for name in self._instruments for source in _followed(parse_ticker(name))]
-        sections = self._sections | {"instruments": list(self._instruments.values())}
-        if sections["instruments"] != self._written.get("instruments"):
-            sections["follow"] = list(dict.fromkeys([*self._written.get("follow", ()), *sources]))
+    def book(self) -> Book:
+        """Return the settings for this command: the file's, with the symbols, models and holdings that it names."""
+        settings: Any = parse_yaml(self._new_text()) if self.is_new else read_settings(self.file) | self._sections
 
-        changed = {name: value for name, value in sections.items() if value != self._written.get(name)}
+        # What the user holds counts towards the limits, so it needs prices, but it is no part of the daily job.
+        entries = dict(self._instruments)
+        held = [parse_ticker(str(symbol)) for symbol in settings.get("holdings", {}).get("positions", ())]
+        for failure in self._add(entries, held):
+            raise BookError(f"a position that you hold cannot be valued, because {failure}")
+
+        book = build_book(settings | {"instruments": [*entries.values()]}, self.file)
+        if "models" not in self._sections:
+            require_callable(book)
+        return _for_asking(book, self.file, states_window="window_min" in settings.get("text", {}))
+
+    def save(self) -> None:
+        """Make this command's symbols, models and holdings part of the daily job, in the book's file."""
+        changed = {name: value for name, value in self._all_sections().items() if value != self._written.get(name)}
         if changed:
-            text = with_sections(self.file.read_text("utf-8"), changed) if self._written else self._new_text(sections)
+            text = self._new_text() if self.is_new else with_sections(self.file.read_text("utf-8"), changed)
             parse_settings(parse_yaml(text), self.file)
             write_book({self.file: text}, force=True)
 
-        book = _for_asking(load_book(self.file), self.file)
-        if "models" not in self._sections:
-            require_callable(book)
-        return book
+    def _all_sections(self) -> dict[str, Any]:
+        if self._instruments == self._saved:
+            return self._sections
+        sources = [source for name in _traded(self._instruments) for source in _followed(parse_ticker(name))]
+        follow = list(dict.fromkeys([*self._written.get("follow", ()), *sources]))
+        return self._sections | {"instruments": [*self._instruments.values()], "follow": follow}
 
-    def _new_text(self, sections: dict[str, Any]) -> str:
+    def _new_text(self) -> str:
         own = {
             "name": self.name,
             "archive": ARCHIVE,
             "replay": {"from": self._first_day, "cassette": CASSETTE},
             "analysts": {"prompt": "position"},
         }
-        traded = [name for name, entry in self._instruments.items() if entry.get("traded", True)]
-        remark = "`quorum ask` rewrites `instruments` and `models` when you name new ones, and keeps your changes."
-        return ticker_yaml(self.file, sections | own, fitted_to(str(self.archive), traded), [remark])
+        fitted = fitted_to(str(self.archive), _traded(self._instruments))
+        remark = "This is the daily job of `quorum ask`. Change it here, or with `quorum ask --save`."
+        text = ticker_yaml(self.file, self._all_sections() | own, fitted, [remark])
+        return with_sections(text, {name: self._sections[name] for name in self._sections.keys() & {"holdings"}})
 
-    def download_prices(self, book: Book) -> set[str]:
-        """Bring all instruments' prices up to date, since open calls need them too. Return those that have failed."""
-        failed = set()
-        for name in (each.id for each in book.instruments if each.id not in self._priced):
-            try:
-                self._download_prices(parse_ticker(name))
-            except (ArchiveError, VenueError) as error:
-                self.warnings[str(error)] = None
-                failed.add(name)
-        return failed
 
-    def download_texts(self, book: Book, instrument: str) -> None:
-        """Download an instrument's recent news and, for a company, its filings, figures and next earnings date."""
-        ticker = parse_ticker(instrument)
-        now = self._now
-        if ticker.is_us_stock:
-            reports = self._downloads.reports(ticker, instrument, (now - FILINGS_NS, now))
-            if reports.why_none and (reports.is_followed or IDENTITY in reports.why_none):
-                self.warnings[f"filings and statements are missing, because {reports.why_none}"] = None
-        if not ticker.is_coin and (day := fetch_next_earnings(ticker.base, time_at(now).date())):
-            store_next_earnings(day, self.archive, instrument, now)
+def positions_in(book: Book) -> dict[str, HeldPosition]:
+    """Return a book's holdings by instrument. Raises BookError if it names one twice."""
+    instruments = [each.id for each in book.instruments]
+    positions = {_listed(instruments, parse_ticker(symbol)): each for symbol, each in book.holdings.positions.items()}
+    if len(positions) < len(book.holdings.positions):
+        raise BookError("`holdings` names one stock or coin in two spellings; keep one")
+    return positions
 
-        names = next(each.press_names for each in book.instruments if each.id == instrument)
-        news = self._downloads.news(ticker, instrument, names, news_sources(ticker), (now - NEWS_NS, now))
-        self.warnings |= dict.fromkeys(f"news may be missing, because {each}" for each in news.problems)
+
+def for_desk(book: Book, before: Book | None) -> Book:
+    """Return the settings for the book's log, which keeps every instrument so far, so that its calls are scored."""
+    instruments = {each.id: each for each in before.instruments} if before else {}
+    for each in book.instruments:
+        if each.traded or not (each.id in instruments and instruments[each.id].traded):
+            instruments[each.id] = each
+    calendars = (before.calendars if before else {}) | book.calendars
+    return replace(book, instruments=tuple(instruments.values()), calendars=calendars, holdings=Holdings())
+
+
+def _traded(entries: Mapping[str, Mapping[str, Any]]) -> list[str]:
+    return [name for name, entry in entries.items() if entry.get("traded", True)]
+
+
+def _listed(instruments: Iterable[str], ticker: Ticker) -> str:
+    """Return the instrument of a ticker, whichever source its prices come from; empty if there is none."""
+    return next((each for each in instruments if parse_ticker(each).market_name == ticker.market_name), "")
 
 
 def _check_is_ours(folder: Path, written: dict[str, Any]) -> None:
@@ -212,7 +254,8 @@ def _book_name(folder: Path) -> str:
 def _registered(ticker: Ticker) -> str:
     """Return the name under which the SEC lists a stock; empty if it does not, or cannot be asked."""
     try:
-        return Edgar().company(ticker.base).name if ticker.is_us_stock else ""
+        with hurried(PATIENCE_S):
+            return Edgar().company(ticker.base).name if ticker.is_us_stock else ""
     except (SecretError, FeedError):
         return ""
 
@@ -223,17 +266,20 @@ def _followed(ticker: Ticker) -> list[str]:
     return [*news_sources(ticker), *(["edgar"] if has_filings else [])]
 
 
-def _for_asking(book: Book, file: Path) -> Book:
+def _for_asking(book: Book, file: Path, *, states_window: bool) -> Book:
     """Return a book that asks only on request, takes a week's texts at once, and has no real account."""
     if book.strategy.rule != "none" or book.risk.code or book.features.bar_s != DAY_S:
         raise BookError(
             f"{file}: `quorum ask` needs daily bars, `strategy.rule: none` and no `risk.code`; to trade with those,"
             " change a copy of this book"
         )
+
+    # Models have no memory, so a story is repeated for as long as a vote holds.
+    window_min = book.text.window_min if states_window else max(book.text.window_min, book.strategy.bias_ttl_min)
     return replace(
         book,
         analysts=replace(book.analysts, when="request"),
-        text=replace(book.text, max_age_s=(FILINGS_NS + NS_PER_DAY) // NS_PER_S),
+        text=replace(book.text, window_min=window_min, max_age_s=(FILINGS_NS + NS_PER_DAY) // NS_PER_S),
         # The last close reaches a new book up to a day late, which a live book would take for a broken feed.
         risk=replace(book.risk, max_price_age_s=max(book.risk.max_price_age_s, PRICE_AGE_S)),
         accounts={},

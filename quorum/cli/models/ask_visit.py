@@ -3,58 +3,87 @@
 from __future__ import annotations
 
 import shlex
+import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
 from textwrap import wrap
+from typing import NamedTuple, cast
 
 import typer
 
+from quorum.agents.desk import Desk, InstrumentState
+from quorum.archive.backfill.ticker import parse_ticker
 from quorum.archive.reader.archive import NoMarketDataError
-from quorum.cli.models.ask_book import CASSETTE, AskFolder
-from quorum.cli.printing import FAILED, emphasize, fail, print_json, print_table, say, tell
+from quorum.cli.models.ask_book import CASSETTE, AskFolder, for_desk, positions_in
+from quorum.cli.printing import FAILED, confirm, emphasize, fail, print_json, print_table, say, tell
+from quorum.connectors.models.prices import likely_reply_tokens, price_of, worst_calls
+from quorum.connectors.sources.service import ns_on
 from quorum.display.console import staged_progress
 from quorum.display.output import dollars, printable
 from quorum.replay.cassette.ask_models import Recording
 from quorum.reports.measures.track_record import TrackRecords, horizon_days, stake_of
 from quorum.reports.pages.opinions import WIDTH, Opinions, SymbolOpinion, record_notes, record_rows, symbol_lines
-from quorum.schemas.base import base_of
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.storage.log import JOURNAL, SUMS
 from quorum.storage.rundir import LOG, RunDir
+from quorum.streams.asking.account import UserAccount
 from quorum.streams.asking.inputs import ArchiveInputs
-from quorum.streams.asking.opinions import opinion_on
+from quorum.streams.asking.opinions import consensus_of, opinion_on
 from quorum.streams.asking.session import AskSession, ask_session
-from quorum.streams.asking.votes import Panel, is_settled, midnight_before, verdicts_since
+from quorum.streams.asking.standing import Standing, asked_since, still_standing
+from quorum.streams.asking.votes import Panel
+
+QUESTION_TOKENS = 4_000
+"""About what a question with news and statements has."""
+UNCONFIRMED_USD = 1
+"""The most that a script's question beyond the daily job may be expected to cost without `--yes`."""
 
 
-def visit(symbols: Sequence[str], models: Sequence[str], path: Path, alerts: Path | None, *, as_json: bool) -> None:
+class AskOptions(NamedTuple):
+    """The options of `quorum ask`, as they were typed."""
+
+    symbols: Sequence[str]
+    models: Sequence[str]
+    held: Sequence[str]
+    cash: str
+    alerts: Path | None
+    again: bool
+    save: bool
+    yes: bool
+    as_json: bool
+
+
+def visit(path: Path, options: AskOptions) -> None:
     """Ask about today, and print the result. Exits with 1 if a symbol or a model has no answer. Raises QuorumError."""
     now = time.time_ns()
     folder = AskFolder(path, now)
-    folder.choose_models(models)
+    folder.choose_models(options.models)
+    folder.choose_holdings(options.held, options.cash)
     sender = None
-    if alerts:
+    if options.alerts:
         from quorum.cli.models.ask_alerts import SummarySender
 
-        sender = SummarySender(alerts, folder.name)
-    chosen = folder.choose_symbols(symbols)
+        sender = SummarySender(options.alerts, folder.name)
+    chosen = folder.choose_symbols(options.symbols)
     if not chosen:
         fail(*folder.failures)
-    book = folder.save()
+    book = folder.book()
+    _settle_job(folder, book, chosen, options)
 
+    if not (options.symbols or options.again):
+        chosen = _with_session(folder, chosen, now)
     with ask_session(path, book.name) as session:
         began = session.seq
-        today = midnight_before(now)
-        due = [name for name in chosen if not is_settled(book, verdicts_since(session.journal, today, name))]
-        bill = _ask(session, folder, book, due, now) if due else Decimal(0)
+        found = _Visit(session, folder, book, now).opinions(chosen, again=options.again)
         if session.seq > began or _is_run_behind(session, path):
             session.write_run()
-        found = _result(session, folder, book, chosen, today, bill)
 
     unsent = sender.send(found) if sender else []
-    if as_json:
+    if options.as_json:
         print_json(found)
     else:
         _print(found)
@@ -65,42 +94,56 @@ def visit(symbols: Sequence[str], models: Sequence[str], path: Path, alerts: Pat
         raise typer.Exit(FAILED)
 
 
-def _ask(session: AskSession, folder: AskFolder, book: Book, due: Sequence[str], now: int) -> Decimal:
-    """Bring the book up to date, hold a vote on each of some instruments, and return the cost in USD."""
-    stale = folder.download_prices(book)
-    folder.failures += [
-        f"{base_of(name)} is not asked about, since its prices are old" for name in due if name in stale
-    ]
-    due = [name for name in due if name not in stale]
-    for name in due:
-        folder.download_texts(book, name)
+def _settle_job(folder: AskFolder, book: Book, chosen: Sequence[str], options: AskOptions) -> None:
+    """Have the user confirm what goes beyond the daily job, save it if they want, and say what becomes of the job."""
+    instruments, models = folder.job
+    is_beyond = not ({*chosen} <= {*instruments} and {*book.analysts.models} <= {*models})
+    usd = len(chosen) * _likely_usd(book)
+    if is_beyond and usd and (sys.stdin.isatty() or usd > UNCONFIRMED_USD):
+        price = f"about {dollars(usd)}"
+        confirm(f"Ask {len(chosen) * len(book.asked):,} questions for {price}?", f"spending {price}", yes=options.yes)
 
-    # The days since the last visit pass under the old settings, so that yesterday's orders still fill.
-    inputs = ArchiveInputs(folder.archive, now)
-    if session.desk:
-        session.catch_up(inputs.prices_since(session.desk))
-    desk = session.change_settings(book)
-    for name in [each.name for each in desk.listed if not each.market.priced_at]:
-        try:
-            history, prices = inputs.start_of(book, name)
-        except NoMarketDataError:
-            continue
-        session.take(history)
-        session.take(prices)
+    if options.save or folder.is_new:
+        folder.save()
+        saved = [*dict.fromkeys([*instruments, *chosen])]
+        before = "" if folder.is_new else f"; before, it asked {_job_in_words(instruments, models)}"
+        price = f", for about {dollars(len(saved) * _likely_usd(book))} a day" if usd else ""
+        tell(f"the daily job in {folder.file} asks {_job_in_words(saved, book.analysts.models)}{price}{before}")
+    elif is_beyond or options.held or options.cash:
+        tell(f"this holds only for now; add --save to change the daily job in {folder.file}")
 
-    today = midnight_before(now)
-    with Recording(book, folder.file.with_name(CASSETTE), f"ask-{now}") as recording, staged_progress() as show:
-        panel = Panel(book, recording)
-        for number, name in enumerate(due):
-            show("asking the models", number, len(due))
-            if not desk.instruments[name].market.priced_at:
-                folder.failures.append(f"{base_of(name)} has had no price for a month; check that it is still listed")
-                continue
-            figures, texts = inputs.about(desk, name)
-            session.take(figures)
-            session.take(texts)
-            panel.vote(session, name, verdicts_since(session.journal, today, name))
-        return recording.paid()
+
+def _likely_usd(book: Book) -> Decimal:
+    """Return a guess of what one vote of all models costs."""
+    dearest = (worst_calls(book, name, 0)[2] for name in book.asked)
+    return sum((price_of(each).cost(QUESTION_TOKENS, likely_reply_tokens(each)) for each in dearest), Decimal(0))
+
+
+def _job_in_words(instruments: Sequence[str], models: Sequence[str]) -> str:
+    return f"{', '.join(models)} about {', '.join(map(_symbol, instruments))}"
+
+
+def _symbol(instrument: str) -> str:
+    """Return an instrument's ticker, with its currency only if it is a coin that is not priced in dollars."""
+    ticker = parse_ticker(instrument)
+    return ticker.market_name.removesuffix("/USD") if ticker.is_coin else ticker.base
+
+
+def _with_session(folder: AskFolder, instruments: Sequence[str], now: int) -> list[str]:
+    """Return the instruments whose market trades on the user's present day, and note the others."""
+    today = datetime.fromtimestamp(now // NS_PER_S).date()  # noqa: DTZ006 - the user's own day is meant
+    resting = [name for name in instruments if not _has_session(name, today, now)]
+    if resting:
+        symbols = ", ".join(map(_symbol, resting))
+        folder.downloads.warnings[f"there is no session today for {symbols}; to ask anyway, name it"] = None
+    return [name for name in instruments if name not in resting]
+
+
+def _has_session(instrument: str, today: date, now: int) -> bool:
+    ticker = parse_ticker(instrument)
+    if calendar := ticker.calendar:
+        return ns_on(today) in calendar.days or bool(calendar.closes_at(now))
+    return ticker.is_coin or today.isoweekday() <= 5  # noqa: PLR2004 - Friday
 
 
 def _is_run_behind(session: AskSession, path: Path) -> bool:
@@ -108,25 +151,117 @@ def _is_run_behind(session: AskSession, path: Path) -> bool:
     return not (path / LOG / SUMS).is_file() or sum(RunDir(path).counts(JOURNAL).values()) < session.seq
 
 
-def _result(
-    session: AskSession, folder: AskFolder, book: Book, chosen: Sequence[str], today: int, bill: Decimal
-) -> Opinions:
-    before_today = sum(record.observed_at < today for record in session.journal)
-    answered = {name: verdicts_since(session.journal, today, name) for name in chosen}
-    symbols = [opinion_on(session, name, todays, before_today) for name, todays in answered.items() if todays]
-    refused = [f"the book has not taken an input: {each}" for each in session.refusals()]
-    records = TrackRecords(session.history())
-    models = dict.fromkeys([*book.asked, *(vote.model for each in symbols for vote in each.votes)])
-    return Opinions(
-        folder=str(folder.file.parent),
-        currency=book.currency,
-        symbols=symbols,
-        records={model: records.of(model) for model in models},
-        horizon_days=horizon_days(book),
-        stake=stake_of(book),
-        bill_usd=bill,
-        problems=[*folder.failures, *folder.warnings, *refused, *_failed_models(symbols)],
-    )
+class _Visit:
+    """Brings the book's log up to the present, and holds the votes that are due."""
+
+    def __init__(self, session: AskSession, folder: AskFolder, book: Book, now: int) -> None:
+        self._session = session
+        self._folder = folder
+        self._downloads = folder.downloads
+        self._book = book
+        self._now = now
+        self._inputs = ArchiveInputs(folder.archive, now)
+
+    def opinions(self, chosen: Sequence[str], *, again: bool) -> Opinions:
+        """Return the votes on some instruments. Unless `again` is set, one that still stands is not held anew."""
+        desk = self._take_prices()
+        current = [name for name in chosen if self._has_present_price(desk.instruments[name])]
+        account = UserAccount(desk, positions_in(self._book), self._book.holdings.cash)
+
+        self._downloads.add_texts([desk.instruments[name].spec for name in current])
+        for name in current:
+            for events in self._inputs.about(desk, name):
+                self._session.take(events)
+
+        votes, bill = self._vote(current, account, again=again)
+        return self._result({name: each for name, each in votes.items() if each.verdicts}, account, bill)
+
+    def _take_prices(self) -> Desk:
+        """Download and journal the prices since the last visit, under this visit's settings. Return the desk."""
+        session = self._session
+        own = [each.id for each in self._book.instruments]
+        earlier = [each.name for each in session.desk.listed if self._is_followed(each)] if session.desk else []
+        tickers = {name: parse_ticker(name) for name in (*own, *earlier)}
+        self._downloads.add_prices(tickers.values())
+
+        # The days since the last visit pass under the old settings, so that yesterday's orders still fill.
+        if session.desk:
+            session.catch_up(self._inputs.prices_since(session.desk))
+        desk = session.change_settings(for_desk(self._book, session.desk and session.desk.book))
+        for name in [each.name for each in desk.listed if not each.market.priced_at]:
+            try:
+                history, prices = self._inputs.start_of(desk.book, name)
+            except NoMarketDataError:
+                continue
+            session.take(history)
+            session.take(prices)
+
+        ticks = []
+        for name, ticker in tickers.items():
+            latest = self._downloads.prices.get(ticker.market_name)
+            if latest is None:
+                self._downloads.warnings[self._downloads.errors[ticker.market_name]] = None
+            elif latest.price and not latest.missing:
+                ticks.append(self._inputs.tick(name, latest.price))
+        session.take(ticks)
+        return desk
+
+    def _is_followed(self, instrument: InstrumentState) -> bool:
+        """Return whether an instrument of an earlier visit still needs prices, as for a call that is open."""
+        since_answer_ns = instrument.clock.age(
+            self._session.last_answered_at(instrument.name), instrument.market.closed_at
+        )
+        has_open_call = since_answer_ns <= (horizon_days(self._book) + 1) * NS_PER_DAY
+        return has_open_call or bool(instrument.position.quantity) or not instrument.spec.traded
+
+    def _has_present_price(self, instrument: InstrumentState) -> bool:
+        """Return whether a vote would be on the present price. If not, note that as a failure."""
+        symbol = _symbol(instrument.name)
+        latest = self._downloads.prices.get(parse_ticker(instrument.name).market_name)
+        if latest is None or latest.missing or not instrument.market.priced_at:
+            why = latest.missing if latest and latest.missing else "its prices are old"
+            self._folder.failures.append(f"{symbol} is not asked about, since {why}; try again later")
+            return False
+        self._downloads.warnings |= dict.fromkeys(f"{symbol}: {each}" for each in latest.downloaded.warnings)
+        return True
+
+    def _vote(self, names: Sequence[str], account: UserAccount, *, again: bool) -> tuple[dict[str, Standing], Decimal]:
+        """Return the vote on each instrument, and what the new ones have cost in USD."""
+        session = self._session
+        book = cast("Desk", session.desk).book
+        votes = {}
+        cassette = self._folder.file.with_name(CASSETTE)
+        with Recording(book, cassette, f"ask-{self._now}") as recording, staged_progress() as show:
+            panel = Panel(book, recording)
+            for done, name in enumerate(names):
+                show("asking the models", done, len(names))
+                request = session.vote_request(name, account.part(name))
+                standing = Standing() if again else still_standing(session, request)
+                if not standing.is_settled(book):
+                    seq = session.seq
+                    panel.vote(session, request, standing.answers(book))
+                    new = asked_since(session, name, seq)
+                    standing = Standing([*standing.questions, *new.questions], new.verdicts)
+                votes[name] = standing
+            return votes, recording.paid()
+
+    def _result(self, votes: Mapping[str, Standing], account: UserAccount, bill: Decimal) -> Opinions:
+        session = self._session
+        book = self._book
+        positions = account.advice({name: consensus_of(session, each) for name, each in votes.items()})
+        symbols = [opinion_on(session, _symbol(name), each, positions[name]) for name, each in votes.items()]
+        refused = [f"the book has not taken an input: {each}" for each in session.refusals()]
+        records = TrackRecords(session.history())
+        return Opinions(
+            folder=str(self._folder.file.parent),
+            currency=book.currency,
+            symbols=symbols,
+            records={model: records.of(model) for model in book.asked},
+            horizon_days=horizon_days(book),
+            stake=stake_of(book),
+            bill_usd=bill,
+            problems=[*self._folder.failures, *self._downloads.warnings, *refused, *_failed_models(symbols)],
+        )
 
 
 def _failed_models(symbols: Sequence[SymbolOpinion]) -> Iterator[str]:

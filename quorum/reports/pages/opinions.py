@@ -28,6 +28,9 @@ class ModelOpinion(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     verdict: str
     """The id for `quorum why`."""
+    stop_price: float | None = None
+    take_profit_price: float | None = None
+    main_risk: str = ""
 
 
 class ShownStory(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,16 +43,22 @@ class ShownStory(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AllowedPosition(msgspec.Struct, frozen=True, kw_only=True):
-    """The position of the book's simulated account, once its open orders have filled."""
+    """The position that the vote and the limits lead to in the user's account. Quantities are negative if short."""
 
     quantity: Decimal
     held: Decimal
-    """The part of `quantity` that it holds already."""
+    """What the user has said that they hold."""
+    trade: Decimal
+    """What to buy, or to sell if negative, to get from `held` to `quantity`."""
     value: Decimal
+    """In the book's currency. Prices are in the instrument's."""
     equity_pct: float
     stop_price: Decimal | None
+    take_profit_price: Decimal | None
+    binding_limit: str | None
+    """The setting that keeps it from being larger; None if the vote wants no more."""
     limits: list[str]
-    """How the limits have reduced or refused today's entry."""
+    """How the limits have reduced or refused it."""
 
 
 class SymbolOpinion(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,7 +68,11 @@ class SymbolOpinion(msgspec.Struct, frozen=True, kw_only=True):
     instrument: str
     name: str
     price: float
+    currency: str
+    """Of its prices."""
     priced_at: int
+    is_close: bool
+    """False if the price is from a session that is not finished."""
     asked_at: int
     consensus: Action | None
     """None if too few models agree."""
@@ -90,7 +103,9 @@ class Opinions(msgspec.Struct, frozen=True, kw_only=True):
 def symbol_lines(opinion: SymbolOpinion, found: Opinions) -> Iterator[str]:
     """Yield the lines on one symbol. Texts from outside are cut, and have no control characters."""
     name = f" ({opinion.name})" if opinion.name else ""
-    price = f"{opinion.price:,.8g} {found.currency} at the close of {moment(opinion.priced_at)} UTC"
+    at = f"{moment(opinion.priced_at)[:16]} UTC"
+    when = f"at the close of {at}" if opinion.is_close else f"in today's session, at {at}"
+    price = f"{opinion.price:,.8g} {opinion.currency} {when}"
     yield f"{opinion.symbol}{printable(name)}: {_consensus(opinion)}; {price}"
     yield f"  Asked at {moment(opinion.asked_at)[:16]} UTC."
 
@@ -98,6 +113,10 @@ def symbol_lines(opinion: SymbolOpinion, found: Opinions) -> Iterator[str]:
         said = f"{vote.action} {vote.confidence:.2f}" if vote.action else "no answer"
         yield f"  {vote.model}: {said}  [{_record(found.records[vote.model])}]"
         yield from _indented(vote.reason, REASON_CHARS)
+        if levels := _levels(vote.stop_price, vote.take_profit_price):
+            yield f"    It suggests {levels}."
+        if vote.main_risk:
+            yield from _indented(f"Main risk: {vote.main_risk}", REASON_CHARS)
 
     if opinion.stories:
         seen = len(opinion.stories)
@@ -110,7 +129,7 @@ def symbol_lines(opinion: SymbolOpinion, found: Opinions) -> Iterator[str]:
 
     if others := [each for each in opinion.lacks if each != "news"]:
         yield f"  Not in the question: {', '.join(others)}."
-    yield f"  Position that the limits allow: {_position(opinion.position, found.currency)}"
+    yield from _position_lines(opinion.position, found.currency)
 
 
 def _consensus(opinion: SymbolOpinion) -> str:
@@ -133,17 +152,28 @@ def _record(record: TrackRecord) -> str:
     return f"right in {record.right} of {record.calls} calls, {record.hit_rate:.0%} ({low:.0%} to {high:.0%}){doubt}"
 
 
-def _position(position: AllowedPosition, currency: str) -> str:
-    limits = "".join(f"; {each}" for each in position.limits)
-    if not position.quantity:
-        closes = f", so the {abs(position.held):,f} held would be closed" if position.held else ""
-        return f"none{closes}{limits}"
+def _levels(stop: float | Decimal | None, take_profit: float | Decimal | None) -> str:
+    named = {"a stop": stop, "a take-profit": take_profit}
+    return " and ".join(f"{name} at {float(price):,.6g}" for name, price in named.items() if price)
 
-    side = "long" if position.quantity > 0 else "short"
-    size = f"{side} {abs(position.quantity):,f}, {abs(position.value):,.0f} {currency} or {position.equity_pct:.1f} %"
-    state = "already held" if position.held == position.quantity else "new"
-    stop = f", stop at {float(position.stop_price):,.6g}" if position.stop_price else ""
-    return f"{size} of equity ({state}){stop}{limits}"
+
+def _position_lines(position: AllowedPosition, currency: str) -> Iterator[str]:
+    allowed = "none"
+    if position.quantity:
+        allowed = f"{_quantity(position.quantity)}, {abs(position.value):,.0f} {currency}"
+        allowed += f" or {position.equity_pct:.1f} % of equity"
+    if levels := _levels(position.stop_price, position.take_profit_price):
+        allowed += f", with {levels}"
+    yield f"  Position that the limits allow: {allowed}"
+
+    trade = f"{'buy' if position.trade > 0 else 'sell'} {abs(position.trade):,f}" if position.trade else "none"
+    yield f"  Trade: {trade} (you hold {_quantity(position.held) if position.held else 'none'})"
+    if position.binding_limit:
+        yield f"  Limit that binds: {'; '.join([position.binding_limit, *position.limits])}"
+
+
+def _quantity(quantity: Decimal) -> str:
+    return f"{'long' if quantity > 0 else 'short'} {abs(quantity):,f}"
 
 
 def record_rows(records: Mapping[str, TrackRecord]) -> Iterator[tuple[str, ...]]:

@@ -55,6 +55,7 @@ SECTIONS = {
     "models": "each may get its own `role` and `inputs`",
     "analysts": "",
     "consensus": "votes needed for a signal",
+    "holdings": "what you really hold",
 }
 """The sections of a book for tickers that `quorum ask` keeps up to date, with their comments."""
 
@@ -299,7 +300,7 @@ def _text(*lines: Line) -> str:
 def _flow(value: object) -> str:
     """Return a value as YAML on one line, quoted where needed."""
     if isinstance(value, dict):
-        return f"{{{', '.join(f'{name}: {_flow(each)}' for name, each in value.items())}}}"
+        return f"{{{', '.join(f'{_flow(name)}: {_flow(each)}' for name, each in value.items())}}}"
     if isinstance(value, list | tuple):
         return f"[{', '.join(map(_flow, value))}]"
     if isinstance(value, Decimal):

@@ -10,10 +10,12 @@ from datetime import date, datetime, timedelta
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
+from unittest.mock import AsyncMock
 
 import pytest
 
 from quorum.archive.backfill import stocks
+from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.sources import service
 from tests.support.cli.commands import CommandResult, quorum
 from tests.support.cli.tickers import sources
@@ -22,6 +24,7 @@ from tests.support.connectors.sources.services import Services
 
 NAMES = {"NVDA": "NVIDIA Corporation", "GOOGL": "Alphabet Inc.", "AAPL": "Apple Inc.", "SPY": "SPDR S&P 500"}
 HOLIDAYS = {date(2026, 1, 1), date(2026, 1, 19), date(2026, 2, 16), date(2025, 12, 25), date(2025, 11, 27)}
+DAY_MS = 86_400_000
 HORIZON_DAYS = 5
 STAKE = 100_000 * 0.20 / HORIZON_DAYS
 ROUND_TRIP = 2 * (5 + 1) / 10_000
@@ -77,7 +80,30 @@ class Mornings:
 
     def _stock(self, symbol: str, _since: datetime) -> stocks.Stock:
         """Like Yahoo, this has today's bar before it is finished. It even has later ones."""
-        return stocks.Stock("USD", [*self.bars.get(symbol, ())], self.actions.get(symbol, []), NAMES.get(symbol, ""))
+        newest_first = self.bars.get(symbol, [])[::-1]
+        return stocks.Stock("USD", [*newest_first], self.actions.get(symbol, []), NAMES.get(symbol, ""))
+
+    def move(self, symbol: str, day: str, price: float) -> None:
+        """Let a stock trade at one price all day."""
+        moved = DailyBar(day, price, price, price, price, 10**7)
+        self.bars[symbol] = [moved if bar.day == day else bar for bar in self.bars[symbol]]
+
+    def exchange(self, prices: Mapping[str, float]) -> Any:
+        """Return a Coinbase of ccxt that sends no request, and at which each pair has one price."""
+        exchange = ccxt.async_support.coinbase()
+        spot = {"type": "spot", "spot": True, "swap": False, "future": False, "precision": {"amount": 1e-6}}
+        pairs = ((symbol, *symbol.split("/")) for symbol in prices)
+        exchange.set_markets([spot | {"id": x, "symbol": x, "base": base, "quote": quote} for x, base, quote in pairs])
+
+        async def candles(symbol: str, _timeframe: str, since: int, limit: int) -> list[list[float]]:
+            price = prices[symbol]
+            first = -(-since // DAY_MS) * DAY_MS
+            days = range(first, min(first + limit * DAY_MS, int(time.time() * 1000)), DAY_MS)
+            return [[at, price, price * 1.01, price * 0.99, price, 10**6] for at in days]
+
+        exchange.fetch_ohlcv = candles
+        exchange.fetch_time = AsyncMock(side_effect=lambda: int(time.time() * 1000))
+        return exchange
 
     def set_clock(self, at: str) -> None:
         self._offset_ns = int(datetime.fromisoformat(f"{at}Z").timestamp()) * 10**9 - self._real_ns()

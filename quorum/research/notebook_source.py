@@ -47,7 +47,7 @@ def function_source(function: Any, name: str) -> Source:
         raise _unknown(function.__name__)
     namespace = function.__globals__ | inspect.getclosurevars(function).nonlocals
 
-    node = found[-1]  # of lambdas within each other, the innermost
+    node: Any = found[-1]  # of lambdas within each other, the innermost
     if isinstance(node, ast.FunctionDef):
         return Source(node, _as_written(node, text), namespace)
     named = ast.parse(f"def {name}({ast.unparse(node.args)}): return ({ast.unparse(node.body)})").body[0]
@@ -82,11 +82,11 @@ def _definitions(text: str) -> list[ast.FunctionDef | ast.Lambda | ast.ClassDef]
     return []
 
 
-def _is_source_of(node: ast.AST, code: CodeType) -> bool:
+def _is_source_of(node: ast.stmt | ast.expr, code: CodeType) -> bool:
     if isinstance(node, ast.FunctionDef):
         first_line = min(each.lineno for each in (node, *node.decorator_list))
         return (node.name, first_line) == (code.co_name, code.co_firstlineno)
-    if not (isinstance(node, ast.Lambda) and code.co_name == "<lambda>" and node.lineno == code.co_firstlineno):
+    if not isinstance(node, ast.Lambda) or (code.co_name, code.co_firstlineno) != ("<lambda>", node.lineno):
         return False
 
     # A line may have several lambdas.

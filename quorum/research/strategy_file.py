@@ -180,10 +180,12 @@ class _File:
         return self._collection(value, name) or self._instance(value, name)
 
     def _collection(self, value: Any, name: str) -> str:
-        """Return an expression for a short list, tuple, set, dict or array; "" for anything else."""
+        """Return an expression for a short list, tuple, set, dict, array or series; "" for anything else."""
         kind = type(value)
         if kind is np.ndarray and value.size <= MAX_ITEMS:
             return f"{self.bind('numpy', np)}.array({self.value(value.tolist(), name)}, {value.dtype.str!r})"
+        if f"{kind.__module__.partition('.')[0]}.{kind.__name__}" == "pandas.Series" and _is_by_name(value):
+            return f"{self.bind('pandas', sys.modules['pandas'])}.Series({self.value(value.to_dict(), name)})"
         if kind not in (list, tuple, set, frozenset, dict) or len(value) > MAX_ITEMS:
             return ""
         if kind is dict:
@@ -205,9 +207,7 @@ class _File:
         elif is_dataclass(value) or isinstance(value, SimpleNamespace):
             names = [each.name for each in fields(value) if each.init] if is_dataclass(value) else vars(value)
             inside = self.keywords({each: getattr(value, each) for each in names})
-        elif (
-            type(value) in (date, time) or isinstance(value, timedelta | Decimal) or type(value).__name__ == "Timestamp"
-        ):
+        elif isinstance(value, date | time | timedelta | Decimal):  # those of pandas too
             inside = repr(value).partition("(")[2].removesuffix(")")
         else:
             raise BookError(
@@ -231,6 +231,11 @@ def _unwrapped(value: Any) -> Any:
     if isinstance(value, Definition):
         value = value.function
     return inspect.unwrap(value) if callable(value) else value
+
+
+def _is_by_name(series: Any) -> bool:
+    """Return whether a pandas series is a setting for each symbol, such as weights, and not data over time."""
+    return all(isinstance(label, str) for label in series.index)
 
 
 def _is_mark(decorator: ast.expr) -> bool:

@@ -74,3 +74,13 @@ def test_signals_are_ranked_by_the_named_metric():
 def test_a_wrong_way_of_choosing_is_refused(choosing, message):
     with pytest.raises(quorum.QuorumError, match=message):
         quorum.sweep(bars=CLIMB, rule=cross, vary={"days": [10, 20]}, **choosing)
+
+
+def test_a_portfolio_that_never_closes_a_position_is_tested_for_luck():
+    @quorum.portfolio(every="month")
+    def fixed(day):
+        return {"A": 0.6, "B": 0.3}
+
+    run = quorum.backtest(bars={"A": walk(1, 400), "B": walk(2, 400)}, rule=fixed)
+    assert run.metrics["trades"] == 0
+    assert quorum.luck(run).figures is not None

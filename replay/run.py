@@ -29,7 +29,7 @@ from quorum.replay.pace import WallPacer
 from quorum.replay.provenance import this_provenance
 from quorum.replay.settings import BacktestOptions, Progress, Reached
 from quorum.replay.warm_up import Past
-from quorum.reports.measures import caveats
+from quorum.reports.measures import caveats, no_trade
 from quorum.reports.measures.caveat import RefusedRunError, refuse_unconfirmed
 from quorum.reports.measures.own_time import signal_facts
 from quorum.reports.measures.price_samples import PriceSampler
@@ -82,7 +82,7 @@ class RunningReplay:
     def cautions(self) -> list[str]:
         """Return the reasons known in advance why this run will not trade, or will be measured badly."""
         recorded = self.settings.verdicts is not None or self.settings.cassette is not None
-        reasons = caveats.cautions(self.book, self._source, has_record=recorded, has_past=bool(self._past))
+        reasons = no_trade.cautions(self.book, self._source, has_record=recorded, has_past=bool(self._past))
         found = [f"this book will not trade: {each}" for each in reasons]
         if self.book.retrieves and not self.settings.passages:
             from quorum.connectors.documents import undocumented  # noqa: PLC0415 - most books have none

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quorum.archive.reader.archive import open_archive
-from quorum.reports.measures.caveats import cautions
+from quorum.reports.measures.no_trade import cautions
 from quorum.schemas.book.parse import parse_book
 from tests.support.pinned import pinned
 from tests.support.replay.archives import BTC, archive, bar, tweet

@@ -13,6 +13,8 @@ import pyarrow as pa
 import pytest
 
 from quorum import QuorumError, Run, backtest, sweep
+from quorum.api.work.drafts import BookDraft, Planner
+from quorum.api.work.workspace import Workspace
 from quorum.replay.difference.changes import WhatIfChange
 from quorum.replay.difference.whatif import replay_changed
 from quorum.reports.measures.caveat import CONFIRMABLE
@@ -167,6 +169,13 @@ def test_a_run_of_an_earlier_release_keeps_its_caveats_and_needs_no_confirmation
     assert Run(folder).caveats == (sentence,)
     replay_changed(folder, WhatIfChange(settings={"venue.taker_bps": 1}), Path("new"))
     assert codes_of(Run("new"))[:2] == ["split", "other"]
+
+
+def test_a_form_confirms_a_code_for_a_new_book() -> None:
+    folder = backtest(bars=bars_of(), signal=LONG, allow=["units"], out="runs/first").folder
+    draft = BookDraft(base="run:first", settings={"allow.split": True, "allow.units": False})
+    (book,) = Planner(draft, Workspace(Path.cwd()), folder).plan("save").books
+    assert book.replay.allow == ("split",)
 
 
 def test_the_reference_lists_every_code() -> None:

@@ -29,8 +29,8 @@ from quorum.reports.candles import candle_of
 from quorum.reports.explain.describe import describe
 from quorum.reports.explain.evidence import EventTrail
 from quorum.reports.measures.candle_samples import CandleSampler
-from quorum.reports.measures.caveats import why_silent
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
+from quorum.reports.measures.no_trade import why_silent
 from quorum.reports.measures.scorecard import CAUTION, HEADINGS
 from quorum.reports.measures.trades import PositionChange
 from quorum.reports.pages.attribution import TITLES, Attribution, informative

@@ -14,7 +14,7 @@ from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.voters import VOTERS
 from quorum.display import formats
-from quorum.reports.measures.caveats import READS_PRICES
+from quorum.reports.measures.no_trade import READS_PRICES
 from quorum.research.learning.card import Card, Measurement, read_card, write_card
 from quorum.research.learning.data.examples import VOTING, Kind, TrainingExample, read_manifest, read_split, sample
 from quorum.research.learning.evaluation.metrics import Draws, rate

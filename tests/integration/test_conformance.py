@@ -74,7 +74,7 @@ def test_the_python_example_honors_the_contract(kafka: Kafka, book: Path) -> Non
 
 
 @pytest.mark.nightly
-def test_thenode_example_honors_the_contract(kafka: Kafka, book: Path, tmp_path: Path) -> None:
+def test_the_node_example_honors_the_contract(kafka: Kafka, book: Path, tmp_path: Path) -> None:
     assert not_shown(kafka, book, ["node", str(node_example(tmp_path)), "kit"]) == FILLS_WHOLE
 
 

@@ -108,16 +108,26 @@ class Executor:
         """Handle the existing events of a topic, and return the offsets to continue from."""
         partitions = self.partitions_of(topic, TAIL if topic in PRICES else OFFSET_BEGINNING)
         self.consumer.assign(partitions)
-        ends: dict[int, TopicPartition] = {}
-        while len(ends) < len(partitions):
+        behind = {each.partition for each in partitions}
+        ends: dict[int, int] = {}
+        resume_at: dict[int, TopicPartition] = {}
+        while behind:
             message = self.consumer.poll(30)
-            if message is not None and is_end(message):
-                partition = cast("int", message.partition())
-                offset = cast("int", message.offset())
-                ends[partition] = TopicPartition(NAMESPACE + topic, partition, offset)
-            elif message is not None:
+            if message is None:
+                continue
+            n = cast("int", message.partition())
+            offset = cast("int", message.offset())
+            if not is_end(message):
                 read(message, handle)
-        return list(ends.values())
+                offset += 1
+            resume_at[n] = TopicPartition(NAMESPACE + topic, n, offset)
+
+            # The client reports the end of a partition only in a pause, and a busy feed makes none.
+            if n not in ends:
+                _, ends[n] = self.consumer.get_watermark_offsets(resume_at[n], cached=True)
+            if is_end(message) or offset >= ends[n]:
+                behind.discard(n)
+        return list(resume_at.values())
 
     # Input
 

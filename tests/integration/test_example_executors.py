@@ -69,13 +69,13 @@ class Topics:
 @pytest.fixture(scope="module", params=["python", pytest.param("node", marks=pytest.mark.nightly)])
 def program(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     if request.param == "node":
-        return ["node", str(node_example(tmp_path_factory.mktemp("example")))]
-    return [sys.executable, "examples/execute_orders.py"]
+        return ["node", str(node_example(tmp_path_factory.mktemp("example"))), "mine"]
+    return [sys.executable, "examples/execute_orders.py", "mine"]
 
 
 @contextmanager
-def executing(program: list[str], kafka: Kafka) -> Iterator[None]:
-    with subprocess.Popen([*program, "mine"], cwd=ROOT, env=environment_of(kafka)) as process:
+def running(command: list[str], kafka: Kafka) -> Iterator[None]:
+    with subprocess.Popen(command, cwd=ROOT, env=environment_of(kafka)) as process:
         try:
             yield
         finally:
@@ -88,10 +88,18 @@ def test_trades_on_hourly_bars(kafka: Kafka, program: list[str]) -> None:
     stop = {"order_type": "stop", "role": "stop", "protects": "entry", "reduce_only": True}
     topics.order("stop", "sell", 2 * HOUR_NS, trigger_distance="5", **stop)
     topics.order("entry", "buy", 2 * HOUR_NS, max_notional="1900")
-    with executing(program, kafka):
+    with running(program, kafka):
         assert topics.fill_of("entry") == (18, Decimal("100.5")), "at once, and in whole lots"
         topics.bar(low=95, close=100)
         assert topics.fill_of("stop") == (18, Decimal("95.5")), "the low has touched it"
+
+
+def test_starts_while_ticks_arrive_without_a_pause(kafka: Kafka, program: list[str]) -> None:
+    topics = Topics(kafka)
+    topics.order("entry", "buy")
+    feed = [sys.executable, "-c", "from examples import produce_ticks as feed; feed.PAUSE_S = 0.002; feed.main()"]
+    with running([*feed, INSTRUMENT], kafka), running(program, kafka):
+        assert topics.fill_of("entry")[0] == 19
 
 
 def test_a_late_or_bad_tick_triggers_no_stop(kafka: Kafka, program: list[str]) -> None:
@@ -100,7 +108,7 @@ def test_a_late_or_bad_tick_triggers_no_stop(kafka: Kafka, program: list[str]) -
     stop = {"order_type": "stop", "role": "stop", "protects": "entry", "reduce_only": True}
     topics.order("stop", "sell", HOUR_NS, trigger_price="95", **stop)
     topics.order("entry", "buy", HOUR_NS)
-    with executing(program, kafka):
+    with running(program, kafka):
         assert topics.fill_of("entry") == (19, 101)
         topics.write("ticks", "TradeTicked", 45 * NS_PER_S, price=90, observed_at=time.time_ns())
         topics.write("ticks", "TradeTicked", price=0)
@@ -112,12 +120,12 @@ def test_exits_that_piled_up_during_an_outage_sell_the_position_once(kafka: Kafk
     topics = Topics(kafka)
     topics.write("ticks", "TradeTicked", price=101)
     topics.order("entry", "buy")
-    with executing(program, kafka):
+    with running(program, kafka):
         topics.fill_of("entry")
     for name in ("canceled", "first", "second"):
         topics.order(name, "sell", HOUR_NS, role="exit", reduce_only=True)
     topics.write("orders", "CancelRequested", book="mine", order="canceled", reason="the signal has turned")
-    with executing(program, kafka):
+    with running(program, kafka):
         wait_for(lambda: topics.reports("second", "OrderCanceled"))
     assert topics.fill_of("first") == (19, 101)
     assert topics.reports("canceled", "OrderFilled") + topics.reports("second", "OrderFilled") == []

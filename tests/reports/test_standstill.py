@@ -221,7 +221,7 @@ def test_reports_negative_final_equity_first(tmp_path: Path) -> None:
     run.price(BTC, START + NS_PER_DAY, 400.0)
     run.mark(START + NS_PER_DAY)
     summary = finish(run.write(), {})
-    assert summary.caveats[0].startswith("The account owes 200,000.00 USD: its equity ended below zero;")
+    assert summary.caveats[0].startswith("The account owes 200,000.00 USD: its equity ended below zero,")
     page = (tmp_path / "report.html").read_text(encoding="utf-8")
     assert "the account owes 200,000.00 USD</p>" in page
     assert f'"remarks":{{"caveats":["{summary.caveats[0]}"' in page

@@ -312,7 +312,7 @@ class ScreenedPortfolio(ScreenedAccount):
         """Place exits for what is held beyond the targets."""
         held = np.abs(self._held)
         kept = np.minimum(held, self._wanted_lots(self._share)) * (self._share * self._held > 0)
-        reducing = self._must_reduce & ~(self._is_canceling_exit & (kept > 0))
+        reducing = self._must_reduce & ~self._is_canceling_exit
         self._must_reduce &= ~reducing
         exits = -np.sign(self._held) * np.maximum(held - kept - np.abs(self._exits), 0.0) * reducing
         for k in np.flatnonzero(exits * self._exits).tolist():

@@ -115,18 +115,23 @@ def test_a_resting_entry_that_grows_stays_one_order(term: str, price: int, low: 
 
 
 @pytest.mark.parametrize(
-    ("arguments", "caveat"),
+    ("arguments", "way_out"),
     [
-        ({"signal": ONE.Close.shift(-1) > ONE.Close}, "foretells the next bar"),
-        ({"bars": ONE[::-1], "signal": UP[::-1]}, "newest first"),
-        ({"bars": YAHOO, "weights": YAHOO.Close.resample("MS").last() / 200}, "a month ahead"),
-        ({"weights": -100.0 * UP}, "no equity is left"),
+        ({"signal": ONE.Close.shift(-1) > ONE.Close}, "look_ahead"),
+        ({"bars": ONE[::-1], "signal": UP[::-1]}, "look_ahead"),
+        ({"bars": YAHOO, "weights": YAHOO.Close.resample("MS").last() / 200}, "known_at="),
+        ({"weights": -100.0 * UP}, "leverage"),
         ({"weights": 60.0 * UP}, "for 60 %, write 0.6"),
     ],
 )
-def test_a_likely_mistake_gets_a_caveat(arguments: dict[str, Any], caveat: str) -> None:
-    assert caveat in caveats(**arguments)
-    assert caveat not in caveats(signal=UP[:6]) + caveats(rule=always(stop_pct=30, take_profit_pct=30))
+def test_a_likely_mistake_is_refused(arguments: dict[str, Any], way_out: str) -> None:
+    with pytest.raises(quorum.QuorumError, match=way_out):
+        caveats(**arguments)
+
+
+def test_levels_in_percent_need_no_confirmation() -> None:
+    run = quorum.backtest(bars=ONE, rule=always(stop_pct=30, take_profit_pct=30))
+    assert "units" not in [each.code for each in run.caveats]
 
 
 @pytest.mark.parametrize("zone", [None, "Europe/Berlin"])

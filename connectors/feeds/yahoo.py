@@ -6,6 +6,7 @@ Yahoo has no usable bid and ask. The last price stands for both, so a paper fill
 from __future__ import annotations
 
 import asyncio
+import warnings
 from collections.abc import Iterator, Sequence
 from datetime import UTC, date, datetime, timedelta
 from http import HTTPStatus
@@ -39,6 +40,8 @@ class YahooStocks(_Exchange):  # type: ignore[misc]
         if settings.transport != "rest" or settings.depth > 1 or not {"bars", "quotes"}.issuperset(settings.publish):
             raise FeedError("exchange yahoo: needs `transport: rest`, and has only daily bars and quotes without depth")
         super().__init__({"id": "yahoo"})
+        # yfinance turns on the warnings about its own use of pandas, which each request would log.
+        warnings.filterwarnings("ignore", category=DeprecationWarning, module="yfinance")
         self._symbols = settings.symbols
         self.retry_at = 0.0
         self.has = {"fetchOHLCV": True, "fetchBidsAsks": True, "fetchActions": True}

@@ -101,11 +101,12 @@ def test_a_run_says_that_an_open_position_was_not_resized() -> None:
 
 
 @pytest.mark.slow
-def test_a_run_says_that_it_warmed_up_for_long_and_that_entries_stayed_small() -> None:
+def test_a_run_begins_after_its_warm_up_and_says_that_entries_stayed_small() -> None:
     Path("rsi.py").write_text(RULES[0].replace("buy=30.0", "slow=rsi(500), buy=30.0"))
     Path("rsi.yaml").write_text(BOOK + "venue: {max_volume_pct: 0.01}\n")
-    caveats = str(replay()["caveats"])
-    assert re.search(r"only in part.*: [1-9].*counts ticks", caveats)
+    summary = replay()
+    assert summary["start"].startswith("2024-01-01T08:")
+    assert re.search(r"only in part.*: [1-9].*counts ticks", str(summary["caveats"]))
 
 
 def test_a_run_counts_the_shorts_and_the_sizes_that_the_rule_did_not_get() -> None:

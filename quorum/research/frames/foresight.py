@@ -97,7 +97,7 @@ class Foresight:
 
         # Instruments move together, so a row counts as one observation.
         counts = np.abs(changes * directions).sum(axis=1)
-        if abs(agreements[lag]) > max(MOST_OF_CHANGES * counts.sum(), STANDARD_ERRORS * sqrt(counts @ counts), 1):
+        if abs(agreements[lag]) > max(MOST_OF_CHANGES * counts.sum(), STANDARD_ERRORS * sqrt(_squares(counts)), 1):
             yield Foretold(lag + 1, float(np.clip(agreements[lag] / max(counts.sum(), 1), -1, 1)))
 
     def _of_few_changes(self, changes: Floats) -> Iterator[Foretold]:
@@ -118,7 +118,7 @@ class Foresight:
         """
         rows = np.flatnonzero(changes.any(axis=1))
         days = self._starts // NS_PER_DAY
-        for periods in self._calendars if len(rows) > 1 else ():
+        for periods in self._calendars() if len(rows) > 1 else ():
             firsts = periods.searchsorted(periods[rows])
             lasts = periods.searchsorted(periods[rows], "right") - 1
             is_last_day = (rows > firsts) & (rows == days.searchsorted(days[lasts]))
@@ -149,13 +149,12 @@ class Foresight:
         ):
             yield Foretold(int((until - rows).max()), 2 * a_day_later / len(rows) - 1)
 
-    @cached_property
-    def _calendars(self) -> list[Ints]:
-        """The number of each step's month, week, day and so on, for the periods that have several bars."""
-        months = self._starts.astype("datetime64[ns]").astype("datetime64[M]").astype(np.int64)
+    def _calendars(self) -> Iterator[Ints]:
+        """Yield the number of each step's month, week, day and so on, for the periods that have several bars."""
         step = np.median(np.diff(self._starts))
-        found = [(self._starts - A_MONDAY_NS) // length for length in LENGTHS_NS if length > step]
-        return [months, *found] if step < WEEK_NS else []
+        if step < WEEK_NS:
+            yield self._starts.astype("datetime64[ns]").astype("datetime64[M]").astype(np.int64)
+        yield from ((self._starts - A_MONDAY_NS) // length for length in LENGTHS_NS if length > step)
 
     def _agreeing(self, changes: Floats, rows: Ints, since: Ints, until: Ints) -> int:
         """Return how many of the changes in `rows` go with the move between two closes, or against it if more do."""
@@ -207,10 +206,14 @@ def _correlation(
     """
     # Holding each number for `span` bars earns independent amounts in each bar, although the spans overlap.
     gains = np.einsum("ij,ij->i", _rolling_sums(numbers, span), moves)
-    if abs(gains.sum()) <= least_errors * sqrt(gains @ gains):
+    if abs(gains.sum()) <= least_errors * sqrt(_squares(gains)):
         return 0.0
     cells = np.count_nonzero(numbers if is_sparse else moves)
-    return float(np.clip(gains.sum() / sqrt(span * cells * (numbers**2).sum()), -1, 1))
+    return float(np.clip(gains.sum() / sqrt(span * cells * _squares(numbers)), -1, 1))
+
+
+def _squares(numbers: Floats) -> float:
+    return float(np.square(numbers).sum())  # `@` would start threads, which costs far more than the sum
 
 
 def _rolling_sums(numbers: Floats, span: int) -> Floats:
@@ -235,7 +238,7 @@ def _surprises(closes: Floats, most_bars: int) -> Floats:
     earlier = [np.append(np.full(lag, moves.mean()), moves[:-lag]) for lag in range(1, OWN_LAGS + 1)]
     known = np.column_stack([np.ones(len(moves)), *earlier])
     rest = moves - known @ np.linalg.lstsq(known, moves, rcond=None)[0]
-    if rest @ rest <= moves @ moves / 2:
+    if _squares(rest) <= _squares(moves) / 2:
         return surprises
 
     echoes = _lagged_sums(rest[:, None], rest[:, None], min(most_bars, len(rest) - 1) + 1)

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import re
 import sys
+from importlib.metadata import distribution
 from importlib.util import find_spec
 from pathlib import Path
+from urllib.parse import urlsplit
 
 DISTRIBUTION = "quorum-trading"
 _MODULES = {
@@ -27,21 +31,52 @@ def not_installed(module: str, extra: str = "") -> str:
     none, the package of that name.
     """
     extra = extra or EXTRA_OF.get(module, "")
-    return f"{module} is not installed; run {install_command(f'{DISTRIBUTION}[{extra}]' if extra else module)}"
+    arguments = _from_origin(extra) if extra else [module]
+    return f"{module} is not installed; run {install_command(*arguments)}"
 
 
-def install_command(requirement: str) -> str:
-    """Return the shell command that installs a requirement, such as `pandas`, into the environment of this process.
+def install_command(*arguments: str) -> str:
+    """Return the shell command that installs requirements, such as `pandas`, into the environment of this process.
 
-    The command names this Python, because `pip` on the PATH often belongs to another environment. Here, the installer
-    finds Quorum already installed and reads its extras. Anywhere else, it would look for Quorum on a package index.
+    The command names this Python, because `pip` on the PATH often belongs to another environment.
     """
     python = _quoted(sys.executable)
-    requirement = _quoted(requirement)
+    requirements = " ".join(map(_quoted, arguments))
     if find_spec("pip"):
-        return f"{python} -m pip install {requirement}"
+        return f"{python} -m pip install {requirements}"
     installer = "uv pip install --python {}" if _is_made_by_uv() else "pip --python {} install"
-    return f"{installer.format(python)} {requirement}"
+    return f"{installer.format(python)} {requirements}"
+
+
+def _from_origin(extras: str) -> list[str]:
+    """Return the installer's arguments that add extras from where Quorum was installed, as PEP 610 records it.
+
+    Quorum is on no package index, so its name alone could fetch a stranger's package.
+    """
+    from urllib.request import url2pathname  # noqa: PLC0415 - slow to import, and every command imports this module
+
+    origin = json.loads(distribution(DISTRIBUTION).read_text("direct_url.json") or "{}")
+    url = origin.get("url", "")
+    if repository := origin.get("vcs_info"):
+        return [f"{DISTRIBUTION}[{extras}] @ {repository['vcs']}+{url}@{repository['commit_id']}"]
+
+    path = Path(url2pathname(urlsplit(url).path))
+    if not (url.startswith("file:") and path.exists()):
+        return _libraries_of(extras)
+    is_editable = origin.get("dir_info", {}).get("editable")
+    return ["-e", f"{path}[{extras}]"] if is_editable else [f"{path}[{extras}]"]
+
+
+def _libraries_of(extras: str) -> list[str]:
+    """Return the requirements of extras, including those of the extras that they contain."""
+    libraries: list[str] = []
+    for line in distribution(DISTRIBUTION).requires or ():
+        requirement, _, marker = line.partition(";")
+        if not any(f'extra == "{extra}"' in marker for extra in extras.split(",")):
+            continue
+        contained = re.fullmatch(rf"{DISTRIBUTION}\[(.+)\]", requirement)
+        libraries += _libraries_of(contained[1]) if contained else [requirement]
+    return list(dict.fromkeys(libraries))
 
 
 def _is_made_by_uv() -> bool:
@@ -51,4 +86,4 @@ def _is_made_by_uv() -> bool:
 
 def _quoted(word: str) -> str:
     """Use double quotes, which the shells of Windows understand too."""
-    return f'"{word}"' if any(each in word for each in " []'()&") else word
+    return f'"{word}"' if any(each in word for each in " []'()&<>") else word

@@ -16,7 +16,7 @@ rank_by: total_return_pct                       # sharpe, the default, needs fiv
 validation: {method: walk_forward, train_days: 2, test_days: 2}
 # validation: {method: cross_validation, groups: 6, test_groups: 2, purge_days: 0, embargo_days: 1}
 
-# search:                                       # needs pip install 'quorum-trading[research]'
+# search:                                       # needs the extra `research`
 #   trials: 24
 #   parameters:
 #     features.ema_fast: {low: 10, high: 120}

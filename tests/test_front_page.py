@@ -56,7 +56,7 @@ def test_asking_names_its_extra_and_all_missing_keys_at_once(user: User) -> None
     """The download needs the internet, so tests/cli/test_ask.py runs it against local servers."""
     folder = user.empty_folder()
     code, output = user.attempt(next(line for line in LINES if line.startswith(ASK)), folder)
-    assert (code, output.split()[-1], output.count("\n")) == (2, '"quorum-trading[models]"', 1)
+    assert (code, output.split()[-1], output.count("\n")) == (2, f'"{user.wheel}[models]"', 1)
     assert ("ANTHROPIC_API_KEY" in output, "GEMINI_API_KEY" in output, [*folder.iterdir()]) == (True, True, [])
 
 

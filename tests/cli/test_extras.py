@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import json
 import re
+import shlex
 import subprocess
 import sys
 import tomllib
+from importlib.metadata import PathDistribution
 from pathlib import Path
 
 import pytest
 
 from quorum.cli.prerequisites import modules_of_tickers
-from quorum.connectors.extras import EXTRA_OF, install_command
+from quorum.connectors.extras import EXTRA_OF, install_command, not_installed
 from quorum.connectors.files.user_folders import books_folder
 from quorum.connectors.keys import ALPACA_KEYS
 from tests.support.cli.commands import quorum
@@ -36,7 +39,7 @@ def test_a_missing_package_is_reported_with_the_extra_to_install(
     line = [sys.executable, "-c", RUN.format(module=module), *command, *into]
     result = subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 2
-    install = f'{sys.executable} -m pip install "quorum-trading[{EXTRA_OF[module]}]"'
+    install = f'{sys.executable} -m pip install -e "{ROOT}[{EXTRA_OF[module]}]"'
     own = f"there is no book in {books_folder()}, and for books on Kafka, " if "status" in command else ""
     assert result.stderr == f"quorum: {own}{module} is not installed; run {install}\n"
 
@@ -81,6 +84,39 @@ def test_an_environment_without_pip_gets_a_command_of_another_installer(
     monkeypatch.setattr(sys, "executable", "/my tools/python")
     monkeypatch.setitem(sys.modules, "pip", None)
     assert install_command("pandas") == installer.format('"/my tools/python"') + " pandas"
+
+
+def advice_for(origin, extra, monkeypatch):
+    """Return the arguments of `pip install` for a Quorum that was installed from this origin."""
+    read_text = PathDistribution.read_text
+    recorded = origin and json.dumps(origin)
+    monkeypatch.setattr(
+        PathDistribution, "read_text", lambda self, name: recorded if "direct_url" in name else read_text(self, name)
+    )
+    return shlex.split(not_installed("ccxt", extra).partition(" pip install ")[2])
+
+
+def test_an_extra_comes_from_the_clone_or_the_commit_that_was_installed(tmp_path, monkeypatch):
+    clone = tmp_path / "my clone"
+    clone.mkdir()
+    assert advice_for({"url": clone.as_uri(), "dir_info": {}}, "live", monkeypatch) == [f"{clone}[live]"]
+    from_git = {"url": "https://git.example/quorum", "vcs_info": {"vcs": "git", "commit_id": "abc"}}
+    assert advice_for(from_git, "live", monkeypatch) == ["quorum-trading[live] @ git+https://git.example/quorum@abc"]
+
+
+@pytest.mark.parametrize("origin", [None, {"url": "file:///a/deleted/clone", "dir_info": {}}])
+def test_without_its_origin_an_extra_is_spelled_out_as_libraries(origin, monkeypatch):
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["optional-dependencies"]
+    advice = advice_for(origin, "models", monkeypatch)
+    assert len(advice) == len(extras["models"]) - 1 + len(extras["live"])
+    assert set(extras["live"]) < set(advice)
+    assert "quorum" not in " ".join(advice)
+
+
+def test_no_page_installs_quorum_by_its_name_alone():
+    pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").glob("*.*")]
+    by_name = re.compile(rb"quorum-trading\[[a-z,]+\](?! @)")
+    assert [page.name for page in pages if by_name.search(page.read_bytes())] == []
 
 
 def test_a_strategy_that_imports_a_missing_library_is_told_where_to_install_it(tmp_path: Path) -> None:

@@ -71,7 +71,7 @@ def test_a_replay_reports_exceptions_and_journals_them_as_failures() -> None:
         ({"kind": "local"}, "", "is required: the path of a file"),
         ({"kind": "local", "weights": "a.gguf"}, "", "a.gguf: no such file"),
         ({"kind": "local", "weights": "mine.py"}, "", "is not a GGUF file"),
-        ({"kind": "local", "weights": "mine.py"}, "GGUF", 'pip install "quorum-trading[local]"'),
+        ({"kind": "local", "weights": "mine.py"}, "GGUF", '[local]"'),
     ],
 )
 def test_mistakes_get_one_sentence(model: object, source: str, reason: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from deploy.kafka.broker import Broker, free_port
 from tests.support.connectors.models.servers import VOTE, MessagesWire, made, serving
-from tests.support.installed import User, new_user
+from tests.support.installed import User, copy_of_the_clone, new_user
 from tests.support.kafka import NEVER_FENCED, storage
 from tests.support.tutorials.nvda import TODAY, imitated_sources
 from tests.support.tutorials.reader import Reader
@@ -20,8 +20,9 @@ FASTER = {"pip install": "uv pip install", "jupyterlab": "nbclient ipykernel"}
 
 @contextmanager
 def installed() -> Iterator[User]:
-    """Yield a user who has Quorum in a virtual environment, without extras."""
+    """Yield a user who has Quorum in a virtual environment, without extras, and its clone in ~/quorum."""
     with new_user() as user:
+        user.own(copy_of_the_clone(user.home / "quorum"))
         user.install_in_environment()
         user.run("uv pip freeze | cut -d ' ' -f 1 | cut -d = -f 1 > base.txt", user.home)
         yield user

@@ -84,7 +84,7 @@ def _definitions(text: str) -> list[ast.FunctionDef | ast.Lambda | ast.ClassDef]
 
 def _is_source_of(node: ast.stmt | ast.expr, code: CodeType) -> bool:
     if isinstance(node, ast.FunctionDef):
-        first_line = min(each.lineno for each in (node, *node.decorator_list))
+        first_line = node.decorator_list[0].lineno if node.decorator_list else node.lineno
         return (node.name, first_line) == (code.co_name, code.co_firstlineno)
     if not isinstance(node, ast.Lambda) or (code.co_name, code.co_firstlineno) != ("<lambda>", node.lineno):
         return False

@@ -99,7 +99,7 @@ def with_stored_rates(settings: dict[str, Any]) -> dict[str, Any]:
         return settings
 
     free = {"borrow_pct": 0.0, "funding_pct": 0.0}
-    venue = free | {"debit_pct": 0.0} | venue
-    if isinstance(venue.get("fees"), dict):
-        venue["fees"] = {name: free | own if isinstance(own, dict) else own for name, own in venue["fees"].items()}
-    return settings | {"venue": venue}
+    stored: dict[str, Any] = free | {"debit_pct": 0.0} | venue
+    if isinstance(fees := venue.get("fees"), dict):
+        stored["fees"] = {name: free | own if isinstance(own, dict) else own for name, own in fees.items()}
+    return settings | {"venue": stored}

@@ -16,7 +16,7 @@ from quorum.schemas.base import NS_PER_DAY
 from tests.support.agents.builders import T0, bar
 from tests.support.replay.memorylog import MemoryLog
 from tests.support.strategies.portfolios import portfolio_file
-from tests.support.strategies.rules import rule_book
+from tests.support.strategies.rules import FREE, rule_book
 
 NAMES = tuple(f"{name}/USD@x" for name in "ABCD")
 DAYS = 20
@@ -53,7 +53,7 @@ def test_with_room_every_change_of_weight_trades_at_the_next_open(every: int, la
         [[rng.randint(*span) for _ in NAMES] for _ in range(DAYS)] for span in ((-3, 3), (95, 105), (95, 105))
     )
     rule = portfolio_file(f"return [x / 16 for x in {sixteenths}[day.day - 1]]", terms=f'every="{every} bars"')
-    venue = {"latency_ms": latency_ms, "slippage_bps": 0, "taker_bps": 0, "max_volume_pct": None}
+    venue = FREE | {"latency_ms": latency_ms}
     book = rule_book(rule, [{"id": name, "lot_size": 1, **kind} for name in NAMES], venue=venue, **ROOMY)
     bars = [
         bar(1440 * (day + 1), closes[day][k], open=opens[day][k], high=110, low=90, key=name, interval_s=86_400)

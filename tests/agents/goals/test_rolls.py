@@ -32,6 +32,8 @@ def test_a_roll_keeps_the_value_of_a_ladder_and_moves_its_prices_by_the_spread(
     side: int, multiplier: int, times: int
 ) -> None:
     book = closing(side, leg(1, stop=90, take_profit=120), trim(0.4, 110, stop=99), multiplier=multiplier)
+    assert book.orders("exit") == {"exit 4", "exit 6"}, "the trim's 6 are sent when its cancel has been answered"
+    book.fill("exit")
     book.fill("exit")
     book.fill("entry", 103)
     assert book.orders() == {"stop at 93", "take_profit at 123", f"exit {6 * times} at 113"}
@@ -98,6 +100,7 @@ def test_an_add_after_a_roll_is_averaged_with_the_first_entry_plus_the_spread(si
 
 def test_a_roll_that_has_entered_in_part_counts_as_that_part(side: int) -> None:
     book = closing(side, leg(1), trim(0.4, 110))
+    book.fill("exit")
     book.fill("exit")
     book.fill("entry", 103, "5")
     assert book.orders("exit") == {"exit 1 at 113"}

@@ -51,7 +51,7 @@ class Lab:
         shutil.rmtree(self.root / "archive", ignore_errors=True)
         moves = np.random.default_rng(3).normal(0, 0.1, (6, 60)).cumsum(axis=1).round(2)
         moves[list(mirrored)] *= -1
-        bars = [bar(BTC, minute, 100 + float(move), day) for (day, minute), move in np.ndenumerate(moves)]
+        bars = [bar(BTC, minute, 100 + float(move), day, volume=1e6) for (day, minute), move in np.ndenumerate(moves)]
         archive(self.root / "archive", bars=bars)
 
     def write_book(self, **changes: object) -> None:

@@ -101,7 +101,8 @@ def daily_book(symbols: Iterable[str] = "A", instrument: dict[str, Any] | None =
         "features": {"bar_s": 86_400},
         "strategy": {"mode": "advisory"},
         "risk": {"max_position_pct": 100, "max_price_age_s": 172_800},
-        "venue": dict.fromkeys(("latency_ms", "maker_bps", "taker_bps", "slippage_bps", "stop_overrun_pct"), 0),
+        "venue": dict.fromkeys(("latency_ms", "maker_bps", "taker_bps", "slippage_bps", "stop_overrun_pct"), 0)
+        | dict.fromkeys(("borrow_pct", "debit_pct", "funding_pct"), 0),
     }
     for name, section in sections.items():
         settings[name] = settings.get(name, {}) | section if isinstance(section, dict) else section

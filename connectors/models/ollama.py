@@ -60,7 +60,7 @@ class OllamaChat(ChatCompletions):
 
     def _native(self, messages: list[dict[str, str]], form: object, fields: dict[str, Any]) -> dict[str, Any]:
         """Return the request for some messages, from the answer's form and the fields that OpenAI's API would get."""
-        options = {name: fields[name] for name in ("temperature", "seed") if name in fields}
+        options: dict[str, Any] = {name: fields[name] for name in ("temperature", "seed") if name in fields}
         options |= {name: value for name, value in self._extra.items() if name not in (*_OWN_FIELDS, "options")}
         body = {
             "model": self._model_id,

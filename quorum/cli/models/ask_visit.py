@@ -187,7 +187,7 @@ class _Visit:
         # The days since the last visit pass under the old settings, so that yesterday's orders still fill.
         if session.desk:
             session.catch_up(self._inputs.prices_since(session.desk))
-        desk = session.change_settings(for_desk(self._book, session.desk and session.desk.book))
+        desk = session.change_settings(for_desk(self._book, session.desk.book if session.desk else None))
         for name in [each.name for each in desk.listed if not each.market.priced_at]:
             try:
                 history, prices = self._inputs.start_of(desk.book, name)

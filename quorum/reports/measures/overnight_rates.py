@@ -13,7 +13,7 @@ from quorum.schemas.book.book import Book
 def overnight_rates(book: Book, watch: TradingWatch) -> Iterator[Caveat]:
     """Yield a note for each of these costs that a run has paid, with its rate and the setting that changes it."""
     venue = book.venue
-    held = [each for each in book.instruments if watch.holdings[each.id].held]
+    held = [each for each in book.instruments if watch.holdings[each.id].since]
     shorted = [each for each in held if any(span.cost < 0 for span in watch.holdings[each.id].held)]
     borrow_pct = [venue.at(each.id).borrow_pct_of(each) for each in shorted]
     funding_pct = [venue.at(each.id).funding_pct for each in held if each.kind == "perpetual"]

@@ -132,7 +132,8 @@ class Foresight:
         nearest = ends.searchsorted(rows) - ~is_last_day
 
         def bounds(offset: int) -> Ints:
-            return ends[np.clip(nearest + offset, 0, len(ends) - 1)]
+            found: Ints = ends[np.clip(nearest + offset, 0, len(ends) - 1)]
+            return found
 
         agreeing = {n: self._agreeing(changes, rows, bounds(n - 1), bounds(n)) for n in range(-1, MOST_PERIODS + 1)}
         best = max(agreeing, key=agreeing.__getitem__)
@@ -164,7 +165,7 @@ class Foresight:
 
     def _of_holding(self, changes: Floats, values: Floats) -> Iterator[Foretold]:
         """Yield how long the column keeps a value if, as a position, it earns too much in that time."""
-        bars = min(np.count_nonzero(self._moves) // np.count_nonzero(changes), self._most_bars)
+        bars = min(int(np.count_nonzero(self._moves) // np.count_nonzero(changes)), self._most_bars)
         correlation = _correlation(values, self._moves, span=1, least_errors=FEWER_STANDARD_ERRORS) * sqrt(bars)
         if bars > 1 and abs(correlation) > MOST_OF_CHANGES:
             yield Foretold(bars, float(np.clip(correlation, -1, 1)))

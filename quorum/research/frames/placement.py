@@ -84,7 +84,9 @@ class Placement:
         periods = self._periods(cells)
         are_days = periods is not None and labels.are_dates and periods.length.max() <= NS_PER_DAY
         if periods is not None and not are_days and self._reading(cells, name) == "period_end":
-            return np.maximum(labels.utc + periods.length, np.where(periods.last < 0, 0, self._ends[periods.last]))
+            last_closes = np.where(periods.last < 0, 0, self._ends[periods.last])
+            period_closes: Ints = np.maximum(labels.utc + periods.length, last_closes)
+            return period_closes
         if self._is_intraday:
             return np.where(is_bar | labels.are_dates, np.maximum(known, closes), known)
 
@@ -127,8 +129,9 @@ class Placement:
         periods = None
         bar_ns = self._bars.interval_ns
         if (ends := period_ends(times, bars, bar_ns, are_ends=cells.are_ends)) is not None:
-            columns = bars.searchsorted(times), bars.searchsorted(ends) - 1, ends - times, ends <= bars[-1] + bar_ns
-            periods = _Periods(*(each[places] for each in columns))
+            starts, ends = times[places], ends[places]
+            is_over = ends <= bars[-1] + bar_ns
+            periods = _Periods(bars.searchsorted(starts), bars.searchsorted(ends) - 1, ends - starts, is_over)
         self._found = labels, periods
         return periods
 
@@ -180,7 +183,8 @@ class Placement:
             if rows.any():
                 template = f"{{name}}: some labels {what} (the first is {{label}})"
                 self.caveats.append(Caveat.of(code, template, name=name, label=labels.at(rows).first()))
-        return is_used & ~is_stray
+        kept: Mask = is_used & ~is_stray
+        return kept
 
 
 def _are_repeated(*columns: Ints) -> Mask:

@@ -9,7 +9,6 @@ import pytest
 
 from quorum.connectors.models.answers import FORM
 from quorum.connectors.models.prompts import render
-from quorum.research.learning.lora.base import find_base
 from quorum.schemas.events.verdicts import ModelCallEnded, QuestionAsked
 from quorum.storage.cassette import read_cassette
 from quorum.storage.rundir import RunDir
@@ -35,6 +34,8 @@ def test_ollama_on_its_defaults_reads_the_whole_question_of_ask(
 ) -> None:
     require("ollama")
     from tokenizers import Tokenizer  # noqa: PLC0415 - only the real model's environment has it
+
+    from quorum.research.learning.lora.base import find_base  # noqa: PLC0415 - needs that environment too
 
     random = Random(1)
     words = "chip factory outlook contract lawsuit margin dividend supplier tariff robot cloud export".split()

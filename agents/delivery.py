@@ -164,10 +164,13 @@ def follow_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
     instrument = desk.instruments.get(event.key)
     if instrument is None:
         return
-    last_split = instrument.market.actions.get("split")
+    last_taken_at = instrument.market.actions.get(event.action)
     action = ingestion.on_corporate_action(desk, instrument, event)
-    if instrument.market.actions.get("split") != last_split:
+    is_new = instrument.market.actions.get(event.action) != last_taken_at
+    if is_new and event.action == "split":
         breakers.on_split(desk, instrument, event)
+    if is_new and instrument.market.priced_at > event.occurred_at:
+        consensus.on_late_action(desk, instrument, event)
     if action is None:
         return
 
@@ -222,7 +225,7 @@ RECIPIENTS: dict[type[Event], tuple[Recipient, ...]] = {
     # From one stage to others
     NewsVetted: (consensus.on_event,),
     ConsensusReached: (breakers.on_event, consensus.on_event, follow_consensus),
-    ConsensusFailed: (breakers.on_event, goals.on_event),
+    ConsensusFailed: (breakers.on_event, consensus.on_event, goals.on_event),
     ModelStageChanged: (goals.on_event, consensus.on_event),
     CorporateActionApplied: (consensus.on_event, risk.on_event, breakers.on_event, orders.on_event, goals.on_event),
 }

@@ -17,10 +17,11 @@ from numpy.typing import NDArray
 
 from quorum.agents.breakers import losses, markets
 from quorum.agents.breakers.windows import SLOTS
-from quorum.agents.consensus import excursions
+from quorum.agents.consensus import scoring
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, date_of
 from quorum.agents.ingestion.prices import record_regular_bar, record_ticks
+from quorum.agents.state.consensus import Predictions
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import review_price, stopped
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
@@ -51,16 +52,10 @@ def quiet_of(desk: Desk, instrument: InstrumentState) -> Quiet:
     """
     market = instrument.market
     since = instrument.market.priced_at
-    predictions = desk.voting.outcomes.of.get(instrument.name)
     is_read = (
         instrument.index in desk.rates.converted_by or instrument.spec.roll_to or instrument.name in desk.predecessors
     )
-    if (
-        is_read
-        or instrument.markup.multiple != 1.0
-        or market.bars >= instrument.watched_bar
-        or (predictions and predictions.open[-1].awaits)
-    ):
+    if is_read or instrument.markup.multiple != 1.0 or market.bars >= instrument.watched_bar:
         return Quiet()
     if market.source == FROM_BARS:
         until = (market.closed_until + 2 * desk.bar_s) * NS_PER_S
@@ -70,9 +65,16 @@ def quiet_of(desk: Desk, instrument: InstrumentState) -> Quiet:
         )
     else:
         return Quiet()
-    since = max(since, predictions.open[-1].made_at) if predictions else since
+    if predictions := _scored_by_ticks(desk, instrument):
+        since = max(since, predictions.last_start)
+        until = min(until, predictions.next_end)
     quiet = Quiet(instrument.quiet_from, instrument.quiet_to, since, until)
     return _within_move(desk, instrument, quiet, percent) if (percent := desk.book.breakers.max_move_pct) else quiet
+
+
+def _scored_by_ticks(desk: Desk, instrument: InstrumentState) -> Predictions | None:
+    """Return an instrument's open calls, unless they are scored on daily bars."""
+    return desk.voting.outcomes.of.get(instrument.name) if desk.bar_s < DAY_S else None
 
 
 def _within_move(desk: Desk, instrument: InstrumentState, quiet: Quiet, percent: float) -> Quiet:
@@ -162,8 +164,8 @@ def _gains(desk: Desk, prices: Floats, rows_of: dict[InstrumentState, Ints]) -> 
 def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: Ints, prices: Floats) -> None:
     """Show the quiet ticks of one instrument to each stage that follows prices."""
     record_ticks(instrument.market, ticks, rows, prices)
-    if predictions := desk.voting.outcomes.of.get(instrument.name):
-        excursions.follow_ticks(predictions, float(prices.max()), float(prices.min()))
+    if predictions := _scored_by_ticks(desk, instrument):
+        scoring.follow_range(predictions, float(prices.max()), float(prices.min()))
     if desk.book.breakers.max_move_pct:
         markets.follow_ticks(instrument, float(prices.max()), float(prices.min()))
 

@@ -351,6 +351,7 @@ TOPICS: tuple[Topic, ...] = (
             accounting.PositionChanged,
             accounting.EquityMarked,
             accounting.OutcomeMeasured,
+            accounting.MoveMeasured,
             accounting.PredictionsScored,
             trades.TradeClosed,
         ),

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from quorum.agents.consensus.prompt import digest_of
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.verdicts import Brief, OpinionPart, PromptPart, QuestionAsked
+from quorum.schemas.events.verdicts import Brief, OpinionPart, PromptPart, QuestionAsked, TextPart
 from quorum.schemas.voter_inputs import INPUTS
 
 
 def briefed(book: Book, draft: QuestionAsked) -> QuestionAsked:
-    """Return a question with a `Brief` (a change to the prompt) for each model with a role or restricted inputs."""
+    """Return a question with a `Brief` (a change to the prompt) for each model that is asked differently."""
     briefs = tuple([brief for model in draft.models if (brief := _brief(book, model, draft.prompt))])
     return replace(draft, briefs=briefs)
 
@@ -28,8 +28,16 @@ def _brief(book: Book, model: str, prompt: Sequence[PromptPart]) -> Brief | None
     """Return how a prompt changes for a model, or None if it does not."""
     settings = book.models[model]
     has_opinions = type(prompt[-1]) is OpinionPart
-    if not settings.role and settings.inputs == INPUTS and not has_opinions:
+    own = settings.prompt or book.analysts.prompt
+    hides_texts = own is not None and "texts" not in own.shows and any(type(part) is TextPart for part in prompt)
+    if not (settings.role or settings.prompt or hides_texts or has_opinions) and settings.inputs == INPUTS:
         return None
 
-    brief = Brief(model=model, role=settings.role, inputs=tuple([each for each in INPUTS if each in settings.inputs]))
+    brief = Brief(
+        model=model,
+        role=settings.role,
+        inputs=tuple([each for each in INPUTS if each in settings.inputs]),
+        text=settings.prompt.text if settings.prompt else "",
+        hides_texts=hides_texts,
+    )
     return replace(brief, prompt_sha256=digest_of(brief.applied_to(prompt)))

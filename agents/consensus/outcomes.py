@@ -1,172 +1,258 @@
-"""Scores every BUY and SELL, of a single model or of the combined vote, against the later price. HOLD is not scored.
+"""Records each answer as a call, and publishes its outcome once `scoring` has ended it.
 
-A prediction is scored at the first multiple of the question interval after its horizon ends. The horizon counts from
-the whole minute, so that the seconds that an answer takes do not add another interval.
-
-The starting price is the last price if that is fresh. Otherwise the model may have read in the news how the price has
-moved since, so the start is the first price that an order could get: the next open, or the current bar's close.
+Each question is also recorded as a call of the market itself. Its outcome, `MoveMeasured`, is what buying would have
+made, and so what a HOLD has passed up. A live book with daily bars keeps its calls for a month, because late data may
+change their outcomes.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from operator import attrgetter
 
-from quorum.agents.consensus import excursions
-from quorum.agents.desk import Desk
+from msgspec.structs import replace
+
+from quorum.agents.consensus import scoring
+from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.indicators import regime_of
-from quorum.agents.ingestion.late_bars import are_bars_due
 from quorum.agents.state.accuracy import Accuracy
-from quorum.agents.state.consensus import FRESH_NS, Prediction, Predictions
+from quorum.agents.state.consensus import MARKET, Prediction, Predictions
 from quorum.agents.state.scorecards import TIMEFRAMES, timeframe_index
 from quorum.agents.state.snapshot import NEVER
-from quorum.market.bars import BAR_POLL_NS
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS
-from quorum.schemas.events.accounting import OutcomeMeasured
-from quorum.schemas.events.decisions import ConsensusReached
+from quorum.market.bars import Candle, grace_ns
+from quorum.market.frame import BAR, Row
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
+from quorum.schemas.events.accounting import VOTE_NAME, MoveMeasured, OutcomeMeasured
+from quorum.schemas.events.corporate_actions import CorporateActionTaken
+from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.verdicts import ANALYSIS, VerdictGiven
+from quorum.schemas.zones import DAY_S
 
-MAX_HORIZON_NS = 7 * NS_PER_DAY
-"""Maximum horizon. Predictions for longer are measured after this time."""
+REVISABLE_NS = 31 * NS_PER_DAY
+"""How long after its end a call is scored again if late data changes its prices."""
+SAME_RETURN_PCT = 1e-6
+"""A return that changes by less is not published again. Adjusted prices differ in their last digits."""
 
 
-def predict(desk: Desk, event: VerdictGiven | ConsensusReached) -> None:
-    """Record a BUY or SELL for later scoring, even if it came too late to vote.
+# Calls
 
-    Its horizon defaults to a vote's lifetime.
+
+def predict(desk: Desk, event: VerdictGiven | ConsensusReached | ConsensusFailed) -> None:
+    """Record an answer or the result of a vote for scoring, even if it came too late to trade.
+
+    A HOLD or a failed vote is recorded only because it takes back a call that has not started.
     """
-    if event.action == "HOLD" or event.question.startswith(ANALYSIS):
-        return
     instrument = desk.instruments.get(event.instrument)
-    if not instrument or instrument.market.price <= 0.0:
+    if instrument is None or event.question.startswith(ANALYSIS):
         return
+    predictions = desk.voting.outcomes.of.setdefault(instrument.name, Predictions())
+    call = _call(desk, instrument, event.id, event.question)
 
     if isinstance(event, VerdictGiven):
-        model = event.model
-        horizon_ms = event.horizon_ms
-    else:
-        model = "consensus"
-        horizon_ms = None
-    horizon_ns = desk.book.strategy.bias_ttl_min * NS_PER_MIN if horizon_ms is None else horizon_ms * NS_PER_MS
-    horizon_ns = min(horizon_ns, MAX_HORIZON_NS)
+        # An answer that a later vote has used again is no new call.
+        if event.repeats and any(each.id == event.repeats for each in predictions.open):
+            return
+        if not any(each.question == event.question for each in reversed(predictions.open)):
+            _add(desk, predictions, call)
 
-    state = desk.voting.outcomes
-    now = desk.now
+    call = replace(call, model=event.model if isinstance(event, VerdictGiven) else VOTE_NAME, action="HOLD")
+    if not isinstance(event, ConsensusFailed):
+        call.action = event.action
+        call.confidence = event.confidence
+    _add(desk, predictions, call)
+
+
+def _call(desk: Desk, instrument: InstrumentState, id: str, question: str) -> Prediction:
+    """Return a call of the market that is made now. Its horizon is the one that questions name."""
     market = instrument.market
-    ends_at = instrument.clock.after(_minute(now), horizon_ns)
-    prediction = Prediction(
-        until=_boundary(desk, max(now, ends_at)),
-        number=state.noted,
-        id=event.id,
+
+    # An order that follows a bar at once still gets the next bar's open, also at the simulated exchange.
+    follows_bar = False
+    if market.row and market.row[0] == BAR:
+        last = scoring.span_of_row(market.row, market.price)
+        follows_bar = desk.now - last.ended_at < grace_ns((last.ended_at - last.began_at) // NS_PER_S)
+
+    return Prediction(
+        id=id,
+        question=question,
         instrument=instrument.name,
-        model=model,
-        action=event.action,
-        confidence=event.confidence,
-        made_at=now,
-        price=market.price,
+        model=MARKET,
+        action="BUY",
+        confidence=0.0,
+        made_at=desk.now,
+        tradable_from=market.priced_at if follows_bar else desk.now,
+        horizon_ns=desk.book.strategy.bias_ttl_min * NS_PER_MIN,
         regime=regime_of(market),
-        high=market.price,
-        low=market.price,
     )
 
-    # After a stale price, the prediction starts at the first one that an order could get.
-    if now - market.priced_at > FRESH_NS:
-        has_been_open = instrument.clock.age(market.priced_at, now) != 0
-        prediction.awaits = "close" if has_been_open else "open"
-        prediction.horizon_ns = horizon_ns
 
-    # The high and low so far belong only to the older predictions.
-    predictions = state.of.setdefault(instrument.name, Predictions())
-    excursions.settle(predictions)
-    predictions.open.append(prediction)
+def _add(desk: Desk, predictions: Predictions, call: Prediction) -> None:
+    state = desk.voting.outcomes
+    call.number = state.noted
     state.noted += 1
-    state.due = min(state.due, prediction.until)
+    predictions.open.append(call)
+    predictions.next_end = 0  # the next price may start it
 
 
-def measure_due(desk: Desk) -> list[OutcomeMeasured]:
-    """Score the predictions whose horizon has ended against the price, and return their outcomes, oldest first.
+def follow_prices(desk: Desk, instrument: InstrumentState, row: Row, closed: Sequence[Candle]) -> None:
+    """Show a market event to the open calls, and ask for a clock event if one is over.
 
-    This also publishes the weekly summaries that are due.
+    A book with daily bars scores on those alone, so that a look at the price in mid-session changes no score.
     """
+    predictions = desk.voting.outcomes.of[instrument.name]
+    if desk.bar_s >= DAY_S:
+        spans = [scoring.span_of_candle(instrument, bar) for bar in closed]
+    else:
+        spans = [scoring.span_of_row(row, instrument.market.price)]
+
+    for span in spans:
+        if scoring.follow(predictions, span, instrument.clock):
+            _measure_soon(desk)
+
+
+def _measure_soon(desk: Desk) -> None:
+    desk.voting.outcomes.due = desk.now
+    desk.decide_by(desk.now)
+
+
+# Outcomes
+
+
+def measure_due(desk: Desk) -> list[Prediction]:
+    """Publish the outcomes of the calls that are over, and the weekly summaries that are due. Return those calls."""
     state = desk.voting.outcomes
     if desk.now < state.due:
         return []
+    state.due = NEVER
 
-    ended = list[Prediction]()
+    over = list[Prediction]()
     for name, predictions in list(state.of.items()):
-        excursions.settle(predictions)
-        for each in predictions.open:
-            if each.until <= desk.now:
-                _postpone_if_early(desk, each)
-        ended += [each for each in predictions.open if each.until <= desk.now]
-        predictions.open = [each for each in predictions.open if each.until > desk.now]
-        if not predictions.open:
+        own = [call for call in predictions.open if call.is_over]
+        over += own
+        predictions.open = [call for call in predictions.open if not call.is_over]
+        if desk.began_at and desk.bar_s >= DAY_S:
+            recent = (call for call in predictions.past if desk.now - call.until < REVISABLE_NS)
+            predictions.past = [*recent, *own]
+        if not (predictions.open or predictions.past):
             del state.of[name]
-    state.due = min([each.until for predictions in state.of.values() for each in predictions.open], default=NEVER)
 
-    measured = [_measure(desk, each) for each in sorted(ended, key=attrgetter("number"))]
-    if ended and state.scorecards.due <= desk.now:
+    over.sort(key=attrgetter("number"))
+    for call in over:
+        if call.is_scored:
+            _publish(desk, call)
+    if over and state.scorecards.due <= desk.now:
         for draft in state.scorecards.close(desk.now):
             desk.publish(draft)
-    return measured
+    return over
 
 
-def _postpone_if_early(desk: Desk, prediction: Prediction) -> None:
-    """Postpone a measurement if the horizon began late, its last bar is on its way, or nothing has traded since."""
-    instrument = desk.instruments[prediction.instrument]
-    now = desk.now
+def _publish(desk: Desk, call: Prediction) -> None:
+    """Emit a call's outcome, in place of an earlier one if it has one."""
+    key = call.instrument
+    fields = {"started_at": call.started_at, "ended_at": call.ended_at, "return_pct": call.return_pct}
+    fields |= {"instrument": key, "question": call.question, "revises": call.outcome}
+    if call.model == MARKET:
+        call.outcome = desk.emit(MoveMeasured, key, desk.cause, **fields, opens=call.opens).id
+        return
 
-    # Only a prediction that has waited for its first price has a `started_at`. Its horizon counts from there.
-    started_at = prediction.started_at
-    ends_at = instrument.clock.after(_minute(started_at), prediction.horizon_ns) if started_at else 0
-    has_traded = instrument.market.priced_at > started_at and instrument.market.seen_at > prediction.made_at
-
-    if are_bars_due(desk, [instrument.name]):
-        prediction.until = now + BAR_POLL_NS
-    elif prediction.awaits or ends_at > now or not has_traded:
-        prediction.until = _boundary(desk, max(now + 1, ends_at))
-
-
-def _measure(desk: Desk, prediction: Prediction) -> OutcomeMeasured:
-    """Emit a prediction's outcome at the current price, and add it to the scorecards and the model's accuracy."""
-    key = prediction.instrument
-    start = prediction.price
-    is_buy = prediction.action == "BUY"
-    price = desk.instruments[key].market.price
-    horizon_ms = (desk.now - prediction.made_at) // NS_PER_MS
-
-    # The highest and lowest price since the prediction, as multiples of its starting price.
-    high_ratio = max(prediction.high, price) / start
-    low_ratio = min(prediction.low, price) / start
-
+    # The highest and lowest price since the start, as multiples of the starting price.
+    high_ratio = call.high / call.price
+    low_ratio = call.low / call.price
+    is_buy = call.action == "BUY"
     measured = desk.emit(
         OutcomeMeasured,
         key,
         desk.cause,
-        instrument=key,
-        prediction=prediction.id,
-        model=prediction.model,
-        action=prediction.action,
-        confidence=prediction.confidence,
-        horizon_ms=horizon_ms,
-        return_pct=100.0 * (price / start - 1.0),
-        correct=price > start if is_buy else price < start,
+        **fields,
+        prediction=call.id,
+        model=call.model,
+        action=call.action,
+        confidence=call.confidence,
+        horizon_ms=max((call.ended_at - call.made_at) // NS_PER_MS, 1),
+        correct=call.return_pct > 0.0 if is_buy else call.return_pct < 0.0,
         best_pct=100.0 * (high_ratio - 1.0 if is_buy else 1.0 - low_ratio),
         worst_pct=100.0 * (low_ratio - 1.0 if is_buy else 1.0 - high_ratio),
-        timeframe=TIMEFRAMES[timeframe_index(horizon_ms)],
-        regime=prediction.regime,
+        timeframe=TIMEFRAMES[timeframe_index(max(call.horizon_ns, call.ended_at - call.started_at) // NS_PER_MS)],
+        regime=call.regime,
     )
 
-    desk.voting.outcomes.scorecards.add(measured)
-    if desk.book.consensus.learns and prediction.model in desk.book.asked:
-        desk.voting.consensus.accuracy.setdefault(prediction.model, Accuracy()).add(measured)
-    return measured
+    # A weekly summary stays as it was published. The accuracy that weighs votes follows a revision.
+    if not call.outcome:
+        desk.voting.outcomes.scorecards.add(measured)
+    if desk.book.consensus.learns and call.model in desk.book.asked:
+        accuracy = desk.voting.consensus.accuracy.setdefault(call.model, Accuracy())
+        accuracy.add(measured, was_correct=call.was_correct)
+    call.outcome = measured.id
+    call.was_correct = measured.correct
 
 
-def _minute(time: int) -> int:
-    return time - time % NS_PER_MIN
+# Late data
 
 
-def _boundary(desk: Desk, time: int) -> int:
-    """Return the first boundary of the asking interval at or after a time."""
-    every = desk.book.analysts.every_min * NS_PER_MIN
-    return -(-time // every) * every
+def rescore(desk: Desk, instrument: InstrumentState, history: Sequence[Candle]) -> None:
+    """Score an instrument's calls again on corrected daily bars, which must reach up to the present."""
+    predictions = desk.voting.outcomes.of.get(instrument.name)
+    spans = [scoring.span_of_candle(instrument, bar) for bar in history]
+    if not (predictions and spans):
+        return
+
+    # A call keeps its score if the history begins after it, or if it was recorded without the time of its start.
+    calls = sorted([*predictions.past, *predictions.open], key=attrgetter("number"))
+    covered = [call for call in calls if call.tradable_from >= spans[0].began_at]
+    again = Predictions(open=[call.unstarted() for call in covered])
+    for span in spans:
+        if covered and span.ended_at > covered[0].tradable_from:
+            scoring.follow(again, span, instrument.clock)
+    scoring.settle(again)
+    scoring.settle(predictions)
+
+    # What is over and has not changed needs no new outcome. All other calls go through `measure_due` again.
+    revised = {new.number: new for old, new in zip(covered, again.open, strict=True) if not _is_same(old, new)}
+    predictions.past = [call for call in predictions.past if call.number not in revised]
+    unchanged = [call for call in predictions.open if call.number not in revised]
+    _reopen(desk, predictions, [*unchanged, *revised.values()])
+
+
+def _is_same(old: Prediction, new: Prediction) -> bool:
+    """Return whether a call is over, and has the same outcome on corrected prices."""
+    if not (old.is_over and new.is_over) or (old.started_at, old.ended_at) != (new.started_at, new.ended_at):
+        return False
+    return old.is_superseded or abs(old.return_pct - new.return_pct) < SAME_RETURN_PCT
+
+
+def follow_late_action(desk: Desk, instrument: InstrumentState, action: CorporateActionTaken) -> None:
+    """Correct the calls that span a split or a dividend of which the book has learned only after later prices."""
+    predictions = desk.voting.outcomes.of.get(instrument.name)
+    if predictions is None:
+        return
+    scoring.settle(predictions)
+
+    def spans_it(call: Prediction) -> bool:
+        has_started = not (call.awaits or call.is_superseded)
+        return has_started and call.started_at < action.occurred_at < (call.ended_at or NEVER)
+
+    for call in filter(spans_it, [*predictions.past, *predictions.open]):
+        if action.action == "split":
+            factor = float(1 / action.ratio)
+        else:
+            factor = 1.0 - action.per_share / call.price if action.per_share < call.price else 1.0
+        call.price *= factor
+        call.opens = tuple(
+            replace(day, return_pct=(100.0 + day.return_pct) / factor - 100.0) if day.at >= action.occurred_at else day
+            for day in call.opens
+        )
+
+        # The extremes mix old and new prices, so only those that are certain stay.
+        last = call.end_price or instrument.market.price
+        call.high = max(call.price, last)
+        call.low = min(call.price, last)
+
+    revised = list(filter(spans_it, predictions.past))
+    predictions.past = [call for call in predictions.past if not spans_it(call)]
+    _reopen(desk, predictions, [*revised, *predictions.open])
+
+
+def _reopen(desk: Desk, predictions: Predictions, calls: Sequence[Prediction]) -> None:
+    predictions.open = sorted(calls, key=attrgetter("number"))
+    predictions.next_end = 0
+    _measure_soon(desk)

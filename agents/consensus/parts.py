@@ -17,10 +17,12 @@ from quorum.agents.consensus.stories import stories_of
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.text_window import tone
 from quorum.agents.memory.recall import with_similar_trades
+from quorum.agents.policy.ways_of_asking import way_of_asking
+from quorum.agents.state.consensus import Prediction
 from quorum.ledger.position import sign
 from quorum.market.frame import row_id
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
-from quorum.schemas.events.accounting import OutcomeMeasured
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import Reading
 from quorum.schemas.events.parts import AccountPart, CandlesPart, FigurePart, Period, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.verdicts import ANALYSIS, PricePart, PromptPart, VerdictGiven
@@ -281,9 +283,17 @@ def remember_vote(desk: Desk, event: VerdictGiven) -> None:
     votes[:] = vote, *votes[: VOTES_SHOWN - 1]
 
 
-def remember_outcome(desk: Desk, event: OutcomeMeasured) -> None:
-    """Record how the price moved after a past vote, so that later prompts can show it."""
-    if votes := desk.voting.questions.votes.get(f"{event.model} {event.instrument}"):
-        for index, vote in enumerate(votes):
-            if vote.cites == event.prediction:
-                votes[index] = replace(vote, return_pct=event.return_pct)
+def remember_outcome(desk: Desk, call: Prediction) -> None:
+    """Record how the price moved after a past vote, so that later prompts can show it. Forget a superseded vote."""
+    votes = desk.voting.questions.votes.get(f"{call.model} {call.instrument}", [])
+    if call.is_superseded:
+        votes[:] = [vote for vote in votes if vote.cites != call.id]
+    elif call.is_scored:
+        votes[:] = [replace(vote, return_pct=call.return_pct) if vote.cites == call.id else vote for vote in votes]
+
+
+def adapt(desk: Desk, before: Book) -> None:
+    """Forget the past votes of each model that is now asked in another way, since they are not its own any more."""
+    changed = {name for name in before.asked if way_of_asking(before, name) != way_of_asking(desk.book, name)}
+    state = desk.voting.questions
+    state.votes = {key: votes for key, votes in state.votes.items() if not (votes and votes[0].model in changed)}

@@ -62,9 +62,8 @@ def stories_of(desk: Desk, instrument: InstrumentState) -> tuple[list[TextPart],
     They are listed in the order of their importance, as far as `text.max_texts` and `text.max_tokens` allow. A story
     quotes its first text, so that nobody can replace it by copying its headline.
     """
-    prompt = desk.book.analysts.prompt
     settings = desk.book.text
-    if not settings.max_texts or (prompt and "texts" not in prompt.shows):
+    if not settings.max_texts or all(prompt and "texts" not in prompt.shows for prompt in desk.book.prompts):
         return [], 0
 
     bookmark = desk.texts.bookmarks.get(instrument.name) or Bookmark()

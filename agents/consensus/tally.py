@@ -1,5 +1,6 @@
 """Combines the verdicts on a question into one signal once enough models agree, or the deadline passes.
 
+All answers that are in by the end of that moment count.
 Only a model's first verdict counts, and only if it is on time. Failures and abstentions are not votes. If too few
 models take a side because some have failed, the fallback model's vote decides, provided that it took one. It never
 replaces a model that abstains. A question fails only after every model has answered or the deadline has passed, so the
@@ -123,8 +124,14 @@ def count(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
         return ()
 
     question = state.open.get(event.question)
-    if question and _count(desk, event, question):
+    if not (question and _count(desk, event, question)):
+        return ()
+    if all(question.votes.values()):
         return _conclude(desk, event.question, question)
+
+    # Other answers may come in the same moment. They all count, so that their order changes nothing.
+    state.answered[event.question] = None
+    desk.decide_by(desk.now)
     return ()
 
 
@@ -204,13 +211,19 @@ def end_first_round(desk: Desk, question_id: str, again: Sequence[str]) -> Seque
     return _conclude(desk, question_id, question)
 
 
-def close_overdue(desk: Desk) -> Sequence[Result]:
-    """Decide each question whose deadline has passed with the votes that have arrived, and return the results."""
-    now = desk.now
-    if now < desk.voting.consensus.due:
+def close_due(desk: Desk) -> Sequence[Result]:
+    """Decide the questions that this moment's answers settle, and those whose deadline has passed."""
+    state = desk.voting.consensus
+    if desk.now < state.due and not state.answered:
         return ()
-    overdue = [(key, question) for key, question in desk.voting.consensus.open.items() if now >= question.deadline_at]
-    return [result for key, question in overdue for result in _conclude(desk, key, question, time_is_up=True)]
+    answered, state.answered = state.answered, {}
+
+    results = list[Result]()
+    for key, question in list(state.open.items()):
+        time_is_up = desk.now >= question.deadline_at
+        if time_is_up or key in answered:
+            results += _conclude(desk, key, question, time_is_up=time_is_up)
+    return results
 
 
 def _conclude(desk: Desk, question_id: str, question: OpenQuestion, *, time_is_up: bool = False) -> Sequence[Result]:

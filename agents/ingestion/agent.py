@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion import indicators, texts
-from quorum.agents.ingestion.bars import candles_in
+from quorum.agents.ingestion.bars import candles_in, is_revision
 from quorum.agents.ingestion.corporate_actions import on_corporate_action
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.ingestion.prices import is_late_tick, on_market_data
@@ -71,6 +71,12 @@ def _warm_up(desk: Desk, history: HistoryGiven) -> None:
     market = instrument.market
     if not market.seen_at:
         market.adjusted_until = market.adjusted_until or history.adjusted_until
-    if market.bars < min(len(history.bars), indicators.bars_needed(desk.book)):
+    if history.revises:
+        if is_revision(market, history):
+            indicators.learn(desk, market, candles_in(history))
+            desk.mark_dirty(instrument)
+        else:
+            desk.refuse(f"{instrument.name}: corrected bars must be daily, have opens, and end with the book's last")
+    elif market.bars < min(len(history.bars), indicators.bars_needed(desk.book)):
         indicators.learn(desk, market, candles_in(history))
         desk.mark_dirty(instrument)

@@ -119,3 +119,11 @@ def candles_in(history: HistoryGiven) -> list[Candle]:
             Candle(start, start + length_s, bar.open or 0.0, bar.high, bar.low, bar.close, bar.volume or 0.0)
         )
     return candles
+
+
+def is_revision(market: MarketState, history: HistoryGiven) -> bool:
+    """Return whether a history can take the place of the bars that a book has seen."""
+    if not (history.revises and history.bars and history.interval_ns >= DAY_S * NS_PER_S):
+        return False
+    ends_at = history.bars[-1].opened_at + history.interval_ns
+    return ends_at == market.closed_until * NS_PER_S and all(bar.open for bar in history.bars)

@@ -12,6 +12,7 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from quorum.agents.desk import Desk
+from quorum.agents.policy.ways_of_asking import version_of, way_of_asking
 from quorum.agents.state.rollout import Trial
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.state.track_record import objection
@@ -23,14 +24,8 @@ from quorum.schemas.events.rollout import (
     PromotionRequested,
     Stage,
 )
-from quorum.schemas.fields import as_name
 
 NEXT: dict[Stage, Stage] = {"shadow": "share", "share": "full"}
-_OPERATIONAL = frozenset(
-    "latency_ms region api_key_env usd_per_million_prompt_tokens usd_per_million_reply_tokens batch max_concurrent"
-    " max_calls_per_min stream code weights".split()
-)
-"""Settings of a model that do not change its answers. Of a file, `version_of` has the digest."""
 
 
 class Panel(NamedTuple):
@@ -88,7 +83,7 @@ def on_settings(desk: Desk, before: Book) -> Iterator[ModelStageChanged]:
             yield move(desk, name, "shadow", reason)
         else:
             incumbent = incumbent_of(desk, name)
-            if _steering(before, incumbent) != _steering(book, incumbent):
+            if way_of_asking(before, incumbent) != way_of_asking(book, incumbent):
                 trial.rival = ""  # `_follow_incumbents` then starts the comparison again
 
     _follow_incumbents(desk)
@@ -128,7 +123,8 @@ def objection_to(desk: Desk, model: str) -> str:
 
 def reset_due(desk: Desk) -> None:
     """Set the timer for the next scoring of the models on trial."""
-    desk.rollout.due = min([each.rounds[0].due for each in desk.rollout.trials.values() if each.rounds], default=NEVER)
+    oldest = [trial.rounds[0] for trial in desk.rollout.trials.values() if trial.rounds]
+    desk.rollout.due = min([each.closes_at for each in oldest], default=NEVER)
 
 
 def on_event(desk: Desk, event: PromotionRequested | DemotionRequested) -> Iterator[ModelStageChanged]:
@@ -204,27 +200,10 @@ def successor_of(book: Book, name: str, with_full_vote: Container[str]) -> str:
     return next((other for other in later if replaces[other] == replaces[name] and other in with_full_vote), "")
 
 
-def version_of(book: Book, name: str) -> str:
-    """Return what identifies a model: the digest of its file, or else its provider's name for it, or its kind."""
-    model = book.models.get(name)
-    if model is None:  # a program of the user's answers for it
-        return name
-    return model.file.sha256 if model.file else as_name(model.model_id or model.kind)
-
-
-def _steering(book: Book, name: str) -> object:
-    """Return the settings that a model's answers depend on, with those of the models that it calls."""
-    if (model := book.models.get(name)) is None:
-        return name
-    own = [getattr(model, field) for field in model.__struct_fields__ if field not in _OPERATIONAL]
-    return version_of(book, name), own, [_steering(book, each) for each in model.uses]
-
-
 def terms_of(book: Book, name: str) -> tuple[object, ...]:
     """Return the settings behind a trial model's track record, such as its prompt.
 
     If any changes, the record is discarded.
     """
     replaced = next(each.replaces for each in book.rollout.candidates if each.model == name)
-    prompt = book.analysts.prompt, book.analysts.mask, book.features.bar_s
-    return _steering(book, name), replaced, prompt, book.rollout.horizon_min
+    return way_of_asking(book, name), replaced

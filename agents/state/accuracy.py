@@ -33,11 +33,11 @@ class Accuracy(msgspec.Struct):
     hits: list[int] = msgspec.field(default_factory=lambda: [0] * BINS)
     """Outcomes in which the price moved as predicted."""
 
-    def add(self, measured: OutcomeMeasured) -> None:
-        """Count one scored verdict, and whether it was right, in the bin of its stated confidence."""
+    def add(self, measured: OutcomeMeasured, *, was_correct: bool | None = None) -> None:
+        """Count a scored verdict in the bin of its confidence. `was_correct` is the outcome that this one revises."""
         k = bin_of(measured.confidence)
-        self.outcomes[k] += 1
-        self.hits[k] += measured.correct
+        self.outcomes[k] += was_correct is None
+        self.hits[k] += measured.correct - bool(was_correct)
 
 
 NO_OUTCOMES = Accuracy()

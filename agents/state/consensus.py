@@ -13,7 +13,7 @@ from quorum.agents.state.accuracy import NO_OUTCOMES, Accuracy, calibrated
 from quorum.agents.state.scorecards import Scorecards
 from quorum.agents.state.snapshot import NEVER, Timed
 from quorum.market.bars import Candle
-from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.events.accounting import DayOpen
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import Reading
 from quorum.schemas.events.decisions import ConsensusReached, Vote
@@ -27,8 +27,8 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.fields import Regime
 
-FRESH_NS = NS_PER_MIN
-"""Age up to which a prediction starts at the last price. After that, news may have moved the market."""
+MARKET = ""
+"""The `model` of a prediction that only measures how the price moves after a question."""
 
 
 class QuestionSchedule(msgspec.Struct):
@@ -124,6 +124,8 @@ class ConsensusState(Timed, kw_only=True):
     """Open questions by id, in the order in which they were asked."""
 
     open: dict[str, OpenQuestion] = {}
+    answered: dict[str, None] = {}
+    """The open questions that have got an answer in this moment, and still lack others."""
     accuracy: dict[str, Accuracy] = field(default_factory=dict)
     """Measured accuracy by model, if votes depend on it."""
     screening: dict[str, VerdictGiven | VerdictFailed | None] = field(default_factory=dict)
@@ -141,38 +143,77 @@ class ConsensusState(Timed, kw_only=True):
 
 
 class Prediction(msgspec.Struct, kw_only=True):
-    """A BUY or SELL from a model or the consensus that waits to be scored against the price at the time `until`."""
+    """A call: an answer of a model or of the vote, on its way to a score. Times are in ns."""
 
-    until: int
-    number: int
+    number: int = 0
     """Number of predictions recorded before this one."""
     id: str
+    question: str = ""
     instrument: str
     model: str
     action: Action
     confidence: float
-    made_at: int
-    price: float
-    """Price from which it is measured: the last one or, if that was stale, the next."""
-    awaits: Literal["", "open", "close"] = ""
-    """Whether it starts at the next open or the next close; empty once it has started."""
-    started_at: int = 0
-    """When that next price occurred, in ns; for an open, `made_at`."""
-    horizon_ns: int = 0
-    """Trading time from `started_at` to its measurement. Both fields are 0 if it starts at the last price."""
     regime: Regime
-    high: float
+    made_at: int
+    tradable_from: int = 0
+    """A price from this time on can start it."""
+    horizon_ns: int = 0
+    """Trading time from its start to its end."""
+
+    awaits: Literal["", "open", "close"] = "open"
+    """Empty once it has started."""
+    is_superseded: bool = False
+    """Whether the same voter has answered again before its start."""
+    started_at: int = 0
+    until: int = 0
+    """When its horizon is complete."""
+    price: float = 0.0
+    """Price at its start, adjusted for later splits and dividends."""
+    high: float = 0.0
     """The highest price since, except for `Predictions.high`. So is `low`."""
-    low: float
+    low: float = 0.0
+    opens: tuple[DayOpen, ...] = ()
+    """Only for a call of the market."""
+    ended_at: int = 0
+    end_price: float = 0.0
+
+    outcome: str = ""
+    """Id of the event with its outcome, once there is one."""
+    was_correct: bool | None = None
+    """What that event has said."""
+
+    @property
+    def is_over(self) -> bool:
+        """Whether later prices no longer matter to it. A HOLD is over once it has started."""
+        return bool(self.ended_at or self.is_superseded or (self.action == "HOLD" and not self.awaits))
+
+    @property
+    def is_scored(self) -> bool:
+        """Whether it is a BUY or a SELL that has run to its end."""
+        return bool(self.ended_at and self.action != "HOLD")
+
+    @property
+    def return_pct(self) -> float:
+        """The price's move from its start to its end, with dividends."""
+        return 100.0 * (self.end_price / self.price - 1.0)
+
+    def unstarted(self) -> Prediction:
+        """Return a copy that has seen no price."""
+        return msgspec.structs.replace(self, awaits="open", is_superseded=False, started_at=0, opens=(), ended_at=0)
 
 
 class Predictions(msgspec.Struct):
-    """The open predictions about one instrument, oldest first."""
+    """The calls about one instrument, oldest first."""
 
     open: list[Prediction] = []
     high: float = -inf
     """The highest of the prices that count for all of them, and that they have not been given yet. So is `low`."""
     low: float = inf
+    next_end: int = 0
+    """No price before this time starts or ends a call, or opens a day."""
+    last_start: int = 0
+    past: list[Prediction] = []
+    """Those that are over, as long as late data may change them."""
 
 
 class OutcomesState(Timed, kw_only=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from quorum.agents.state.snapshot import Timed
+from quorum.agents.state.snapshot import NEVER, Timed
 from quorum.agents.state.track_record import TrackRecord
 from quorum.schemas.events.rollout import Stage
 
@@ -14,10 +14,12 @@ class TrialQuestion(msgspec.Struct):
 
     instrument: str
     deadline_at: int
-    answers: dict[str, tuple[int, float]] = {}
-    """By model: the side that it took on time, and the price by then. A slow model gains nothing from what it saw."""
-    unstarted: dict[str, str] = {}
-    """Models that answered at an old price and await the next one, by the verdict's id."""
+    sides: dict[str, int] = {}
+    """By model, the side that it took on time."""
+    moves: dict[str, int] = {}
+    """By model, how the price moved over its call: 1 for up and -1 for down."""
+    running: dict[str, str] = {}
+    """The models whose calls await their outcomes, by the verdict's id."""
 
 
 class Round(msgspec.Struct, kw_only=True):
@@ -28,12 +30,16 @@ class Round(msgspec.Struct, kw_only=True):
 
     incumbent: str
     deadline_at: int
-    ends_at: int
     weight: float
     """Its share of an outcome. It is set before anybody answers, so abstaining cannot shift it between rounds."""
     questions: dict[str, TrialQuestion] = {}
     due: int = 0
-    """Time at which it closes: after the last deadline and, if anybody took a side, after the horizon."""
+    """The last deadline of its questions. It closes after that, once all its calls have their outcomes."""
+
+    @property
+    def closes_at(self) -> int:
+        """When it can be closed, as far as that is known."""
+        return NEVER if any(each.running for each in self.questions.values()) else self.due
 
 
 class Trial(msgspec.Struct, kw_only=True):

@@ -11,8 +11,6 @@ from quorum.schemas.events.parts import AccountPart, CandlesPart, FigurePart, Pe
 from quorum.schemas.events.verdicts import PricePart
 from quorum.schemas.zones import DAY_S, zone_of
 
-_SCORED_DAYS = 7
-"""The longest horizon: see `agents.consensus.outcomes`."""
 _UNITS = (("month", 2_629_746), ("week", 7 * DAY_S), ("day", DAY_S), ("hour", 3_600), ("minute", 60), ("second", 1))
 _WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 _PERIODS: dict[Period, str] = {
@@ -124,8 +122,8 @@ def horizon(terms: TermsPart) -> Iterator[str]:
         days, minutes = divmod(terms.horizon_min, 1_440)  # seven trading days are no week
         span = _length(60 * terms.horizon_min) if minutes or days == 1 else f"{days} days"
         yield (
-            f"Horizon: {span} of trading. Your vote is in force that long, or until the next one. Unless you name"
-            f" another horizon, it is scored at the first question after {'that' if days < _SCORED_DAYS else '7 days'}."
+            f"Horizon: {span} of trading. Your vote is in force that long, or until the next one. It is scored"
+            " over that time, from the first price that can be traded after your answer."
             f" {_spacing(terms, unless)}"
         )
     elif terms.every_min:

@@ -15,7 +15,7 @@ from typing import ClassVar, Literal, Protocol
 from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode_lines
-from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
+from quorum.schemas.events.accounting import MoveMeasured, OutcomeMeasured, PredictionsScored
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 
 JOURNAL = "journal"
@@ -36,7 +36,7 @@ DECISION_TOPICS = (*DECISION_INPUTS, "proposals", "risk-decisions", "orders", "p
 DECISIONS = frozenset(
     kind
     for kind, topic in TOPIC_OF.items()
-    if topic in DECISION_TOPICS and kind not in (OutcomeMeasured, PredictionsScored)
+    if topic in DECISION_TOPICS and kind not in (OutcomeMeasured, MoveMeasured, PredictionsScored)
 )
 """Event types in a log of decisions. Outcomes are left out, because they measure predictions, not decisions."""
 

@@ -17,13 +17,14 @@ from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code, code_in
-from quorum.schemas.book.costs import Fees, Interest, Yearly, with_stored_rates
+from quorum.schemas.book.costs import Fees, Interest, Yearly
 from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.holdings import Holdings
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
 from quorum.schemas.book.lessons import LessonSettings, RagSettings
+from quorum.schemas.book.migration import is_current, migrated
 from quorum.schemas.book.risk import ENTRY_S, RiskSettings
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.book.settings import (
@@ -254,7 +255,8 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     turns against the position. `override` also lets a very confident vote trade without the rule. In `advisory`, the
     rule trades and the vote can only veto an entry. A book without voters defaults to `advisory`."""
     bias_ttl_min: Minutes = 60
-    """How long the result of a vote stays in force, in minutes."""
+    """The horizon: how long the result of a vote stays in force, and over what time each answer is scored, in minutes
+    of trading time. With daily bars, 1,440 is one session."""
     rule: Literal["ema_cross", "none", "portfolio_vote", "external"] | Code = "ema_cross"
     """The trading rule: a Python file relative to the book, or a name from `quorum strategy list`. With `none`, the
     vote alone decides. With `portfolio_vote`, the voters answer with portfolio weights for all instruments. With
@@ -495,6 +497,12 @@ class Book(Section, frozen=True, kw_only=True):
         return self.shows("rule") and self.strategy.code is not None
 
     @property
+    def prompts(self) -> tuple[Prompt | None, ...]:
+        """The shared prompt, which is None if it is the default, and then the asked models' own."""
+        own = (self.models[name].prompt for name in self.asked if name in self.models)
+        return self.analysts.prompt, *filter(None, own)
+
+    @property
     def slots(self) -> tuple[Slot, ...]:
         """The prompt placeholders, such as `{{candles}}`, for which this book's questions carry data.
 
@@ -504,7 +512,8 @@ class Book(Section, frozen=True, kw_only=True):
         if not any(prompt or name not in self.models or self.models[name].is_outside for name in self.asked):
             return ()
         has_side = self.strategy.rule != "none" and not self.has_portfolio
-        slots = [slot for slot in slots_of(prompt.text if prompt else "") if slot.name != "rule" or has_side]
+        texts = [each.text if each else "" for each in self.prompts]
+        slots = [slot for text in texts for slot in slots_of(text) if slot.name != "rule" or has_side]
         if any("account" in model.tool_names for name, model in self.models.items() if name in self.asked):
             slots.append(Slot("account", ""))  # the tool returns this part, so the question's hash covers what it read
         return tuple(dict.fromkeys(slots))
@@ -595,23 +604,10 @@ class Book(Section, frozen=True, kw_only=True):
         return [code for code in (self.strategy.code, self.risk.code) if code]
 
 
-class _StoredVenue(msgspec.Struct):
-    debit_pct: float | None = None
-
-
-class _StoredBook(msgspec.Struct):
-    venue: _StoredVenue = msgspec.field(default_factory=_StoredVenue)
-
-
-def has_rates(data: bytes | str) -> bool:
-    """Return whether the JSON of a book states its overnight rates. Raises msgspec.DecodeError."""
-    return msgspec.json.decode(data, type=_StoredBook).venue.debit_pct is not None
-
-
 def decode_book(data: bytes) -> Book:
     """Decode the JSON of a stored book. Raises msgspec.DecodeError, also if a setting is out of bounds."""
-    if not has_rates(data):
-        data = msgspec.json.encode(with_stored_rates(msgspec.json.decode(data)))
+    if not is_current(data):
+        data = msgspec.json.encode(migrated(msgspec.json.decode(data)))
     return bounded(msgspec.json.decode(data, type=Book))
 
 

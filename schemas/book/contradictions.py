@@ -474,7 +474,9 @@ def _step_contradictions(book: Book, name: str, model: ModelSettings) -> Iterato
 
 
 def _input_contradictions(book: Book, name: str, model: ModelSettings) -> Iterator[tuple[str, str]]:
-    for field, is_set in ("role", bool(model.role)), ("inputs", model.inputs != INPUTS):
+    for wrong in model.prompt.wrong() if model.prompt else ():
+        yield f"models.{name}.prompt", wrong
+    for field, is_set in ("role", model.role), ("prompt", model.prompt), ("inputs", model.inputs != INPUTS):
         if is_set and not model.reads_prompt:
             yield f"models.{name}.{field}", "this voter reads no prompt, and its inputs are fixed; remove this setting"
     for tool in model.tools or ():

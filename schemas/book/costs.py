@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from decimal import Decimal
-from typing import Annotated, Any
+from typing import Annotated
 
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.book.settings import Amount, Costs, MakerFee, Section, within
@@ -90,16 +90,3 @@ def is_currency_pair(instrument: Instrument) -> bool:
     """Return whether an instrument is a national currency, such as EUR/USD, whose overnight cost is a swap."""
     base, _ = pair_of(instrument.id)
     return base in NATIONAL
-
-
-def with_stored_rates(settings: dict[str, Any]) -> dict[str, Any]:
-    """Return a stored book's settings with the rates at which it ran. Those that it leaves out were 0."""
-    venue = settings.get("venue", {})
-    if not isinstance(venue, dict):
-        return settings
-
-    free = {"borrow_pct": 0.0, "funding_pct": 0.0}
-    stored: dict[str, Any] = free | {"debit_pct": 0.0} | venue
-    if isinstance(fees := venue.get("fees"), dict):
-        stored["fees"] = {name: free | own if isinstance(own, dict) else own for name, own in fees.items()}
-    return settings | {"venue": stored}

@@ -22,15 +22,13 @@ class RolloutSettings(Section, frozen=True, kw_only=True):
     """How a new model, called a candidate, is introduced in stages.
 
     A candidate starts in shadow mode, where its answers are scored but do not count. After a first promotion it votes
-    on a share of the questions, and after a second promotion on all of them.
+    on a share of the questions, and after a second promotion on all of them. Its answers are scored like all others,
+    over `strategy.bias_ttl_min`.
     """
 
     candidates: Annotated[tuple[Candidate, ...], Meta(max_length=16)] = ()
     """The models on trial, oldest first. If several are entitled to replace the same voter, the last in this list
     votes."""
-    horizon_min: Annotated[int, within(1, 10_080)] = 60
-    """Time after which a candidate's BUY or SELL is scored against the price, in minutes of trading time. It is at
-    least one bar. A horizon in the model's own answer is ignored."""
     min_accuracy: Annotated[float, within(0.5, 0.99)] = 0.5
     """Accuracy that a candidate must prove to be promoted. The lower end of the confidence interval of its accuracy
     must be above this value."""

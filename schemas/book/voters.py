@@ -13,6 +13,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.settings import Amount, Count, Delay, Section, Variable, within
 from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.fields import Note
+from quorum.schemas.prompts import Prompt
 from quorum.schemas.voter_inputs import INPUTS, Input, is_given
 
 FIRST_REPLY_TOKENS = 1024
@@ -52,6 +53,8 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     role: Note = ""
     """An extra instruction for this voter, such as "Look for reasons not to trade". It is added after the instruction
     that all voters share."""
+    prompt: Prompt | None = None
+    """This voter's own prompt, in place of `analysts.prompt`, so that two wordings can run side by side."""
     inputs: Annotated[tuple[Input, ...], Meta(min_length=1)] = INPUTS
     """What the voter is shown besides the last price. `news` is texts and documents, `fundamentals` is company and
     economic figures, and `chart` is candles and indicators. Without `news`, no outside text reaches the voter, not even

@@ -6,11 +6,23 @@ Money is exact decimals in the book's currency.
 from __future__ import annotations
 
 from decimal import Decimal
-from typing import Literal
+from typing import Annotated, Literal
 
-from quorum.schemas.base import Event
+from quorum.schemas.base import Event, Record
 from quorum.schemas.events.verdicts import Action
-from quorum.schemas.fields import Amount, Name, NonNegativeFloat, NonPositiveFloat, PositiveInt, Regime, Share, Time
+from quorum.schemas.fields import (
+    FEW,
+    Amount,
+    Label,
+    Name,
+    NonNegativeFloat,
+    NonPositiveFloat,
+    PositiveInt,
+    Regime,
+    Share,
+    Time,
+    TimeOrZero,
+)
 
 Booked = Literal[
     "funding",
@@ -89,9 +101,10 @@ class EquityMarked(Event, frozen=True, kw_only=True):
 
 
 class OutcomeMeasured(Event, frozen=True, kw_only=True):
-    """A model's prediction was compared with the price move that followed.
+    """A BUY or SELL was compared with the price move that followed.
 
-    `cause` is the `ClockTicked` that ended the prediction's horizon.
+    The move runs from the first price that could be traded after the answer, over the horizon that the question named.
+    Of several answers by one model before the same start, only the last is measured.
     """
 
     instrument: Name
@@ -105,9 +118,9 @@ class OutcomeMeasured(Event, frozen=True, kw_only=True):
     confidence: Share
     """How sure the model says it is, from 0 to 1."""
     horizon_ms: PositiveInt
-    """Time from the prediction to this measurement."""
+    """Time from the answer to the end of the move."""
     return_pct: float
-    """Change of the instrument's price over the horizon, in percent and before costs."""
+    """Change of the instrument's price over the horizon, in percent, with dividends and before costs."""
     correct: bool
     """True if the price rose after a BUY or fell after a SELL."""
     best_pct: NonNegativeFloat | None = None
@@ -119,6 +132,45 @@ class OutcomeMeasured(Event, frozen=True, kw_only=True):
     """Bucket of the horizon, after rounding up to minutes. `1h` covers one hour to just under four hours."""
     regime: Regime | None = None
     """State of the instrument's market when the prediction was made."""
+    question: Label = ""
+    """Id of the question. Like `started_at` and `ended_at`, it is missing in a log of 0.4.0."""
+    started_at: TimeOrZero = 0
+    """Time of the price at which the move began."""
+    ended_at: TimeOrZero = 0
+    """Time of the price at which it ended."""
+    revises: Label = ""
+    """Id of an earlier outcome of the same prediction, which late data has changed. Count only the newest."""
+
+
+class DayOpen(Record, frozen=True, kw_only=True):
+    """Where a move stood at the first price of a day in UTC."""
+
+    at: Time
+    """Time of that price."""
+    return_pct: float
+    """Change of the price since the move began, in percent, with dividends."""
+
+
+class MoveMeasured(Event, frozen=True, kw_only=True):
+    """The price move after a question was measured, as for a BUY that came with the question's first answer.
+
+    It shows what a HOLD has passed up, and what always buying would have made.
+    """
+
+    instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
+    question: Name
+    """Id of the question."""
+    started_at: Time
+    """Time of the price at which the move began. Questions before the same open share it."""
+    ended_at: Time
+    """Time of the price at which it ended."""
+    return_pct: float
+    """Change of the instrument's price, in percent, with dividends and before costs."""
+    opens: Annotated[tuple[DayOpen, ...], FEW] = ()
+    """The days of the move after its first, as many as fit. They tell how much overlapping moves have in common."""
+    revises: Label = ""
+    """Id of an earlier measurement for the same question, which late data has changed. Count only the newest."""
 
 
 class PredictionsScored(Event, frozen=True, kw_only=True):

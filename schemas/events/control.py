@@ -290,6 +290,10 @@ class HistoryGiven(Command, frozen=True, kw_only=True):
     means the start of the book."""
     split_at: TimeOrZero = 0
     """When the last split among these actions took effect; 0 if there was none."""
+    revises: bool = False
+    """If true, these daily bars correct what the book has seen, as after a late day, a late split or a revised price.
+    They must have opens, reach up to its last bar, and be adjusted for all actions. The book then computes its
+    indicators from them, and scores the calls of the last month again."""
 
 
 class BacklogFound(Event, frozen=True, kw_only=True):

@@ -36,8 +36,7 @@ class TermsPart(CitingPart, frozen=True, kw_only=True, tag="terms"):
     periods: Annotated[tuple[PositiveInt, ...], FEW] = ()
     """Periods of the fast EMA, the slow EMA, the RSI and the ATR, in bars."""
     horizon_min: Count = 0
-    """How long the vote stays in force, in minutes of trading time. It is scored after this time, unless the model
-    names another horizon."""
+    """How long the vote stays in force, in minutes of trading time. It is scored over this time."""
     every_min: Count = 0
     """Interval between regular questions, in minutes."""
     round_trip_bps: float | None = None

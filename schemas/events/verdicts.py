@@ -204,6 +204,10 @@ class Brief(Record, frozen=True, kw_only=True):
     """The kinds of data that the model may see. The rest is removed from its prompt."""
     prompt_sha256: Label = ""
     """Hash of the tailored prompt."""
+    text: Text = ""
+    """The text of the model's own prompt, from its setting `prompt`."""
+    hides_texts: bool = False
+    """Whether the model's prompt shows no texts, although that of another model does."""
 
     def applied_to(self, prompt: Iterable[PromptPart]) -> tuple[PromptPart, ...]:
         """Return a prompt with this voter's role added, and without the data that its `inputs` do not allow."""
@@ -211,7 +215,9 @@ class Brief(Record, frozen=True, kw_only=True):
 
     def _shown(self, part: PromptPart) -> Iterator[PromptPart]:
         if isinstance(part, InstructionPart):
-            yield replace(part, text=prompt_for(part.text, self.role, self.inputs))
+            yield replace(part, text=prompt_for(self.text or part.text, self.role, self.inputs))
+        elif isinstance(part, TextPart) and self.hides_texts:
+            return
         elif isinstance(part, PricePart):
             given = {name: value for name, value in asdict(part).items() if is_given(name, self.inputs)}
             yield PricePart(**_NO_INDICATORS | given)

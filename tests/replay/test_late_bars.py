@@ -211,7 +211,7 @@ def test_a_candidate_is_scored_on_the_bar_that_ends_its_round() -> None:
     settings = {
         "models.new": {"kind": "trend"},
         "rollout.candidates": [{"model": "new", "replaces": "m0"}],
-        "rollout.horizon_min": 60,
+        "strategy.bias_ttl_min": 60,
     }
     book = parse_book(with_values(msgspec.json.decode(settings_of(book)), settings))
     on_time, late = ([x.performance for x in replayed(book, ms) if isinstance(x, CandidateScored)] for ms in (0, 3000))

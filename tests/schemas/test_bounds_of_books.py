@@ -35,6 +35,10 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
         book["venue"] = {"fees": {"m": {"maker_bps": 1, "taker_bps": 1}}}
     if "documents" in number.path:
         book["documents"] = {"library": "/d"}
+    if "positions" in number.path:
+        book["holdings"] = {"positions": {"m": {"quantity": 1}}}
+    if number.path[:3] == ("models", "m", "prompt"):
+        book["models"] = {"m": {"kind": "trend", "prompt": {"name": "own", "version": 1, "text": "Vote."}}}
     if "groups" in number.path:
         book["risk"] = {"groups": {"m": {"instruments": ["X/USD"]}}}
     if "calendars" in number.path:

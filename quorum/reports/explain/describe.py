@@ -362,5 +362,6 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
         f"{e.model} was {'right' if e.correct else 'wrong'} with {e.action}:"
         f" {e.instrument} moved {percent(e.return_pct)} in {span(e.horizon_ms * NS_PER_MS)}"
     ),
+    accounting.MoveMeasured: lambda e: f"{e.instrument} moved {percent(e.return_pct)} over the question's horizon",
     operations.AlertRaised: lambda e: str(e.text),
 }

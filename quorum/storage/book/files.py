@@ -23,7 +23,7 @@ from quorum.connectors.files.weights import read_weights
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.costs import with_stored_rates
+from quorum.schemas.book.migration import migrated, without_retired
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.definitions import with_definitions
@@ -56,7 +56,7 @@ def build_book(settings: dict[str, Any], path: Path, *, is_sample: bool = False)
     book = admit_book(settings, path)
     if not is_sample:
         require_checked(book, path)
-    if book.code or book.analysts.prompt:
+    if book.code or any(book.prompts):
         from quorum.strategies.runtime import check_code
 
         check_code(book)
@@ -106,7 +106,7 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: s
     `archive` is that of `--archive`. Raises BookError if the file is unreadable or empty, or a path names no setting.
     """
     data = written_settings(path)
-    data = with_stored_rates(data) if _is_stored(path) else with_instruments(overridden(data, path), path)
+    data = migrated(data) if _is_stored(path) else with_instruments(overridden(without_retired(data), path), path)
     return with_archive(with_values(data, assignments(overrides)) if overrides else data, path.parent, archive)
 
 
@@ -159,9 +159,10 @@ def _load_files(data: dict[str, Any], path: Path, read: ReadCode) -> dict[str, A
     Names are relative to the folder of `path`, the book's file, which need not exist. Raises BookError if a file cannot
     be used.
     """
-    analysts = data.get("analysts")
-    if isinstance(analysts, dict) and isinstance(analysts.get("prompt"), str):
-        analysts["prompt"] = prompt_of(analysts["prompt"], path.parent)
+    voters = data.get("models")
+    for section in data.get("analysts"), *(voters.values() if isinstance(voters, dict) else ()):
+        if isinstance(section, dict) and isinstance(section.get("prompt"), str):
+            section["prompt"] = prompt_of(section["prompt"], path.parent)
     documents = data.get("documents")
     if isinstance(documents, dict) and isinstance(documents.get("library"), str):
         documents["library"] = str((path.parent / documents["library"]).absolute())

@@ -16,8 +16,9 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book, VenueSettings, book_of, has_rates
+from quorum.schemas.book.book import Book, VenueSettings, book_of
 from quorum.schemas.book.costs import Fees
+from quorum.schemas.book.migration import is_current
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
@@ -179,7 +180,7 @@ def file_of(settings: str) -> Book:
     keeps its rates.
     """
     book = book_of(settings)
-    if has_rates(settings):
+    if is_current(settings):
         return book
 
     usual = VenueSettings()

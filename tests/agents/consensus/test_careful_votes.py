@@ -66,7 +66,7 @@ def test_weights_follow_from_the_books_own_outcomes() -> None:
     scene, requests = asked_scene(consensus=BY_ACCURACY, strategy={"bias_ttl_min": 15})
     for request, action in zip(requests, ("BUY", "SELL", "HOLD"), strict=True):
         scene.send(verdict(request, action, 15.1))
-    scene.send(bar(16, 100.0), clock(30), bar(44, 110.0), clock(45), clock(45.5))
+    scene.send(bar(17, 100.0), clock(30), bar(44, 110.0), clock(45), clock(45.5))
     requests = all_of(VerdictRequested, scene.send(bar(59, 110.0), clock(60)))
     scene.send(verdict(requests[0], "BUY", 60.1))
     reached = only(ConsensusReached, scene.send(verdict(requests[1], "BUY", 60.1)))

@@ -215,7 +215,7 @@ def test_the_outcome_does_not_depend_on_the_order_of_the_answers(agree: int, fal
             tally.expect_votes(scene.desk, as_logged(*requests))
             answers = [answer(requests[i], ballot[i]) for i in order if ballot[i] != "silent"]
             emitted = [event for vote in answers for event in tally.count(scene.desk, vote)]
-            outcomes.add(settled([*emitted, *tally.close_overdue(scene.desk)]))
+            outcomes.add(settled([*emitted, *tally.close_due(scene.desk)]))
         assert len(outcomes) == 1, ballot
         if not {"fail", "silent"} & set(ballot):
             assert outcomes != {("no_quorum", "failed")}, ballot
@@ -310,3 +310,13 @@ def settles(
         assert result == (outcome if count == sure_after else None)
     assert settled(scene.send(clock(15.5))) == (None if sure_after <= len(replies) else outcome)
     assert open_questions(scene) == 0
+
+
+def test_all_answers_of_one_moment_count_in_any_order() -> None:
+    confidences = set()
+    for order in permutations((0.9, 0.9, 0.6)):
+        scene, requests = asked_scene(3, 2)
+        answers = [verdict(request, "BUY", confidence=each) for request, each in zip(requests, order, strict=True)]
+        reached = only(ConsensusReached, scene.moment(*answers))
+        confidences.add((reached.agree, round(reached.confidence, 9)))
+    assert confidences == {(3, 0.8)}

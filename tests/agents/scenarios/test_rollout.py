@@ -50,8 +50,9 @@ def fails(step: int) -> None:
 
 
 def book_of(*instruments: str, rollout: dict[str, Any] | None = None, capped: str = "", **sections: Any) -> Book:
-    settings = {"candidates": [{"model": "new", "replaces": "m0"}], "horizon_min": STEP, "min_outcomes": 30}
-    book = make_book(instruments or (BTC,), **(sections | {"models": 3}))
+    settings = {"candidates": [{"model": "new", "replaces": "m0"}], "min_outcomes": 30}
+    strategy = {"bias_ttl_min": STEP} | sections.get("strategy", {})
+    book = make_book(instruments or (BTC,), **(sections | {"models": 3, "strategy": strategy}))
     models = {name: {"kind": "trend"} for name in ("m0", "m1", "m2", "new", "newer")} | sections.get("models", {})
     settings |= {"max_drawdown": 6} | (rollout or {})
     budget = {"budget": {"models": {capped: {"per_day_usd": 1}}}} if capped else {}
@@ -79,7 +80,9 @@ class Session:
         assert self.running.desk is not None
         self.running.restore(self.running.snapshot())
         for instrument in self.running.desk.book.instruments:
-            self.send(bar(self.step * STEP, self._price(self.step), key=instrument.id))
+            first, close = self._price(self.step - 1), self._price(self.step)
+            prices = {"open": first, "high": max(first, close), "low": min(first, close)}
+            self.send(bar(self.step * STEP, close, key=instrument.id, interval_s=60 * STEP, **prices))
         self.step += 1
         return all_of(VerdictRequested, self.send(clock((self.step - 1) * STEP)))
 
@@ -218,14 +221,14 @@ def test_a_promotion_is_refused(new: Habit, m0: Habit, price: Callable[[int], fl
 
 
 def test_overlapping_horizons_and_more_instruments_add_no_outcomes() -> None:
-    book = book_of(BTC, ETH, rollout={"horizon_min": 3 * STEP})
+    book = book_of(BTC, ETH, strategy={"bias_ttl_min": 3 * STEP})
     last = all_of(CandidateScored, Session(book).play(31, new=right))[-1].performance
     assert (last.outcomes, last.accuracy) == (10, 1.0)
 
 
 @pytest.mark.parametrize(("otherwise", "accuracy", "missed"), [(wrong, 0.375, 0), (fails, 1.0, 20)])
 def test_questions_within_one_horizon_are_all_measured(otherwise: Habit, accuracy: float, missed: int) -> None:
-    session = Session(book_of(rollout={"horizon_min": 3 * STEP}))
+    session = Session(book_of(strategy={"bias_ttl_min": 3 * STEP}))
     events = session.play(33, new=lambda step: otherwise(step) if step % 3 else right(step))
     performance = all_of(CandidateScored, events)[29].performance
     assert (round(performance.accuracy, 9), performance.missed) == (accuracy, missed)
@@ -292,22 +295,12 @@ def test_a_call_weighs_the_same_however_many_others_the_candidate_makes() -> Non
     assert record.performance().accuracy == pytest.approx(1 / 3)
 
 
-@pytest.mark.parametrize(("age_min", "outcomes"), [(5, 1), (6, 0)])
-def test_an_answer_at_a_stale_price_is_no_outcome(age_min: int, outcomes: int) -> None:
-    session = Session(book_of())
-    session.send(bar(0, 100.0))
-    for request in all_of(VerdictRequested, session.send(clock(age_min))):
-        session.send(verdict(request, "BUY", age_min))
-    session.send(bar(2 * STEP, 101.0, low=100.0, open=100.0))
-    assert only(CandidateScored, session.send(clock(2 * STEP))).performance.outcomes == outcomes
-
-
 def test_a_candidate_gets_no_credit_for_the_bar_in_which_it_answers() -> None:
     session = Session(book_of())
     session.send(bar(0, 100.0))
     for request in all_of(VerdictRequested, session.send(clock(5))):
         session.send(verdict(request, "BUY", 5))
-    for event in bar(6, 120.0, interval_s=360), clock(5 + STEP), bar(6 + STEP, 110.0):
+    for event in bar(6, 120.0, low=100.0, open=100.0, interval_s=360), bar(7, 120.0), bar(6 + STEP, 110.0):
         session.send(event)
     scored = all_of(CandidateScored, session.send(clock(6 + STEP)))[0].performance
     assert (scored.outcomes, scored.accuracy) == (1, 0)
@@ -346,7 +339,7 @@ def test_a_demotion_takes_the_vote_out_of_the_bias_and_of_open_questions() -> No
     ("changed", "expected"),
     [
         (book_of(models={"new": {"kind": "vader"}}), ["shadow"]),
-        (book_of(rollout={"horizon_min": 60}), ["shadow"]),
+        (book_of(strategy={"bias_ttl_min": 60}), ["shadow"]),
         (book_of(analysts={"mask": True}), ["shadow"]),
         (book_of(rollout={"candidates": [{"model": "new", "replaces": "m2"}]}), ["shadow"]),
         (book_of(rollout={"candidates": []}), ["removed"]),

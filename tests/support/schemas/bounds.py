@@ -164,6 +164,7 @@ NUMBERS = {
         LessonProposed.expires_at Sample.start Sample.end
         PlacementStarted.send_by TradeClosed.opened_at Neighbour.closed_at
         QuestionAsked.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
+        MoveMeasured.started_at MoveMeasured.ended_at
         BacklogFound.until""",
     "time or zero": """
         Target.until TargetsStated.bar_end HaltRequested.until
@@ -173,6 +174,7 @@ NUMBERS = {
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
         JournalProcessed.unanswered_since
         ExecutorReported.counted_at BookValue.priced_at BookValue.opens_at PositionValue.priced_at
+        AnalysisRequested.last_asked_at TermsPart.last_asked_at OutcomeMeasured.started_at OutcomeMeasured.ended_at
         NoticeQueued.expires_at""",
     "any": """
         PositionWanted.position PositionValue.price
@@ -180,7 +182,7 @@ NUMBERS = {
         FigurePart.value FigurePart.year_before
         Reading.value TermsPart.round_trip_bps CandlesPart.last_price ValuePart.value ValuePart.masked
         VotePart.return_pct AccountPart.position_pct AccountPart.cash_pct AccountPart.entry_price AccountPart.quantity
-        AccountPart.equity
+        AccountPart.equity TermsPart.last_close MoveMeasured.return_pct
         Sample.mean_pct Sample.others_mean_pct Performance.lead SeriesPublished.reading
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct
         Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow
@@ -244,6 +246,7 @@ MULTILINE = {
     20_000: """
         TweetPosted.text NewsPublished.text VerdictGiven.reasoning ModelCallEnded.reply AlertRaised.text
         ProcessingFailed.error ModelCallStarted.sent ToolCalled.arguments ToolCalled.result
+        Brief.text
         InstructionPart.text TextPart.text TextPart.last_headline""",
     2_000: """
         Target.reason StrategyFailed.error StrategyWarned.text EntryCap.reason HaltRequested.reason
@@ -267,7 +270,7 @@ NAME_CHARS = 512
 MAY_BE_EMPTY = """
     Target.reason StrategyFailed.error StrategyWarned.text EntryCap.reason HaltRequested.reason
     Passage.source Passage.title Passage.text PassagesRequested.query PassagesRetrieved.failure
-    AccountPart.currency
+    AccountPart.currency Brief.text OutcomeMeasured.question OutcomeMeasured.revises MoveMeasured.revises
     NoticeQueued.text NoticeQueued.incident PortfolioScaled.limit
     PlacementStarted.stop PlacementChanged.order
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text

@@ -167,7 +167,6 @@ def _rollout(scenario: Scenario) -> Scenario:
     random = Random(f"{scenario.seed}/rollout")
     rollout = {
         "candidates": [{"model": name, "replaces": replaced} for name, replaced in REPLACES.items()],
-        "horizon_min": 3 * scenario.bar_min,
         "min_outcomes": 5,
         "share_pct": 50,
         "max_drawdown": 3,
@@ -176,6 +175,7 @@ def _rollout(scenario: Scenario) -> Scenario:
     scenario = scenario.with_settings(
         {f"models.{name}": {"kind": "trend"} for name in REPLACES}
         | {"rollout": rollout, "analysts.models": hostile.MODELS, "analysts.every_min": 3 * scenario.bar_min}
+        | {"strategy.bias_ttl_min": 3 * scenario.bar_min}
     )
     for kind in (*[PromotionRequested] * 5, DemotionRequested, DemotionRequested):
         scenario = scenario.with_input(

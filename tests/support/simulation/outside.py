@@ -84,7 +84,7 @@ class Candidates(RandomModels):
 
         scenario = self._scenario
         frame = scenario.frame
-        end = request.observed_at + scenario.book.rollout.horizon_min * NS_PER_MIN
+        end = request.observed_at + scenario.book.strategy.bias_ttl_min * NS_PER_MIN
         is_known = (frame.observed_at <= end) & (frame.instrument == frame.instruments.index(request.instrument))
         later = price_of(frame.event(is_known.nonzero()[0].item(-1), "", 0)) or 0
         [price] = [part.close for part in request.prompt if isinstance(part, PricePart)]

@@ -33,6 +33,7 @@ MAX_PROMPT_BYTES = 900_000
 """Maximum size of an encoded prompt, so that the request fits into a record."""
 MAX_ITEMS = 100
 """Maximum number of items in a list or map."""
+MAX_PAST_CALLS = 1_000
 MAX_BARS = 5_000
 """Maximum number of bars in a history: enough for the longest average, and within the limit of a record."""
 MAX_DECIMAL_DIGITS = 40
@@ -176,6 +177,7 @@ SettingsText = Annotated[str, _text(Length(2, MAX_SETTINGS_CHARS, lines=True))]
 """A book's settings as complete JSON, so that a later change of a default does not affect a running book."""
 FEW = Meta(max_length=MAX_ITEMS)
 """Limits the length of a list or map."""
+PAST_CALLS = Meta(max_length=MAX_PAST_CALLS, extra={"items": MAX_PAST_CALLS})
 BARS = Meta(max_length=MAX_BARS, extra={"items": MAX_BARS})
 """Limits the length of a history."""
 MAX_LEVELS = 100

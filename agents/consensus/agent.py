@@ -132,6 +132,7 @@ def _warm_up(desk: Desk, history: HistoryGiven) -> None:
             chart.learn(desk, instrument, past)
         elif is_revision(instrument.market, history):
             chart.learn(desk, instrument, past)
+            outcomes.recall(desk, instrument, history.calls)
             outcomes.rescore(desk, instrument, past)
         chart.note_past_split(desk, instrument.name, history.split_at)
     for reading in history.readings:

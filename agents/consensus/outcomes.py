@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from quorum.agents.consensus import scoring
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.indicators import regime_of
+from quorum.agents.policy.ways_of_asking import horizon_min
 from quorum.agents.state.accuracy import Accuracy
 from quorum.agents.state.consensus import MARKET, Prediction, Predictions
 from quorum.agents.state.scorecards import TIMEFRAMES, timeframe_index
@@ -23,9 +24,10 @@ from quorum.market.bars import Candle, grace_ns
 from quorum.market.frame import BAR, Row
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.events.accounting import VOTE_NAME, MoveMeasured, OutcomeMeasured
+from quorum.schemas.events.control import PastCall
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
-from quorum.schemas.events.verdicts import ANALYSIS, VerdictGiven
+from quorum.schemas.events.verdicts import ANALYSIS, PORTFOLIO, VerdictGiven
 from quorum.schemas.zones import DAY_S
 
 REVISABLE_NS = 31 * NS_PER_DAY
@@ -42,24 +44,38 @@ def predict(desk: Desk, event: VerdictGiven | ConsensusReached | ConsensusFailed
 
     A HOLD or a failed vote is recorded only because it takes back a call that has not started.
     """
-    instrument = desk.instruments.get(event.instrument)
-    if instrument is None or event.question.startswith(ANALYSIS):
+    if event.question.startswith(ANALYSIS):
         return
-    predictions = desk.voting.outcomes.of.setdefault(instrument.name, Predictions())
-    call = _call(desk, instrument, event.id, event.question)
+    if event.instrument == PORTFOLIO and isinstance(event, VerdictGiven):
+        for each in (each for each in desk.listed if each.spec.traded):
+            _follow_market(desk, each, event)
 
+    instrument = desk.instruments.get(event.instrument)
+    if instrument is None:
+        return
     if isinstance(event, VerdictGiven):
         # An answer that a later vote has used again is no new call.
-        if event.repeats and any(each.id == event.repeats for each in predictions.open):
+        if event.repeats and any(each.id == event.repeats for each in _calls_about(desk, instrument.name).open):
             return
-        if not any(each.question == event.question for each in reversed(predictions.open)):
-            _add(desk, predictions, call)
+        _follow_market(desk, instrument, event)
 
-    call = replace(call, model=event.model if isinstance(event, VerdictGiven) else VOTE_NAME, action="HOLD")
+    call = _call(desk, instrument, event.id, event.question)
+    call.model = event.model if isinstance(event, VerdictGiven) else VOTE_NAME
+    call.action = "HOLD"
     if not isinstance(event, ConsensusFailed):
         call.action = event.action
         call.confidence = event.confidence
-    _add(desk, predictions, call)
+    _add(desk, call)
+
+
+def _calls_about(desk: Desk, instrument: str) -> Predictions:
+    return desk.voting.outcomes.of.setdefault(instrument, Predictions())
+
+
+def _follow_market(desk: Desk, instrument: InstrumentState, answer: VerdictGiven) -> None:
+    """Record a call of the market with the first answer to a question."""
+    if not any(each.question == answer.question for each in reversed(_calls_about(desk, instrument.name).open)):
+        _add(desk, _call(desk, instrument, answer.id, answer.question))
 
 
 def _call(desk: Desk, instrument: InstrumentState, id: str, question: str) -> Prediction:
@@ -81,13 +97,14 @@ def _call(desk: Desk, instrument: InstrumentState, id: str, question: str) -> Pr
         confidence=0.0,
         made_at=desk.now,
         tradable_from=market.priced_at if follows_bar else desk.now,
-        horizon_ns=desk.book.strategy.bias_ttl_min * NS_PER_MIN,
+        horizon_ns=horizon_min(desk.book) * NS_PER_MIN,
         regime=regime_of(market),
     )
 
 
-def _add(desk: Desk, predictions: Predictions, call: Prediction) -> None:
+def _add(desk: Desk, call: Prediction) -> None:
     state = desk.voting.outcomes
+    predictions = _calls_about(desk, call.instrument)
     call.number = state.noted
     state.noted += 1
     predictions.open.append(call)
@@ -189,6 +206,24 @@ def _publish(desk: Desk, call: Prediction) -> None:
 # Late data
 
 
+def recall(desk: Desk, instrument: InstrumentState, calls: Sequence[PastCall]) -> None:
+    """Record earlier answers as calls that have seen no price, in place of those with the same ids."""
+    predictions = _calls_about(desk, instrument.name)
+    ids = {each.id for each in calls}
+    predictions.open = [call for call in predictions.open if call.id not in ids]
+    predictions.past = [call for call in predictions.past if call.id not in ids]
+
+    questions = set[str]()
+    for each in calls:
+        market = _call(desk, instrument, each.id, each.question)
+        market = replace(market, made_at=each.made_at, tradable_from=each.made_at, horizon_ns=each.horizon_ns)
+        own = replace(market, model=each.model, action=each.action, confidence=each.confidence)
+        if each.question not in questions and each.model != VOTE_NAME:
+            questions.add(each.question)
+            _add(desk, market)
+        _add(desk, replace(own, outcome=each.outcome, was_correct=each.was_correct))
+
+
 def rescore(desk: Desk, instrument: InstrumentState, history: Sequence[Candle]) -> None:
     """Score an instrument's calls again on corrected daily bars, which must reach up to the present."""
     predictions = desk.voting.outcomes.of.get(instrument.name)
@@ -200,8 +235,9 @@ def rescore(desk: Desk, instrument: InstrumentState, history: Sequence[Candle]) 
     calls = sorted([*predictions.past, *predictions.open], key=attrgetter("number"))
     covered = [call for call in calls if call.tradable_from >= spans[0].began_at]
     again = Predictions(open=[call.unstarted() for call in covered])
+    first_at = min((call.tradable_from for call in covered), default=NEVER)
     for span in spans:
-        if covered and span.ended_at > covered[0].tradable_from:
+        if span.ended_at > first_at:
             scoring.follow(again, span, instrument.clock)
     scoring.settle(again)
     scoring.settle(predictions)

@@ -73,7 +73,9 @@ def _warm_up(desk: Desk, history: HistoryGiven) -> None:
         market.adjusted_until = market.adjusted_until or history.adjusted_until
     if history.revises:
         if is_revision(market, history):
+            closed_at = market.closed_at
             indicators.learn(desk, market, candles_in(history))
+            market.closed_at = closed_at
             desk.mark_dirty(instrument)
         else:
             desk.refuse(f"{instrument.name}: corrected bars must be daily, have opens, and end with the book's last")

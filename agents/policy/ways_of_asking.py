@@ -18,7 +18,12 @@ def way_of_asking(book: Book, name: str) -> tuple[object, ...]:
     prompt = (model and model.prompt) or book.analysts.prompt
     reads_prompt = model is None or model.reads_prompt
     wording = prompt.digest if prompt and reads_prompt else ""
-    return _steering(book, name), wording, book.analysts.mask, book.features.bar_s, book.strategy.bias_ttl_min
+    return _steering(book, name), wording, book.analysts.mask, book.features.bar_s, horizon_min(book)
+
+
+def horizon_min(book: Book) -> int:
+    """Return the trading time over which a book's calls are scored. Weights hold until the next question."""
+    return book.analysts.every_min if book.votes_on_weights else book.strategy.bias_ttl_min
 
 
 def version_of(book: Book, name: str) -> str:

@@ -38,8 +38,11 @@ TOOL_PERIOD = 200
 class WarmUpBuilder:
     """Works out how much past data a live book needs to warm up, and builds the events that deliver it."""
 
-    def __init__(self, book: Book, load: Load = load_file) -> None:
-        """Run the book's files with `load`. The default is only for a book that the user has named."""
+    def __init__(self, book: Book, load: Load = load_file, candles: int = 0) -> None:
+        """Run the book's files with `load`. The default is only for a book that the user has named.
+
+        At least `candles` bars are sent, with all their fields.
+        """
         desk = started(book)
         self._book = book
         self._chart = desk.derived(PromptCharts)
@@ -49,9 +52,9 @@ class WarmUpBuilder:
         """Number of bars before the rule can decide."""
         shown = book.features.ema_slow if book.asked else 0  # questions show the book's averages
         shown = max(shown, TOOL_PERIOD if book.has_tools else 0)
-        self._has_candles = bool(book.slots)
+        self._has_candles = bool(book.slots or candles)
         most = MAX_CANDLES if self._has_candles else MAX_BARS
-        self._sent = self.wanted = min(max(max(self.needed, shown) * SETTLED, self._chart.bars_wanted), most)
+        self._sent = self.wanted = min(max(max(self.needed, shown) * SETTLED, self._chart.bars_wanted, candles), most)
         """Number of bars to load."""
         if inputs:
             self.needed = max(self.needed, *inputs.bars_needed())

@@ -27,10 +27,10 @@ def migrated(stored: dict[str, Any]) -> dict[str, Any]:
         return stored
 
     free = {"borrow_pct": 0.0, "funding_pct": 0.0}
-    venue = free | {"debit_pct": 0.0} | venue
-    if isinstance(venue.get("fees"), dict):
-        venue["fees"] = {name: free | own if isinstance(own, dict) else own for name, own in venue["fees"].items()}
-    return without_retired(stored) | {"venue": venue}
+    rated: dict[str, Any] = free | {"debit_pct": 0.0} | venue
+    if isinstance(fees := venue.get("fees"), dict):
+        rated["fees"] = {name: free | own if isinstance(own, dict) else own for name, own in fees.items()}
+    return without_retired(stored) | {"venue": rated}
 
 
 def without_retired(settings: dict[str, Any]) -> dict[str, Any]:

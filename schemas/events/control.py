@@ -6,10 +6,11 @@ from typing import Annotated
 
 from quorum.schemas.base import Event, Record, market_id
 from quorum.schemas.events.decisions import Target
-from quorum.schemas.events.parts import AccountPart
+from quorum.schemas.events.parts import AccountPart, Action
 from quorum.schemas.fields import (
     BARS,
     FEW,
+    PAST_CALLS,
     Blob,
     DecimalChange,
     DecimalPriceOrZero,
@@ -23,6 +24,7 @@ from quorum.schemas.fields import (
     Price,
     Setting,
     SettingsText,
+    Share,
     Time,
     TimeOrZero,
 )
@@ -267,6 +269,29 @@ class Reading(Record, frozen=True, kw_only=True):
     """The published value."""
 
 
+class PastCall(Record, frozen=True, kw_only=True):
+    """An answer that a book has recorded before, and is to score anew."""
+
+    id: Name
+    """Id of the `VerdictGiven`, or of the result of the vote."""
+    question: Name
+    """Id of the question."""
+    model: Name
+    """Name of the model; `consensus` for the vote."""
+    action: Action
+    """The answer."""
+    confidence: Share
+    """How sure it was, from 0 to 1."""
+    made_at: Time
+    """When the book took the answer."""
+    horizon_ns: PositiveInt
+    """The horizon that the question named, in trading time."""
+    outcome: Label = ""
+    """Id of its `OutcomeMeasured` so far, if it has one."""
+    was_correct: bool | None = None
+    """What that outcome says."""
+
+
 class HistoryGiven(Command, frozen=True, kw_only=True):
     """Past bars of an instrument, with which a starting book warms up its indicators.
 
@@ -294,6 +319,9 @@ class HistoryGiven(Command, frozen=True, kw_only=True):
     """If true, these daily bars correct what the book has seen, as after a late day, a late split or a revised price.
     They must have opens, reach up to its last bar, and be adjusted for all actions. The book then computes its
     indicators from them, and scores the calls of the last month again."""
+    calls: Annotated[tuple[PastCall, ...], PAST_CALLS] = ()
+    """With `revises`: older answers about the instrument to score on these bars, oldest first. This is how a folder
+    of `quorum ask` from 0.4.0 gets its league."""
 
 
 class BacklogFound(Event, frozen=True, kw_only=True):

@@ -53,6 +53,8 @@ PORTFOLIO = "portfolio"
 """The `instrument` of a question about all of them. Each one's parts begin with its `PricePart`."""
 ANALYSIS = "analysis-"
 """How the id of a question on request begins. Its answers are neither counted nor measured."""
+ASKED_LATER = f"{ANALYSIS}of-"
+"""How `question` begins in an answer to a stored question of an earlier day. The rest is that question's id."""
 SECOND_ROUND = "second-"
 """How the id of a second round's `QuestionAsked` begins. The rest is the id of the first round's."""
 REASON_CHARS = 600

@@ -38,14 +38,10 @@ class ArchiveInputs:
         self._archive = archive
         self._now = now
 
-    def prices_since(self, desk: Desk) -> list[Event]:
-        """Return the bars and corporate actions that follow the last bar of each instrument that has one."""
-        closed_at = {each.name: each.market.closed_at for each in desk.listed if each.market.closed_at}
-        if not closed_at:
-            return []
+    def prices_since(self, book: Book, since: int) -> list[Event]:
+        """Return the bars and corporate actions from a time on."""
         with suppress(NoMarketDataError):
-            archive = open_archive(self._archive, desk.book, min(closed_at.values()), self._now)
-            return [each for each in _prices(archive) if each.occurred_at > closed_at.get(each.key, self._now)]
+            return [*_prices(open_archive(self._archive, book, since, self._now))]
         return []
 
     def start_of(self, book: Book, instrument: str) -> tuple[list[HistoryGiven], list[Event]]:
@@ -53,15 +49,19 @@ class ArchiveInputs:
         alone = _only(book, instrument)
         last_frame = [*open_archive(self._archive, alone, self._now - RECENT_NS, self._now).frames()][-1]
         cut = last_frame.observed_at.item(-1)
+        return self.history_of(book, instrument, until=cut), self.prices_since(alone, cut)
 
-        history = []
+    def history_of(self, book: Book, instrument: str, until: int = 0, candles: int = 0) -> list[HistoryGiven]:
+        """Return the bars before a time or the present that warm a book up, adjusted for the actions until then."""
+        alone = _only(book, instrument)
+        until = until or self._now
         with suppress(NoMarketDataError):  # it may have been listed yesterday
-            past = open_archive(self._archive, alone, None, cut)
+            past = open_archive(self._archive, alone, None, until)
             frames = [*past.unsplit_frames(in_latest_shares=True)]
             bars = bar_tables(frames, alone, book.features.bar_s)
-            actions = past.corporate_actions()
-            history = WarmUpBuilder(alone).events(bars, lambda: frames, cut - 1, OPERATOR, actions)
-        return history, [*_prices(open_archive(self._archive, alone, cut, self._now))]
+            builder = WarmUpBuilder(alone, candles=candles)
+            return builder.events(bars, lambda: frames, until - 1, OPERATOR, past.corporate_actions())
+        return []
 
     def tick(self, instrument: str, price: float) -> TradeTicked:
         """Return the present price in a running session, as an event. Its size is unknown."""

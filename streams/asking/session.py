@@ -9,7 +9,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
-from heapq import merge
 from itertools import chain, groupby
 from operator import attrgetter
 from pathlib import Path
@@ -19,6 +18,10 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.market.bars import BAR_POLL_NS
+from quorum.reports.league.calls import Calls
+from quorum.reports.league.entrants import entrants_of
+from quorum.reports.league.stored import stored_league
+from quorum.reports.league.table import League, league_of
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.errors import BookError, LogError
@@ -26,8 +29,8 @@ from quorum.schemas.events.control import AnalysisRequested, BookChangeRequested
 from quorum.schemas.events.lifecycle import BookChangeRefused
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.parts import AccountPart
-from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
-from quorum.schemas.topics import BOOKS, DEAD_LETTERS, JOURNAL, ORDERS
+from quorum.schemas.events.verdicts import ANALYSIS, VerdictFailed, VerdictGiven
+from quorum.schemas.topics import BOOKS, DEAD_LETTERS, JOURNAL
 from quorum.storage.atomic_folder import NewFolder
 from quorum.storage.rundir import RUN_FILES
 from quorum.streams.ops.export import export
@@ -50,7 +53,7 @@ class AskSession:
         self.journal = [*chain.from_iterable(log.journal(log.book))]
         """All records so far."""
         self._now = self.journal[-1].observed_at if self.journal else 0
-        self._ids = {record.id for record in self.journal}
+        self._by_id = {record.id: record for record in self.journal}
         self._host = EmbeddedHost(log, lambda: self._now)
         self._publisher = log.publisher(lambda: self._now)
         self._dead_letters = log.tail(DEAD_LETTERS, since=self._now + 1)
@@ -66,6 +69,10 @@ class AskSession:
     def seq(self) -> int:
         """The number of the last journal record."""
         return len(self.journal)
+
+    def journaled(self, id: str) -> Event | None:
+        """Return the journal's record with an id, if it has one."""
+        return self._by_id.get(id)
 
     def catch_up(self, events: Iterable[Event]) -> None:
         """Journal bars and corporate actions at the times at which they came out. They must be in order.
@@ -101,7 +108,8 @@ class AskSession:
     def last_answered_at(self, instrument: str) -> int:
         """Return when a model last answered about an instrument, in ns; 0 if none ever has."""
         verdicts = (each for each in reversed(self.journal) if isinstance(each, VerdictGiven | VerdictFailed))
-        return next((each.observed_at for each in verdicts if each.instrument == instrument), 0)
+        own = (each for each in verdicts if each.instrument == instrument and not each.question.startswith(ANALYSIS))
+        return next((each.observed_at for each in own), 0)
 
     def since(self, seq: int, topic: str, kind: type[E]) -> list[E]:
         """Return the events of a type that have followed from the records after `seq`, oldest first."""
@@ -117,12 +125,15 @@ class AskSession:
         letters = chain.from_iterable(self._dead_letters.catch_up())
         return [each.reason for each in letters if isinstance(each, RecordRefused)]
 
-    def history(self) -> Iterator[Event]:
-        """Yield the journal, each record followed by the changes of settings and the orders that it has led to."""
-        derived = (self._log.events(topic, self._log.book) for topic in (BOOKS, ORDERS))
-        return merge(self.journal, *derived, key=attrgetter("seq"))
+    def league(self) -> League:
+        """Return the folder's league, after writing the files of its run if they lack journal records."""
+        if (league := stored_league(self._folder, self.seq)) is None:
+            self._write_run()
+            league = stored_league(self._folder, self.seq)
+        book = cast("Desk", self.desk).book
+        return league or league_of(entrants_of(Calls(book=book)), book, is_live=True)  # without a price, no summary
 
-    def write_run(self) -> None:
+    def _write_run(self) -> None:
         """Write the log, the summary and the report into the folder, so that it can be read like any other run."""
         self._host.turn(is_last=True)
         with NewFolder(self._folder, RUN_FILES) as new:
@@ -137,7 +148,7 @@ class AskSession:
         return {"id": id_, "key": name, "occurred_at": now, "observed_at": now, "operator": OPERATOR}
 
     def _unseen(self, events: Iterable[Event]) -> list[Event]:
-        return [*{each.id: each for each in events if each.id not in self._ids}.values()]
+        return [*{each.id: each for each in events if each.id not in self._by_id}.values()]
 
     def _turn(self, events: Iterable[Event], now: int) -> None:
         """Let the host journal some inputs at a time, in ns, and run it until the desk has decided on them."""
@@ -159,7 +170,7 @@ class AskSession:
         self._check_running()
         new = self.since(self.seq, JOURNAL, Event)
         self.journal += new
-        self._ids.update(record.id for record in new)
+        self._by_id |= {record.id: record for record in new}
 
     def _is_due_soon(self) -> bool:
         return self._host.trading.desk.due <= self._now + BAR_POLL_NS

@@ -18,6 +18,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import AnalysisRequested
 from quorum.schemas.events.parts import AccountPart, FigurePart, TermsPart
 from quorum.schemas.events.verdicts import (
+    Brief,
     InstructionPart,
     PricePart,
     PromptPart,
@@ -60,9 +61,10 @@ class Standing(NamedTuple):
         if model is None or not is_answer(verdict):
             return False
         briefs = (x for each in self.questions if each.question == verdict.question for x in each.briefs)
-        role, inputs = next(((x.role, x.inputs) for x in briefs if x.model == verdict.model), ("", INPUTS))
+        brief = next((x for x in briefs if x.model == verdict.model), Brief(model=verdict.model, inputs=INPUTS))
         parameters = parameters_in(book, verdict.model) if model.is_outside else ""
-        return (verdict.parameters_sha256, role, {*inputs}) == (parameters, model.role, {*model.inputs})
+        then = verdict.parameters_sha256, brief.role, {*brief.inputs}, brief.text
+        return then == (parameters, model.role, {*model.inputs}, model.prompt.text if model.prompt else "")
 
 
 def asked_since(session: AskSession, instrument: str, seq: int) -> Standing:

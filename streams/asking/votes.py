@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from concurrent.futures import Future, wait
 from functools import partial
 
 from msgspec.structs import replace
@@ -14,12 +15,16 @@ from quorum.replay.cassette.gateway import answered, as_answer_to
 from quorum.replay.cassette.recorded import Verdict
 from quorum.replay.engine import retrieved
 from quorum.runtime.background import in_background
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import AnalysisRequested
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.verdicts import NOTHING, QuestionAsked, VerdictRequested
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.asking.session import AskSession
+
+JOURNALING_S = 0.2
+"""How long before a deadline the answers so far are journaled."""
 
 
 class Panel:
@@ -48,13 +53,19 @@ class Panel:
     def _answer_all(
         self, session: AskSession, requests: list[VerdictRequested], earlier: Mapping[str, Verdict]
     ) -> None:
-        """Ask all models at once, and journal each answer as it is collected, with the time at which that happens."""
+        """Ask all models at once. The answers that are in by the deadline are journaled together, so all count."""
         pending = [in_background(partial(self._answer, each, earlier.get(each.model))) for each in requests]
-        for future in pending:
-            verdict = future.result()
-            if blames_account(verdict):
-                self._locked_out[verdict.model] = verdict
-            session.take([replace(verdict, occurred_at=min(verdict.occurred_at, time.time_ns()))])
+        try:
+            wait(pending, (requests[0].deadline_at - time.time_ns()) / NS_PER_S - JOURNALING_S)
+        finally:  # after Ctrl-C too, since they are paid for
+            timely = [each for each in pending if each.done()]
+            self._journal(session, timely)
+        self._journal(session, [each for each in pending if each not in timely])
+
+    def _journal(self, session: AskSession, pending: list[Future[Verdict]]) -> None:
+        verdicts = [each.result() for each in pending]
+        self._locked_out |= {each.model: each for each in verdicts if blames_account(each)}
+        session.take([replace(each, occurred_at=min(each.occurred_at, time.time_ns())) for each in verdicts])
 
     def _answer(self, request: VerdictRequested, earlier: Verdict | None) -> Verdict:
         if known := earlier or self._locked_out.get(request.model):

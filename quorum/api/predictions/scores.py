@@ -18,20 +18,23 @@ from quorum.api.shared_results import Derived
 from quorum.connectors.files.csv_writer import write_rows
 from quorum.display.formats import iso
 from quorum.ledger.money import plain
-from quorum.reports.measures.calibration import Calibration, calibration_of
-from quorum.reports.measures.scorecard import OUTCOME, HitRate, Table, hit_rate, outcome_row, table_of
+from quorum.reports.league.calls import CALL, KINDS, Calls, Rows
+from quorum.reports.league.entrants import Entrant, entrants_of
+from quorum.reports.measures.calibration import Calibration
+from quorum.reports.measures.scorecard import HitRate, calibrated, hit_rate, predicting
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
-from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured, Timeframe
+from quorum.schemas.events.accounting import VOTE_NAME, Timeframe
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.verdicts import NOTHING, VerdictFailed, VerdictGiven
 from quorum.schemas.fields import LATEST_NS, Regime
 
+Table = dict[str, Rows]
 _ANSWER = {"at": "i8", "symbol": "i2", "result": "i2", "latency_ms": "f8", "prompt": "f8", "reply": "f8", "cost": "O"}
 MAX_PERIODS = 60
 PERIODS_NS = (60 * NS_PER_MIN, 360 * NS_PER_MIN, *(days * NS_PER_DAY for days in (1, 7, 28, 91, 364, 3640)))
 METHOD = (
     "A prediction is a BUY or SELL. It is a hit if the price has moved that way, before costs.",
-    "That is measured at the first scheduled question after its horizon, so up to `analysts.every_min` later.",
+    "That is measured from the first price that could be traded after the answer, over the question's horizon.",
     "Intervals are 95% intervals for the effective sample size, which counts overlapping horizons only once.",
     "The base rate is the accuracy of guessing with the same mix of BUY and SELL over the same horizons.",
     "Profit factor and excursions are before costs, and have no interval.",
@@ -50,14 +53,16 @@ class AnswerColumns(NamedTuple):
     """Actions and reasons of failure, by their code in the column `result`."""
     answers: dict[str, Table]
     outcomes: dict[str, Table]
+    entrants: list[Entrant]
 
 
 def columns_of(events: Sequence[Event]) -> AnswerColumns:
     """Build the columns from verdicts, votes and outcomes."""
-    symbols: dict[str, int] = defaultdict(lambda: len(symbols))
+    calls = Calls(events)
+    entrants = entrants_of(calls)
+    symbols = calls.symbols
     results: dict[str, int] = defaultdict(lambda: len(results))
     answers: dict[str, list[tuple[object, ...]]] = defaultdict(list)
-    outcomes: dict[str, list[tuple[object, ...]]] = defaultdict(list)
     for event in events:
         at = event.observed_at
         if isinstance(event, VerdictGiven | VerdictFailed):
@@ -67,16 +72,22 @@ def columns_of(events: Sequence[Event]) -> AnswerColumns:
         elif isinstance(event, ConsensusReached | ConsensusFailed):
             result = results[event.action if isinstance(event, ConsensusReached) else event.reason]
             answers[VOTE_NAME].append((at, symbols[event.instrument], result, 0, 0, 0, NOTHING))
-        elif isinstance(event, OutcomeMeasured):
-            outcomes[event.model].append(outcome_row(event, symbols[event.instrument]))
-    names = sorted({*answers, *outcomes}, key=lambda name: (name == VOTE_NAME, name))
-    tables = {name: table_of(outcomes[name], OUTCOME) for name in names}
-    return AnswerColumns(
-        list(symbols), list(results), {name: table_of(answers[name], _ANSWER) for name in names}, tables
-    )
+
+    # An earlier way of asking a model keeps its outcomes under its own name. Latency and errors stay with the model.
+    scored = {each.name: each.calls for each in predicting(entrants) if len(each.calls)}
+    names = sorted({*answers, *scored}, key=lambda name: (name.startswith(VOTE_NAME), name))
+    answered = {name: _table(np.array(answers[name], [*_ANSWER.items()])) for name in names}
+    outcomes = {name: _table(scored.get(name, np.zeros(0, [*CALL.items()]))) for name in names}
+    return AnswerColumns(list(symbols), list(results), answered, outcomes, entrants)
 
 
-COLUMNS = Derived(columns_of, VerdictGiven, VerdictFailed, ConsensusReached, ConsensusFailed, OutcomeMeasured)
+COLUMNS = Derived(columns_of, *KINDS)
+
+
+def _table(rows: Rows) -> Table:
+    """Return rows as columns, sorted by the column `at`."""
+    order = np.argsort(rows["at"], kind="stable")
+    return {name: rows[name][order] for name in rows.dtype.names or ()}
 
 
 def between(table: Table, start: int, end: int) -> Table:
@@ -246,7 +257,7 @@ def _score(model: str, answers: Table, outcomes: Table, results: Sequence[str], 
             for start in periods
             if (found := hit_rate(between(outcomes, start, start + periods.step)))
         ],
-        calibration=calibration_of(np.stack((outcomes["confidence"], outcomes["correct"])).T) if accuracy else None,
+        calibration=calibrated(outcomes) if accuracy else None,
         answers=len(valid),
         actions={result: count for result, count in counts if count and result in ACTIONS},
         errors={result: count for result, count in counts if count and result not in ACTIONS},

@@ -31,7 +31,9 @@ if TYPE_CHECKING:
 
 
 def arena(
-    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book with the market, limits and voters.")],
+    book: Annotated[
+        Path, typer.Argument(metavar="BOOK.yaml|FOLDER", help="Book to backtest, or the folder of `ask` or of a run.")
+    ],
     model: Annotated[
         list[str] | None, typer.Option(help=f"Add this model to the comparison. Repeatable. {MODEL_FORMS}")
     ] = None,
@@ -73,8 +75,24 @@ def arena(
     their consensus, a coin toss, and buy and hold. The cost of the model calls is shown first, and nothing is spent
     without --budget-usd. Repeat the command to resume. The exit code is 1 if answers or results are missing.
 
+    For a folder, the command prints its league and pays nothing. In a folder of `quorum ask`, a --model or --prompt
+    first answers the stored questions of earlier mornings. Those answers never count as live.
+
+    Example: quorum arena ask
+
+    Example: quorum arena ask --model anthropic:claude-haiku-4-5 --budget-usd 2
+
     Example: quorum arena btc.yaml --model ollama:qwen3:8b --model anthropic:claude-haiku-4-5 --estimate
     """
+    cap = amount("--budget-usd", budget_usd, may_be_zero=True) if budget_usd else None
+    if book.is_dir():
+        from quorum.cli.models.arena_folder import Newcomers, show_folder
+
+        if protocol or overrides or archive or start or end or out or cassette:
+            raise BookError(f"{book}: a folder takes only --model, --prompt, --cutoff, --budget-usd and --estimate")
+        show_folder(book, Newcomers(model or (), prompt or (), cutoff or (), cap, estimate), as_json=as_json)
+        return
+
     from quorum.cli.backtest.matrix import pool_of
     from quorum.reports.pages.arena import PAGE
     from quorum.research.arena.contest import Contest
@@ -82,7 +100,6 @@ def arena(
     from quorum.storage.book.files import cassette_of
     from quorum.storage.study import newest_study
 
-    cap = amount("--budget-usd", budget_usd, may_be_zero=True) if budget_usd else None
     protocol = protocol and one_of(PROTOCOLS, protocol, "protocol")
     field = field_of(
         book, ArenaOptions(model or (), prompt or (), samples, protocol, overrides or (), archive, start, end)

@@ -23,6 +23,10 @@ def ask(
         list[str] | None,
         typer.Option(help=f"A model to ask. Repeatable. Default: the job's. {MODEL_FORMS}"),
     ] = None,
+    prompt: Annotated[
+        list[str] | None,
+        typer.Option(metavar="FILE", help="Also ask each model with this prompt, as a row of its own. Repeatable."),
+    ] = None,
     hold: Annotated[
         list[str] | None,
         typer.Option(
@@ -52,8 +56,9 @@ def ask(
     the consensus, each model's vote and reason, the stories that they saw, the position that the limits allow, the
     trade that leads there, and the bill. It sends no order. Asking again is free while nothing has changed.
 
-    Beside each vote stands the model's record. A call is scored from the first open after its answer, so the record
-    grows only as you keep asking, and no model can have remembered the outcome.
+    Below the votes stands the league: what following each model would have made, beside the vote and always-BUY, and
+    who has shown skill. A call is scored from the first open after its answer, so no model can have remembered the
+    outcome. `quorum arena ask` prints the league alone, or lets a new model catch up.
 
     The first command becomes the daily job, which a bare `quorum ask` runs. It is kept in the folder's book.yaml, with
     the limits and a budget of $10 a day. Later commands change it only with --save. `quorum why`, `quorum audit` and
@@ -63,6 +68,8 @@ def ask(
     Example: quorum ask NVDA AAPL BTC --model ollama:qwen3:8b
 
     Example: quorum ask NVDA --hold NVDA=120@95.5 --cash 25000
+
+    Example: quorum ask --prompt careful.md --save
 
     Example: quorum ask NVDA --model gemini:gemini-3.5-flash --model anthropic:claude-haiku-4-5
     """
@@ -74,4 +81,7 @@ def ask(
         from quorum.cli.models.ask_visit import AskOptions, visit
 
         with interruptible("the answers so far are kept; repeat the command for the others"):
-            visit(folder, AskOptions(tickers, model or [], hold or [], cash, alerts, again, save, yes, as_json))
+            visit(
+                folder,
+                AskOptions(tickers, model or [], prompt or [], hold or [], cash, alerts, again, save, yes, as_json),
+            )

@@ -10,6 +10,7 @@ from quorum.connectors.alerts.message import message_of
 from quorum.connectors.alerts.routes import load_routes
 from quorum.connectors.alerts.transports import in_time
 from quorum.display.output import dollars
+from quorum.reports.pages.league import league_lines
 from quorum.reports.pages.opinions import Opinions, symbol_lines
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.notices import NoticeQueued
@@ -29,9 +30,10 @@ class SummarySender:
         self._channels = {name: in_time(open_channel(routes.channels[name])) for name in names}
 
     def send(self, found: Opinions) -> list[str]:
-        """Send a message for each symbol, and one with the bill. Return a sentence for each channel that fails."""
+        """Send each symbol, and then the league with the bill. Return a sentence for each channel that fails."""
         texts = {each.symbol: "\n".join(symbol_lines(each, found)) for each in found.symbols}
-        texts["bill"] = "\n".join([f"Cost: {dollars(found.bill_usd)}. No order was sent.", *found.problems])
+        bill = f"Cost: {dollars(found.bill_usd)}. No order was sent."
+        texts["bill"] = "\n".join([*league_lines(found.league), bill, *found.problems])
 
         failures = []
         for name, send in self._channels.items():

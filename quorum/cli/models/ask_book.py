@@ -5,6 +5,7 @@ The file belongs to the user. After the first command, only `--save` rewrites it
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
@@ -22,6 +23,7 @@ from quorum.connectors.environment import VARIABLES
 from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.connectors.sources.edgar import IDENTITY, Edgar
 from quorum.connectors.sources.service import hurried, time_at
+from quorum.connectors.voters import VOTERS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.holdings import HeldPosition, Holdings
@@ -30,6 +32,7 @@ from quorum.schemas.errors import ArchiveError, BookError, FeedError, SecretErro
 from quorum.schemas.zones import DAY_S
 from quorum.storage.book.files import build_book, parse_settings, read_settings, written_settings
 from quorum.storage.book.fitting import fitted_to
+from quorum.storage.book.prompt_file import prompt_of
 from quorum.storage.book.starter import ticker_yaml, with_sections, write_book
 from quorum.storage.time_span import parse_time
 from quorum.streams.asking.inputs import FILINGS_NS
@@ -77,26 +80,49 @@ class AskFolder:
         """The instruments and the models of the daily job, as they were in the file."""
         return _traded(self._saved), self._written.get("analysts", {}).get("models", [])
 
-    def choose_models(self, options: Sequence[str]) -> None:
-        """Let the models of `--model` vote, or else those of the book. Each needs its key and its price."""
-        if not options:
+    def choose_models(self, options: Sequence[str], prompts: Sequence[str] = ()) -> None:
+        """Let the models of `--model` vote, or else those of the book, and each of them again with each prompt.
+
+        Each needs its key and its price.
+        """
+        if not (options or prompts):
             return
 
-        # A model that the book already has keeps what the user has added to it, such as a role.
         known = self._written.get("models", {})
-        models = callable_models(self.file, self.name, options)
-        for name, model in models.items():
+        named = callable_models(self.file, self.name, options) if options else {x: known[x] for x in self.job[1]}
+
+        # A model that the book already has keeps what the user has added to it, such as a role.
+        models = {}
+        for name, model in named.items():
             if name in known and any(known[name].get(key) != model.get(key) for key in _IDENTIFYING):
                 raise BookError(
                     f"{self.file}: another model has the name {name!r} and its record; use another --folder"
                 )
             models[name] = known.get(name, {}) | model
+        models |= self._with_prompts(models, prompts)
         self._sections["models"] = known | models
 
         analysts = self._written.get("analysts", {})
         if sorted(analysts.get("models", ())) != sorted(models):
             self._sections["analysts"] = analysts | {"models": list(models)}
             self._sections["consensus"] = self._written.get("consensus", {}) | {"agree": len(models) // 2 + 1}
+
+    def _with_prompts(self, models: Entries, prompts: Sequence[str]) -> Entries:
+        """Return a copy of each language model for each prompt, named after both."""
+        readers = {name: each for name, each in models.items() if each["kind"] not in VOTERS and "prompt" not in each}
+        if prompts and not readers:
+            raise BookError("--prompt changes nothing for built-in voters; add a language model with --model")
+
+        copies = {}
+        for prompt in prompts:
+            wording = prompt_of(prompt, Path())["name"]
+            is_file = Path(prompt).is_file()
+            place = os.path.relpath(Path(prompt).resolve(), self.file.parent.resolve()) if is_file else prompt
+            for name, model in readers.items():
+                if (copy := f"{name}-{wording}"[-64:]) in copies:
+                    raise BookError(f"two of the prompts have the name {wording!r}; change one in its front matter")
+                copies[copy] = model | {"prompt": place}
+        return copies
 
     def choose_holdings(self, held: Sequence[str], cash: str) -> None:
         """Let the values of `--hold` and `--cash` replace those of the book."""
@@ -175,8 +201,7 @@ class AskFolder:
             raise BookError(f"a position that you hold cannot be valued, because {failure}")
 
         book = build_book(settings | {"instruments": [*entries.values()]}, self.file)
-        if "models" not in self._sections:
-            require_callable(book)
+        require_callable(book)
         return _for_asking(book, self.file, states_window="window_min" in settings.get("text", {}))
 
     def save(self) -> None:

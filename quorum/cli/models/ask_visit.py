@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
-from textwrap import wrap
 from typing import NamedTuple, cast
 
 import typer
@@ -18,19 +17,19 @@ from quorum.agents.desk import Desk, InstrumentState
 from quorum.archive.backfill.ticker import parse_ticker
 from quorum.archive.reader.archive import NoMarketDataError
 from quorum.cli.models.ask_book import CASSETTE, AskFolder, for_desk, positions_in
-from quorum.cli.printing import FAILED, confirm, emphasize, fail, print_json, print_table, say, tell
+from quorum.cli.models.league import print_league
+from quorum.cli.printing import FAILED, confirm, emphasize, fail, print_json, say, tell
 from quorum.connectors.models.prices import likely_reply_tokens, price_of, worst_calls
 from quorum.connectors.sources.service import ns_on
 from quorum.display.console import staged_progress
 from quorum.display.output import dollars, printable
 from quorum.replay.cassette.ask_models import Recording
-from quorum.reports.measures.track_record import TrackRecords, horizon_days, stake_of
-from quorum.reports.pages.opinions import WIDTH, Opinions, SymbolOpinion, record_notes, record_rows, symbol_lines
+from quorum.reports.league.table import horizon_days, stake_of
+from quorum.reports.pages.opinions import Opinions, SymbolOpinion, symbol_lines
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
-from quorum.storage.log import JOURNAL, SUMS
-from quorum.storage.rundir import LOG, RunDir
 from quorum.streams.asking.account import UserAccount
+from quorum.streams.asking.corrections import catch_up
 from quorum.streams.asking.inputs import ArchiveInputs
 from quorum.streams.asking.opinions import consensus_of, opinion_on
 from quorum.streams.asking.session import AskSession, ask_session
@@ -48,6 +47,7 @@ class AskOptions(NamedTuple):
 
     symbols: Sequence[str]
     models: Sequence[str]
+    prompts: Sequence[str]
     held: Sequence[str]
     cash: str
     alerts: Path | None
@@ -61,7 +61,7 @@ def visit(path: Path, options: AskOptions) -> None:
     """Ask about today, and print the result. Exits with 1 if a symbol or a model has no answer. Raises QuorumError."""
     now = time.time_ns()
     folder = AskFolder(path, now)
-    folder.choose_models(options.models)
+    folder.choose_models(options.models, options.prompts)
     folder.choose_holdings(options.held, options.cash)
     sender = None
     if options.alerts:
@@ -77,10 +77,7 @@ def visit(path: Path, options: AskOptions) -> None:
     if not (options.symbols or options.again):
         chosen = _with_session(folder, chosen, now)
     with ask_session(path, book.name) as session:
-        began = session.seq
         found = _Visit(session, folder, book, now).opinions(chosen, again=options.again)
-        if session.seq > began or _is_run_behind(session, path):
-            session.write_run()
 
     unsent = sender.send(found) if sender else []
     if options.as_json:
@@ -146,11 +143,6 @@ def _has_session(instrument: str, today: date, now: int) -> bool:
     return ticker.is_coin or today.isoweekday() <= 5  # noqa: PLR2004 - Friday
 
 
-def _is_run_behind(session: AskSession, path: Path) -> bool:
-    """Return whether the run's files lack journal records, as after Ctrl-C."""
-    return not (path / LOG / SUMS).is_file() or sum(RunDir(path).counts(JOURNAL).values()) < session.seq
-
-
 class _Visit:
     """Brings the book's log up to the present, and holds the votes that are due."""
 
@@ -185,8 +177,7 @@ class _Visit:
         self._downloads.add_prices(tickers.values())
 
         # The days since the last visit pass under the old settings, so that yesterday's orders still fill.
-        if session.desk:
-            session.catch_up(self._inputs.prices_since(session.desk))
+        catch_up(session, self._inputs)
         desk = session.change_settings(for_desk(self._book, session.desk.book if session.desk else None))
         for name in [each.name for each in desk.listed if not each.market.priced_at]:
             try:
@@ -251,12 +242,13 @@ class _Visit:
         positions = account.advice({name: consensus_of(session, each) for name, each in votes.items()})
         symbols = [opinion_on(session, _symbol(name), each, positions[name]) for name, each in votes.items()]
         refused = [f"the book has not taken an input: {each}" for each in session.refusals()]
-        records = TrackRecords(session.history())
+        league = session.league()
         return Opinions(
             folder=str(self._folder.file.parent),
             currency=book.currency,
             symbols=symbols,
-            records={model: records.of(model) for model in book.asked},
+            league=league,
+            records={row.model: row for row in league.rows if row.kind == "model" and not row.is_retired},
             horizon_days=horizon_days(book),
             stake=stake_of(book),
             bill_usd=bill,
@@ -281,9 +273,7 @@ def _print(found: Opinions) -> None:
         emphasize(heading)
         say(*lines, "")
 
-    headings, *rows = record_rows(found.records)
-    print_table(headings, rows, f"Record of each model in {found.folder}, in {found.currency}")
-    say(*(line for note in record_notes(found) for line in wrap(note, WIDTH)), "")
+    print_league(found.league, found.folder)
 
     bill = f"This cost {dollars(found.bill_usd)}." if found.bill_usd else "This cost nothing."
     say(f"{bill} No order was sent.")

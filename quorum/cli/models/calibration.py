@@ -35,8 +35,9 @@ def calibration(
 
     Example: quorum models calibration runs/2017 runs/2022 --by regime --by timeframe
     """
-    from quorum.reports.measures.scorecard import Outcomes
-    from quorum.schemas.events.accounting import OutcomeMeasured
+    from quorum.reports.league.calls import Calls
+    from quorum.reports.league.entrants import entrants_of
+    from quorum.reports.measures.scorecard import calibrations, scorecard
     from quorum.storage.log import NOT_AUDITABLE
     from quorum.storage.rundir import RunDir
 
@@ -47,9 +48,9 @@ def calibration(
             raise ArchiveError(
                 f"{run.root}: {NOT_AUDITABLE[run.log_mode()].split(',')[0]}, so there are no outcomes; replay it"
             )
-    outcomes = Outcomes(outcome for run in read for outcome in run.events("portfolio", OutcomeMeasured))
-    found = outcomes.calibrations()
-    card = outcomes.scorecard([one_of(SPLITS, split, "split") for split in by or ()])
+    entrants = [each for run in read for each in entrants_of(Calls.read(run))]
+    found = calibrations(entrants)
+    card = scorecard(entrants, [one_of(SPLITS, split, "split") for split in by or ()])
     if as_json:
         print_json(card if by else found)
     elif found:

@@ -3,29 +3,22 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
-from itertools import count
-from typing import Any, Literal
+from collections.abc import Collection, Iterable, Mapping
+from typing import Literal
 
 import msgspec
 import numpy as np
-from numpy.typing import NDArray
 
-from quorum.agents.state.scorecards import REGIMES, TIMEFRAMES, profit_factor, timeframe_index
+from quorum.agents.state.scorecards import TIMEFRAMES, profit_factor
 from quorum.market.frame import Floats
+from quorum.reports.league.calls import REGIME_NAMES, Rows
+from quorum.reports.league.entrants import Entrant
+from quorum.reports.league.finding import shown_name
 from quorum.reports.measures.calibration import DIGITS, Calibration, calibration_of
 from quorum.reports.measures.confidence_intervals import effective_size, wilson
-from quorum.schemas.base import NS_PER_MS
-from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
-from quorum.storage.spool import Column
 
-Table = dict[str, NDArray[Any]]
-OUTCOME = {"at": "i8", "until": "i8", "symbol": "i2", "timeframe": "i1", "regime": "i1", "buy": "?"}
-OUTCOME |= {"confidence": "f8", "move": "f8", "correct": "?", "best": "f8", "worst": "f8"}
-"""Columns of a table of outcomes. An excursion that was not measured is NaN."""
-REGIME_NAMES = (*REGIMES, "unknown")
-_RECORD = [*(OUTCOME | {"model": "i2", "hold": "?"}).items()]
-_PACKED_ROWS = 1_024
+Table = Mapping[str, Rows] | Rows
+"""Columns by their names."""
 HEADINGS = (
     "n",
     "effective n",
@@ -83,7 +76,7 @@ class PredictionScore(msgspec.Struct, kw_only=True):
         """Return the table row as text: the model, the group, and a cell for each of `HEADINGS`."""
         hit = self.accuracy
         return (
-            "the vote" if self.model == VOTE_NAME else self.model,
+            shown_name(self.model),
             *self.group.values(),
             f"{hit.predictions:,}",
             f"{hit.effective_predictions:,.0f}",
@@ -97,89 +90,48 @@ class PredictionScore(msgspec.Struct, kw_only=True):
         )
 
 
-class Outcomes:
-    """Collects how the price moved after each verdict, and scores the BUYs and SELLs among them."""
-
-    def __init__(self, events: Iterable[OutcomeMeasured] = ()) -> None:
-        self._symbols, self._models = (defaultdict[str, int](count().__next__) for _ in range(2))
-        self._rows = list[tuple[Any, ...]]()
-        self._packed = Column[int]("B")
-        for event in events:
-            self.on_outcome_measured(event)
-
-    def on_outcome_measured(self, event: OutcomeMeasured) -> None:
-        row = outcome_row(event, self._symbols[event.instrument])
-        self._rows.append((*row, self._models[event.model], event.action == "HOLD"))
-        if len(self._rows) >= _PACKED_ROWS:
-            self._packed.extend(np.array(self._rows, _RECORD).tobytes())
-            self._rows = []
-
-    def _batches(self) -> Iterator[NDArray[Any]]:
-        yield from (np.frombuffer(each, _RECORD) for each in self._packed.batches())
-        yield np.array(self._rows, _RECORD)
-
-    def _by_model(self) -> Iterator[tuple[str, NDArray[Any]]]:
-        for name in sorted(self._models, key=lambda name: (name == VOTE_NAME, name)):
-            own = np.concatenate([x[(x["model"] == self._models[name]) & ~x["hold"]] for x in self._batches()])
-            if len(own):
-                yield name, own
-
-    def calibrations(self) -> dict[str, Calibration]:
-        """Return how well each model's confidence matched its hit rate. The vote comes last, under `VOTE_NAME`."""
-        return {name: _calibration(own) for name, own in self._by_model()}
-
-    def scorecard(self, by: Collection[str]) -> list[PredictionScore]:
-        """Score each model, the vote last. `by` may contain `instrument`, `timeframe` and `regime`."""
-        names = {"instrument": sorted(self._symbols), "timeframe": TIMEFRAMES, "regime": REGIME_NAMES}
-        ranks = np.argsort([self._symbols[each] for each in names["instrument"]])
-        scores = []
-        for model, own in self._by_model():
-            codes = {"instrument": ranks[own["symbol"]], "timeframe": own["timeframe"], "regime": own["regime"]}
-            keys = np.ravel_multi_index([codes[name] * (name in by) for name in names], [*map(len, names.values())])
-            order = np.lexsort((own["at"], keys))
-            for rows in np.split(order, np.flatnonzero(np.diff(keys[order])) + 1):
-                group = {name: names[name][codes[name][rows[0]]] for name in by}
-                if hits := hit_rate({name: own[name][rows] for name in OUTCOME}):
-                    scores.append(
-                        PredictionScore(model=model, group=group, accuracy=hits, calibration=_calibration(own[rows]))
-                    )
-        return scores
-
-    def regimes(self, instrument: str) -> tuple[NDArray[np.int64], NDArray[np.object_]]:
-        """Return the times of an instrument's predictions, ascending, and the regime at each."""
-        symbol = self._symbols.get(instrument, -1)
-        own = (x[(x["symbol"] == symbol) & (x["regime"] < len(REGIMES))] for x in self._batches())
-        at, codes = np.hstack([np.stack((x["at"], x["regime"])) for x in own])
-        order = np.lexsort((np.argsort(REGIMES).argsort()[codes], at))
-        return at[order], np.array(REGIMES, object)[codes[order]]
+def predicting(entrants: Iterable[Entrant]) -> list[Entrant]:
+    """Return the entrants that state a confidence for each call: all but always-BUY and the voters on a portfolio."""
+    return [each for each in entrants if each.kind != "baseline" and not (each.book and each.book.votes_on_weights)]
 
 
-def _calibration(records: NDArray[Any]) -> Calibration:
-    return calibration_of(np.stack((records["confidence"], records["correct"])).T)
+def calibrations(entrants: Iterable[Entrant]) -> dict[str, Calibration]:
+    """Return how well each entrant's confidence matched its hit rate, by its name. The vote comes last."""
+    return {each.model: each.calibration for each in scorecard(entrants, ())}
 
 
-def outcome_row(outcome: OutcomeMeasured, symbol: int) -> tuple[Any, ...]:
-    """Convert a prediction's outcome to a row with the columns of `OUTCOME`. `symbol` is its instrument's number."""
-    return (
-        outcome.observed_at - outcome.horizon_ms * NS_PER_MS,
-        outcome.observed_at,
-        symbol,
-        timeframe_index(outcome.horizon_ms),
-        REGIME_NAMES.index(outcome.regime or "unknown"),
-        outcome.action == "BUY",
-        outcome.confidence,
-        outcome.return_pct,
-        outcome.correct,
-        outcome.best_pct,
-        outcome.worst_pct,
-    )
+def scorecard(entrants: Iterable[Entrant], by: Collection[str]) -> list[PredictionScore]:
+    """Score each entrant, the vote last. Those of the same name, from several runs, are pooled.
+
+    `by` may contain `instrument`, `timeframe` and `regime`.
+    """
+    entrants = sorted(predicting(entrants), key=lambda each: (each.kind == "vote", each.name))
+    symbols = sorted({symbol for each in entrants for symbol in each.symbols})
+    pooled = defaultdict[str, list[Rows]](list)
+    for each in (each for each in entrants if len(each.calls)):
+        own = each.calls.copy()
+        own["symbol"] = np.searchsorted(symbols, each.symbols)[own["symbol"]]
+        pooled[each.name].append(own)
+
+    names = {"instrument": symbols, "timeframe": TIMEFRAMES, "regime": REGIME_NAMES}
+    scores = []
+    for model, parts in pooled.items():
+        own = np.concatenate(parts)
+        codes = {"instrument": own["symbol"], "timeframe": own["timeframe"], "regime": own["regime"]}
+        keys = np.ravel_multi_index([codes[name] * (name in by) for name in names], [*map(len, names.values())])
+        order = np.lexsort((own["at"], keys))
+        for rows in np.split(order, np.flatnonzero(np.diff(keys[order])) + 1):
+            group = {name: names[name][codes[name][rows[0]]] for name in by}
+            if hits := hit_rate(own[rows]):
+                scores.append(
+                    PredictionScore(model=model, group=group, accuracy=hits, calibration=calibrated(own[rows]))
+                )
+    return scores
 
 
-def table_of(rows: list[tuple[object, ...]], types: dict[str, str]) -> Table:
-    """Return rows as columns, sorted by the column `at`."""
-    records = np.array(rows, dtype=list(types.items()))
-    order = np.argsort(records["at"], kind="stable")
-    return {name: records[name][order] for name in types}
+def calibrated(calls: Table) -> Calibration:
+    """Return how well the confidence of some calls matched their hit rate."""
+    return calibration_of(np.stack((calls["confidence"], calls["side"] * calls["move"] > 0)).T)
 
 
 def hit_rate(outcomes: Table) -> HitRate | None:
@@ -188,13 +140,12 @@ def hit_rate(outcomes: Table) -> HitRate | None:
     move = outcomes["move"]
     if not total:
         return None
-    hits, buys, rose, fell = (
-        int(np.count_nonzero(rows)) for rows in (outcomes["correct"], outcomes["buy"], move > 0, move < 0)
-    )
-    size = effective_size(outcomes["at"], outcomes["until"])
+    is_right = outcomes["side"] * move > 0
+    hits, buys, rose, fell = (int(np.count_nonzero(x)) for x in (is_right, outcomes["side"] > 0, move > 0, move < 0))
+    size = effective_size(outcomes["began"], outcomes["until"])
     low, high = (round(bound, DIGITS) for bound in wilson(hits / total, size))
     base = round((buys * rose + (total - buys) * fell) / total**2, DIGITS)
-    gains, losses = (float(np.abs(move[rows]).sum()) for rows in (outcomes["correct"], ~outcomes["correct"]))
+    gains, losses = (float(np.abs(move[rows]).sum()) for rows in (is_right, ~is_right))
     factor = profit_factor(gains, losses)
 
     versus_base: Literal["better", "worse", "unclear"]

@@ -18,10 +18,10 @@ from typing import Any, get_args
 from quorum.ledger.money import CONTEXT
 from quorum.reports.explain.evidence import LINKS, OrderReason
 from quorum.reports.handlers import handlers_of
+from quorum.reports.league.calls import Calls
 from quorum.reports.measures.decisions import Decisions
 from quorum.reports.measures.equity_marks import Marking
 from quorum.reports.measures.exposure import PositionChanges
-from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.trades import Bookings, RoundTripBuilder
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.base import Event
@@ -42,7 +42,7 @@ from quorum.schemas.events.execution import (
 from quorum.storage.log import DECISION_INPUTS, JOURNAL
 from quorum.storage.rundir import RunDir
 
-TOPICS = JOURNAL, *DECISION_INPUTS, "alerts", "orders", "portfolio", "risk-decisions", "proposals", "signals"
+TOPICS = JOURNAL, *DECISION_INPUTS, "books", "alerts", "orders", "portfolio", "risk-decisions", "proposals", "signals"
 """The order among the events of one journal record."""
 RECENT = 256
 """Least number of the latest events of a topic, and of round trips, that stay in memory."""
@@ -58,13 +58,13 @@ class Tally:
         self.watch = TradingWatch()
         self.decisions = Decisions()
         self.marking = Marking()
-        self.outcomes = Outcomes()
+        self.calls = Calls(book=book)
         self.trading = RoundTripBuilder(book)
         self.bookings = Bookings(book)
         self.exposure = PositionChanges(book)
         self.orders = 0
         self._handlers: dict[type[Event], list[Callable[[Any], None]]] = defaultdict(list)
-        for fold in (self.watch, self.decisions, self.marking, self.outcomes, self):
+        for fold in (self.watch, self.decisions, self.marking, self, self.calls):
             for kind, method in handlers_of(type(fold)).items():
                 self._handlers[kind].append(MethodType(method, fold))
         if book.has_portfolio or isinstance(book.strategy.rule, str):

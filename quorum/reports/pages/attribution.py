@@ -9,17 +9,20 @@ from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal, localcontext
-from functools import cache
+from functools import cache, partial
 from math import ceil, floor
 
 import msgspec
 import numpy as np
 
+from quorum.agents.state.scorecards import REGIMES
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import CENT, CONTEXT, ZERO, exact, total
 from quorum.ledger.rates import currency_gain
 from quorum.market.frame import Floats, Ints
 from quorum.reports.cent_rounding import in_cents
+from quorum.reports.league.calls import CALL, Rows
+from quorum.reports.league.entrants import Entrant
 from quorum.reports.measures.curves import total_return
 from quorum.reports.measures.trades import NO_VOTE, NOT_LOGGED, RoundTrip
 from quorum.reports.pages.results import Results
@@ -190,11 +193,23 @@ def _holding_time(trip: RoundTrip) -> str:
     return HOLDING_TIMES[bisect_right(HOLDING_LIMITS_MIN, (trip.closed_at - trip.opened_at) // NS_PER_MIN)]
 
 
+def _predicted_regimes(entrants: Sequence[Entrant], instrument: str) -> tuple[Rows, Rows]:
+    """Return the times of the calls about an instrument, ascending, and the regime at each."""
+    own = [
+        each.calls[each.calls["symbol"] == each.symbols.index(instrument)]
+        for each in entrants
+        if instrument in each.symbols
+    ]
+    calls = np.concatenate([np.zeros(0, [*CALL.items()]), *own])
+    calls = np.sort(calls[["at", "regime"]][calls["regime"] < len(REGIMES)], order=("at", "regime"))
+    return calls["at"], np.array(REGIMES, object)[calls["regime"]]
+
+
 class _Regimes:
     """What the log says about the regime at the first entry of each round trip."""
 
     def __init__(self, results: Results) -> None:
-        self._predicted = cache(results.outcomes.regimes)
+        self._predicted = cache(partial(_predicted_regimes, results.entrants))
         self._max_age = results.book.strategy.bias_ttl_min * NS_PER_MIN
         closed = results.run.events(TOPIC_OF[TradeClosed], TradeClosed)
         self._regimes = {trade.proposal: trade.situation.regime for trade in closed}

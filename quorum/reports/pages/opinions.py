@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from decimal import Decimal
 from textwrap import shorten, wrap
 
 import msgspec
 
 from quorum.display.formats import moment
-from quorum.display.output import dollars, printable
-from quorum.reports.measures.track_record import FEWEST_TO_JUDGE, TrackRecord
+from quorum.display.output import printable
+from quorum.reports.league.table import League, LeagueRow
 from quorum.schemas.events.parts import Action
 
 SHOWN_STORIES = 5
@@ -91,7 +91,9 @@ class Opinions(msgspec.Struct, frozen=True, kw_only=True):
     folder: str
     currency: str
     symbols: list[SymbolOpinion]
-    records: dict[str, TrackRecord]
+    league: League
+    records: dict[str, LeagueRow]
+    """The league's rows of the models that were asked."""
     horizon_days: int
     stake: float
     """What the records put on each call."""
@@ -144,7 +146,7 @@ def _indented(text: str, most_chars: int) -> list[str]:
     return wrap(cut, WIDTH, initial_indent="    ", subsequent_indent="    ")
 
 
-def _record(record: TrackRecord) -> str:
+def _record(record: LeagueRow) -> str:
     if not (record.interval and record.hit_rate is not None):
         return "no call scored yet"
     low, high = record.interval
@@ -174,28 +176,3 @@ def _position_lines(position: AllowedPosition, currency: str) -> Iterator[str]:
 
 def _quantity(quantity: Decimal) -> str:
     return f"{'long' if quantity > 0 else 'short'} {abs(quantity):,f}"
-
-
-def record_rows(records: Mapping[str, TrackRecord]) -> Iterator[tuple[str, ...]]:
-    """Yield the headings of the table of records, and a row for each model."""
-    yield "model", "calls", "open", "right", "95 % interval", "following", "holding", "bill"
-    for model, record in records.items():
-        rate = "" if record.hit_rate is None else f"{100 * record.hit_rate:.0f} %"
-        interval = "{:.0f} to {:.0f} %".format(*(100 * each for each in record.interval)) if record.interval else ""
-        profits = f"{record.following:+z,.2f}", f"{record.holding:+z,.2f}"
-        yield model, f"{record.calls:,}", f"{record.open_calls:,}", rate, interval, *profits, dollars(record.bill_usd)
-
-
-def record_notes(found: Opinions) -> Iterator[str]:
-    """Yield the sentences that explain the records."""
-    yield (
-        f"A call is a BUY or SELL, scored over {found.horizon_days} trading days from the first open after the answer."
-        f" Following puts {found.stake:,.0f} {found.currency} on each call, and pays the costs"
-        f"{' and the bill' if found.currency.startswith('USD') else ''}. Holding is long after every answer."
-    )
-    few = [f"{name} ({each.independent_calls:.0f})" for name, each in found.records.items() if each.is_too_few]
-    if few:
-        yield (
-            f"Too few calls to judge: {', '.join(few)}. It takes {FEWEST_TO_JUDGE} independent ones, and calls that"
-            " overlap in time count as fewer."
-        )

@@ -9,6 +9,8 @@ import msgspec
 
 from quorum.display.formats import iso, parse_iso
 from quorum.market.frame import Floats
+from quorum.reports.league.entrants import Entrant, entrants_of
+from quorum.reports.league.table import League, league_of
 from quorum.reports.measures import assumptions, caveats
 from quorum.reports.measures.caveat import Caveat, Reader, marked
 from quorum.reports.measures.caveat_order import most_important
@@ -27,7 +29,7 @@ from quorum.reports.measures.pessimistic import (
     pessimistic_caveat,
     pessimistic_return_pct,
 )
-from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.stored_caveats import as_record, frame_caveats
 from quorum.reports.measures.tally import Tally
 from quorum.reports.measures.trades import Bookings, Fill, RoundTripBuilder
@@ -126,6 +128,8 @@ class Summary(Ended, kw_only=True):
     questions: QuestionRecord | None
     texts: TextRecord | None
     risk: RiskRecord
+    league: League | msgspec.UnsetType = msgspec.UNSET
+    """Missing if the book asks no model, or only decisions were logged."""
     run: dict[str, object]
     """The host's facts about the run: inputs, events, versions."""
     timing: dict[str, object]
@@ -153,7 +157,7 @@ class Results(NamedTuple):
     bookings: Bookings
     trading: RoundTripBuilder
     decisions: Decisions
-    outcomes: Outcomes
+    entrants: list[Entrant]
     summary: Summary
     exposure: PositionChanges
 
@@ -190,7 +194,8 @@ def read_results(
     held = buy_and_hold(marks.times, total_return(prices, watch.actions), book, float(marks.equity[0]))
     days = TradingDays.of(book, prices)
     curve = curve_of(book, days, marks.times, marks.equity, held, stopped_at)
-    decisions = tally.decisions.complete(tally.outcomes.calibrations())
+    entrants = entrants_of(tally.calls) if book.asked or tally.calls.models else []
+    decisions = tally.decisions.complete(calibrations(entrants))
     votes = decisions if run.log_mode() == "full" else None
     orders = tally.orders
     traded_to = int(curve.times[-1])
@@ -214,9 +219,10 @@ def read_results(
         questions=votes.questions if votes else None,
         texts=votes.texts if votes else None,
         risk=decisions.risk,
+        league=league_of(entrants, book, is_live="session" in facts) if votes and entrants else msgspec.UNSET,
     )
     summary.start_equity = float(marks.equity[0])  # cash may have earned interest before the first signal
-    folds = tally.bookings, trading, decisions, tally.outcomes
+    folds = tally.bookings, trading, decisions, entrants
     return Results(run, book, prices, marks, held, curve, *folds, summary, tally.exposure)
 
 

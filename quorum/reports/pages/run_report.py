@@ -31,7 +31,7 @@ from quorum.reports.explain.evidence import EventTrail
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
 from quorum.reports.measures.no_trade import why_silent
-from quorum.reports.measures.scorecard import CAUTION, HEADINGS
+from quorum.reports.measures.scorecard import CAUTION, HEADINGS, scorecard
 from quorum.reports.measures.trades import PositionChange
 from quorum.reports.pages.attribution import TITLES, Attribution, informative
 from quorum.reports.pages.chart import markers_of, sampled_charts, sampled_equity
@@ -273,7 +273,7 @@ def _models(results: Results) -> dict[str, Any]:
         "the vote": summary.questions.calibration
     }
     by = ("instrument", "timeframe", "regime")
-    rows = results.outcomes.scorecard(by)
+    rows = scorecard(results.entrants, by)
     return {
         "scorecard": {"headings": ("model", *by, *HEADINGS), "rows": rows, "note": CAUTION},
         "silent": why_silent(results.book, summary.questions),

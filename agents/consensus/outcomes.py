@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from operator import attrgetter
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -166,7 +167,7 @@ def measure_due(desk: Desk) -> list[Prediction]:
 def _publish(desk: Desk, call: Prediction) -> None:
     """Emit a call's outcome, in place of an earlier one if it has one."""
     key = call.instrument
-    fields = {"started_at": call.started_at, "ended_at": call.ended_at, "return_pct": call.return_pct}
+    fields: dict[str, Any] = {"started_at": call.started_at, "ended_at": call.ended_at, "return_pct": call.return_pct}
     fields |= {"instrument": key, "question": call.question, "revises": call.outcome}
     if call.model == MARKET:
         call.outcome = desk.emit(MoveMeasured, key, desk.cause, **fields, opens=call.opens).id

@@ -5,7 +5,6 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict
 from hashlib import sha256
-from heapq import merge
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -106,7 +105,8 @@ def _calls_of_old_release(session: AskSession) -> dict[str, list[PastCall]]:
     horizons = [horizon_min(book_of(each.settings)) * NS_PER_MIN for each in changes]
 
     calls = defaultdict[str, list[PastCall]](list)
-    for event in merge(answers, reached, failed, key=attrgetter("seq")):
+    events: list[VerdictGiven | ConsensusReached | ConsensusFailed] = [*answers, *reached, *failed]
+    for event in sorted(events, key=attrgetter("seq")):
         outcome = outcomes.get(event.id)
         if event.question.startswith(ANALYSIS) or (outcome and outcome.question):
             continue
@@ -119,7 +119,7 @@ def _calls_of_old_release(session: AskSession) -> dict[str, list[PastCall]]:
             made_at=event.observed_at,
             horizon_ns=horizons[bisect_right(changes, event.seq, key=attrgetter("seq")) - 1],
             outcome=outcome.id if outcome else "",
-            was_correct=outcome and outcome.correct,
+            was_correct=outcome.correct if outcome else None,
         )
         calls[event.instrument].append(call)
     return calls

@@ -141,7 +141,8 @@ class _Sorter:
         calls["worst"] = np.nan
         calls["regime"] = REGIME_NAMES.index("unknown")
         calls["timeframe"] = timeframe_index(int(np.max(calls["until"] - calls["began"], initial=1)) // NS_PER_MS)
-        return calls[calls["side"] != 0]
+        taken: Rows = calls[calls["side"] != 0]
+        return taken
 
     def _count_open(self, book: Book | None, answers: Rows, calls: Rows) -> int:
         """Return the number of BUYs and SELLs whose horizon has not ended. Of several before one start, one counts."""

@@ -40,7 +40,7 @@ class Gains(NamedTuple):
     def summed(cls, days: Ints, values: Floats) -> Gains:
         """Return the sum of the values of each day."""
         distinct, places = np.unique(days, return_inverse=True)
-        return cls(distinct, np.bincount(places, values, len(distinct)))
+        return cls(distinct, _sums(places, values, len(distinct)))
 
     def minus(self, other: Gains) -> Gains:
         """Return the lead over other gains, on the days that both have."""
@@ -57,6 +57,11 @@ class Gains(NamedTuple):
     def chance(self) -> float:
         """The p-value of "there is no edge", valid at every look."""
         return min(1.0, float(np.exp(-_log_evidence(self.edge, len(self.days)))))
+
+
+def _sums(places: Ints, values: Floats, length: int) -> Floats:
+    """Return the sum of the values at each place."""
+    return np.bincount(places, values, length).astype(float)
 
 
 def _log_evidence(edge: float, days: int) -> float:
@@ -79,10 +84,10 @@ def gains_of(entrant: Entrant, since: int = 0, *, beyond_average: bool = True) -
     calls = entrant.calls[entrant.calls["began"] >= since]
     has_move, places = _moves_of(calls, moves)
     calls = calls[has_move]
-    sides = np.bincount(places, calls["side"], len(moves))
+    sides = _sums(places, calls["side"], len(moves))
 
     # A slow answer starts later than its question's move. What its own score differs by goes to its first day.
-    differences = np.bincount(places, calls["side"] * (calls["move"] - moves["move"][places]), len(moves))
+    differences = _sums(places, calls["side"] * (calls["move"] - moves["move"][places]), len(moves))
     if beyond_average:
         known = moves["began"].searchsorted(moves["began"], "right")
         sides = sides - np.cumsum(sides)[known - 1] / known
@@ -91,7 +96,7 @@ def gains_of(entrant: Entrant, since: int = 0, *, beyond_average: bool = True) -
     is_own, found = matches(entrant.move_days["number"], moves["number"][by_number])
     later_days = entrant.move_days[is_own]
     owners = by_number[found]
-    first_days = moves["move"] - np.bincount(owners, later_days["move"], len(moves))
+    first_days = moves["move"] - _sums(owners, later_days["move"], len(moves))
     return Gains.summed(
         np.concatenate((moves["began"] // NS_PER_DAY, later_days["day"])),
         np.concatenate((sides * first_days + differences, sides[owners] * later_days["move"])),

@@ -13,8 +13,8 @@ from quorum.agents.state.accuracy import NO_OUTCOMES, Accuracy, calibrated
 from quorum.agents.state.scorecards import Scorecards
 from quorum.agents.state.snapshot import NEVER, Timed
 from quorum.market.bars import Candle
-from quorum.schemas.events.accounting import DayOpen
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import DayOpen
 from quorum.schemas.events.control import Reading
 from quorum.schemas.events.decisions import ConsensusReached, Vote
 from quorum.schemas.events.parts import Passage, VotePart

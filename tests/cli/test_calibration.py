@@ -7,8 +7,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from quorum.reports.measures.scorecard import Outcomes
-from quorum.schemas.events.accounting import OutcomeMeasured
+from quorum.reports.league.calls import Calls
+from quorum.reports.league.entrants import entrants_of
+from quorum.reports.measures.scorecard import calibrations
 from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum, refusal
 from tests.support.replay.plausible import plausible
@@ -28,7 +29,7 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_calibration_prints_brier_score_and_hit_rates_per_model(root: Path) -> None:
-    found = Outcomes(RunDir(root).events("portfolio", OutcomeMeasured)).calibrations()
+    found = calibrations(entrants_of(Calls.read(RunDir(root))))
     printed = run(root)
     for name, one in found.items():
         assert name in printed

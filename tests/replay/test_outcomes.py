@@ -7,7 +7,9 @@ from pathlib import Path
 import pytest
 
 from quorum.archive.sql.database import run_database
-from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.league.calls import Calls
+from quorum.reports.league.entrants import entrants_of
+from quorum.reports.measures.scorecard import scorecard
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
@@ -42,7 +44,7 @@ def test_the_published_scorecards_equal_the_table_and_sql(run: Path) -> None:
     midnight = START + 7 * NS_PER_DAY
     by = ("instrument", "timeframe", "regime")
     outcomes = [each for each in RunDir(run).events("portfolio", OutcomeMeasured) if each.observed_at <= midnight]
-    rows = {(row.model, *row.group.values()): row for row in Outcomes(outcomes).scorecard(by)}
+    rows = {(row.model, *row.group.values()): row for row in scorecard(entrants_of(Calls(outcomes)), by)}
     cards = list(RunDir(run).events("portfolio", PredictionsScored))
     assert len(cards) == len(rows) > 8
     for card in cards:

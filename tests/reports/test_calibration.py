@@ -9,8 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.reports.league.calls import Calls
+from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.calibration import calibration_of
-from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.tally import Tally
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import QuestionScreened
@@ -28,12 +30,12 @@ def outcome(model: str, confidence: float, *, correct: bool, action: str = "BUY"
         occurred_at=START,
         observed_at=START,
         instrument=BTC,
-        prediction="p",
+        prediction=model,
         model=model,
         action=action,  # type: ignore[arg-type]
         confidence=confidence,
         horizon_ms=1,
-        return_pct=0.1,
+        return_pct=0.1 if correct == (action == "BUY") else -0.1,
         correct=correct,
     )
 
@@ -69,13 +71,12 @@ def test_a_constant_confidence_scores_best_at_the_hit_rate(stated: float, hits: 
 
 
 def test_calibrations_list_models_by_name_and_the_consensus_last() -> None:
-    found = Outcomes(
-        [
-            outcome("consensus", 0.5, correct=True),
-            outcome("zoe", 0.5, correct=True),
-            outcome("ann", 0.5, correct=False, action="SELL"),
-        ]
-    ).calibrations()
+    outcomes = [
+        outcome("consensus", 0.5, correct=True),
+        outcome("zoe", 0.5, correct=True),
+        outcome("ann", 0.5, correct=False, action="SELL"),
+    ]
+    found = calibrations(entrants_of(Calls(outcomes)))
     assert list(found) == ["ann", "zoe", "consensus"]
 
 
@@ -123,7 +124,7 @@ def test_screen_savings_use_the_mean_cost_of_the_spared_models(
     costs: dict[str, list[str]], saved: Decimal | None, tmp_path: Path
 ) -> None:
     run = screened_run(tmp_path, costs)
-    measured = Outcomes(run.events("portfolio", OutcomeMeasured)).calibrations()
+    measured = calibrations(entrants_of(Calls.read(run)))
     questions = Tally.read(run).decisions.complete(measured).questions
     assert (questions.screened, questions.calls_saved) == (3, {"large": 3, "small": 3})
     assert questions.usd_saved == saved

@@ -7,17 +7,18 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
+from quorum.reports.league.calls import Calls
+from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.decisions import (
     LISTED,
     read_alerts,
     read_commands,
 )
-from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.operations import AlertRaised
 from quorum.storage.rundir import RunDir
@@ -123,7 +124,7 @@ def test_lists_are_truncated_but_counts_are_complete(tmp_path: Path) -> None:
 
 def test_decisions_are_counted_by_reason(root: Path) -> None:
     run = RunDir(root)
-    found = Tally.read(run).decisions.complete(Outcomes(run.events("portfolio", OutcomeMeasured)).calibrations())
+    found = Tally.read(run).decisions.complete(calibrations(entrants_of(Calls.read(run))))
     assert found.texts.vetted == sum(b"NewsVetted" in line for line in lines(root, "signals"))
     assert found.texts.discarded == {"duplicate": 5}
     assert found.texts.flagged == {"no_price_move": 5}
@@ -140,11 +141,7 @@ def test_decisions_are_counted_by_reason(root: Path) -> None:
 
 def test_a_models_verdicts_failures_and_costs_add_up(root: Path) -> None:
     run = RunDir(root)
-    vader = (
-        Tally.read(run)
-        .decisions.complete(Outcomes(run.events("portfolio", OutcomeMeasured)).calibrations())
-        .models["vader"]
-    )
+    vader = Tally.read(run).decisions.complete(calibrations(entrants_of(Calls.read(run)))).models["vader"]
     assert vader.verdicts + sum(vader.failed.values()) == 2 * (20 * 24 // 6)
     assert sum(vader.actions.values()) == vader.verdicts
     assert vader.predictions == vader.actions["BUY"] + vader.actions["SELL"]

@@ -28,8 +28,8 @@ PLAIN: dict[str, Any] = {
 }
 
 
-def with_number(number: Number, value: object) -> dict[str, Any]:
-    """Return the settings of a plain book with one number changed."""
+def with_section_of(number: Number) -> dict[str, Any]:
+    """Return the settings of a plain book, with the section that a number belongs to."""
     book = cast("dict[str, Any]", json.decode(json.encode(PLAIN)))
     if "fees" in number.path:  # both are required
         book["venue"] = {"fees": {"m": {"maker_bps": 1, "taker_bps": 1}}}
@@ -37,8 +37,8 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
         book["documents"] = {"library": "/d"}
     if "positions" in number.path:
         book["holdings"] = {"positions": {"m": {"quantity": 1}}}
-    if number.path[:3] == ("models", "m", "prompt"):
-        book["models"] = {"m": {"kind": "trend", "prompt": {"name": "own", "version": 1, "text": "Vote."}}}
+    if "prompt" in number.path:
+        book["models"]["m"]["prompt"] = dict(PROMPT)
     if "groups" in number.path:
         book["risk"] = {"groups": {"m": {"instruments": ["X/USD"]}}}
     if "calendars" in number.path:
@@ -54,6 +54,12 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
         files = {"strategy": {"rule": code}, "risk": {"code": code}}
         files["models"] = {"m": {"kind": "trend"} | ({"code": code} if "code" in number.path else {"weights": weights})}
         book[number.path[0]] = files[number.path[0]]
+    return book
+
+
+def with_number(number: Number, value: object) -> dict[str, Any]:
+    """Return the settings of a plain book with one number changed."""
+    book = with_section_of(number)
     node: Any = book
     for step, following in zip(number.path, number.path[1:], strict=False):
         node = node[step] if isinstance(node, list) else node.setdefault(step, [] if following == 0 else {})

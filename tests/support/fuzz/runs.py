@@ -22,10 +22,11 @@ from quorum.reports.dataset import read_examples
 from quorum.reports.explain.event_search import RunFinder
 from quorum.reports.explain.evidence import explain
 from quorum.reports.explain.verdict import order_or_verdict, why_verdict
-from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.league.calls import Calls
+from quorum.reports.league.entrants import entrants_of
+from quorum.reports.measures.scorecard import calibrations
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
-from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.execution import OrderRequested
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
@@ -99,7 +100,7 @@ def _sql(run: Path) -> None:
 
 
 def _calibration(run: Path) -> None:
-    Outcomes(RunDir(run).events("portfolio", OutcomeMeasured)).calibrations()
+    calibrations(entrants_of(Calls.read(RunDir(run))))
 
 
 READERS: dict[str, Callable[[Path], object]] = {

@@ -124,6 +124,7 @@ class FakeRun:
                     reply_tokens=64,
                     **asked,
                 )
+                is_right = self.made % 5 < 3
                 self.add(
                     OutcomeMeasured,
                     later + 3600 * NS_PER_S,
@@ -133,8 +134,8 @@ class FakeRun:
                     action=action,
                     confidence=confidence,
                     horizon_ms=3_600_000,
-                    return_pct=0.1,
-                    correct=self.made % 5 < 3,
+                    return_pct=0.1 if is_right == (action == "BUY") else -0.1,
+                    correct=is_right,
                 )
             else:
                 answer = self.add(VerdictFailed, later, cause=request.id, reason="timeout", **asked)

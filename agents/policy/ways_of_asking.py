@@ -6,8 +6,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.fields import as_name
 
 _OPERATIONAL = frozenset(
-    "latency_ms region api_key_env usd_per_million_prompt_tokens usd_per_million_reply_tokens batch max_concurrent"
-    " max_calls_per_min stream cutoff code weights prompt".split()
+    "latency_ms region endpoint api_key_env usd_per_million_prompt_tokens usd_per_million_reply_tokens batch"
+    " max_concurrent max_calls_per_min stream cutoff code weights prompt".split()
 )
 """Settings of a model that do not change its answers, or that are compared by a digest."""
 

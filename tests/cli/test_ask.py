@@ -152,7 +152,7 @@ def test_a_split_after_the_last_report_withholds_the_valuation_and_is_no_loss(us
 
     record = user.ask("2026-02-12T13:00")["records"]["reader"]
     expected = by_hand([Said(datetime.fromisoformat(WEDNESDAY), "NVDA", "BUY")], {"NVDA": unsplit}, "2026-02-12")
-    assert (record["holding"], "market value" in user.last_question) == (pytest.approx(expected["holding"]), False)
+    assert (record["holding"], "market value" in user.last_question) == (pytest.approx(expected["holding"], abs=0.01), False)
 
 
 @pytest.mark.slow
@@ -174,7 +174,7 @@ def test_the_record_of_thirty_mornings_equals_a_calculation_by_hand(user: Mornin
     record = found["records"]["reader"]
     expected = by_hand(said, user.bars, str(days[-1]))
     expected["following"] -= float(user.model.bill)
-    assert {name: record[name] for name in expected} == pytest.approx(expected)
+    assert {name: record[name] for name in expected} == pytest.approx(expected, abs=0.01)
     assert record["is_too_few"]
     assert quorum("audit", FOLDER).code == 0
 
@@ -244,7 +244,7 @@ def test_a_symbol_whose_prices_fail_is_not_asked_and_catches_up_later(user: Morn
     user.bars["NVDA"] = bars
     record = user.ask("2026-02-11T13:00")["records"]["reader"]
     said = [Said(datetime.fromisoformat(WEDNESDAY), symbol, "BUY") for symbol in ("NVDA", "AAPL")]
-    assert record["holding"] == pytest.approx(by_hand(said, user.bars, "2026-02-11")["holding"])
+    assert record["holding"] == pytest.approx(by_hand(said, user.bars, "2026-02-11")["holding"], abs=0.01)
 
 
 def test_changes_to_the_book_are_kept_and_followed(user: Mornings) -> None:

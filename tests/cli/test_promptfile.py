@@ -108,7 +108,7 @@ def test_rejects_changed_text_under_an_old_version_and_shows_the_new_digest(tmp_
             "prompts/none.md: no such prompt; create the file, or use a built-in prompt: head",
         ),
         ("prompts", None, "cannot be read"),
-        ("prompts/mine.md", TEXT, "has no front matter; begin with name, version, shows and sha256"),
+        ("prompts/mine.md", "---\nname: mine\nVote.", "its front matter has no end"),
         ("prompts/mine.md", "---\nname: [\n---\nVote.", "front matter: not YAML"),
         ("prompts/mine.md", FRONT.replace("mine", "My Own") + TEXT, "at `name`"),
         ("prompts/mine.md", FRONT.replace(": 2", ": two") + TEXT, "Expected `int`, got `str`, at `version`"),

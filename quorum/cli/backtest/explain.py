@@ -73,27 +73,31 @@ def explain(
 
     --voters shows what each voter contributed. The run is repeated with every subset of the voters, which is 8
     backtests for 3 voters. A voter's contribution is the profit that it adds on average (its Shapley value). The run's
-    recorded answers are reused, so this costs no money.
+    recorded answers are reused, so this costs no money. For a live book or a folder of `quorum ask`, it divides the
+    profit of following the vote.
 
     Example: quorum explain runs/btc --by source --voters
 
     Example: quorum explain runs/btc-sweep
     """
+    from quorum.cli.models.league import print_shares
+    from quorum.reports.league.shares import shares_of
     from quorum.reports.pages.choice import read_choice
-    from quorum.storage.rundir import BOOK
+    from quorum.storage.rundir import BOOK, REPLAYED, RunDir
     from quorum.streams.workers.lake.source import open_source
 
     folder, session = ctx.with_resource(open_source(source, book))
-    if session:
+    is_run = (folder / BOOK).is_file()
+    is_live = is_run and not (folder / REPLAYED).is_file()
+    if session or (is_live and voters):
         mode = "a live session, whose fills no replay can change"
-        refuse_options(ctx, mode, "voters", "orders", "code", "archive")
+        refuse_options(ctx, mode, "orders", "code", "archive", "workers", "keep")
     if orders:
         refuse_options(ctx, "--orders", "by", "other_trials", "frictions", "code", "workers", "keep")
         _print_orders(folder, orders, silent or [], archive, as_json)
         return
     if silent:
         raise BookError("--silent selects the other voters for --orders; add --orders VOTER")
-    is_run = (folder / BOOK).is_file()
     choice = read_choice(folder)
     if not is_run:
         refuse_options(ctx, "a sweep, which keeps no logs", "by", "voters", "frictions", "code", "archive")
@@ -104,11 +108,12 @@ def explain(
         refuse_options(ctx, "an explanation without the frictions", "code", *(() if voters else ("archive",)))
     significance = choice.significance(other_trials)
     keys = _tables(by or [])
-    earned = _earnings(folder, archive, workers, keep) if voters else None
+    earned = _earnings(folder, archive, workers, keep) if voters and not is_live else None
+    shares = shares_of(RunDir(folder)) if voters and is_live else None
     steps, obstacle = _frictions(folder, session, archive, code or []) if frictions else (None, None)
     profit = _attribution(folder, keys, is_whole=as_json, is_itemized=steps is None) if is_run else None
     if as_json:
-        tables = {"frictions": steps, "why_no_frictions": obstacle, "profit": profit, "voters": earned}
+        tables = {"frictions": steps, "why_no_frictions": obstacle, "profit": profit, "voters": earned or shares}
         print_json({"judged": choice.chosen.name, **tables, "luck": significance})
         return
     _print_frictions(steps, obstacle)
@@ -116,6 +121,8 @@ def explain(
         _print_profit(profit)
     if earned:
         _print_earnings(earned, folder if keep else None)
+    if shares:
+        print_shares(shares)
     _print_luck(significance, choice.chosen.name, profit.notes if profit else [])
 
 

@@ -120,7 +120,7 @@ class AskFolder:
             place = os.path.relpath(Path(prompt).resolve(), self.file.parent.resolve()) if is_file else prompt
             for name, model in readers.items():
                 if (copy := f"{name}-{wording}"[-64:]) in copies:
-                    raise BookError(f"two of the prompts have the name {wording!r}; change one in its front matter")
+                    raise BookError(f"two of the prompts have the name {wording!r}; rename one")
                 copies[copy] = model | {"prompt": place}
         return copies
 

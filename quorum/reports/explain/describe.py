@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import asdict
 
+from quorum.agents.consensus.tally import NOT_NEEDED
 from quorum.agents.state.consensus import takes_side
 from quorum.agents.state.track_record import accuracy_of
 from quorum.display.formats import moment, number, percent, price, signed, span
@@ -103,6 +104,8 @@ def _with_article(noun: str) -> str:
 
 def describe_vote(vote: decisions.Vote) -> str:
     """Return how one voter was counted."""
+    if vote.failure == NOT_NEEDED:  # its answer may have come a moment later, and been paid
+        return f"{vote.model} was not waited for, since the others had decided"
     if vote.failure or not vote.verdict:
         return f"{vote.model} did not answer ({_words(vote.failure) or 'no verdict before the deadline'})"
     said = f"{vote.action} {vote.confidence:.2f}" if takes_side(vote) else "abstains"

@@ -1,4 +1,4 @@
-"""Reads prompt files: front matter with name, version and digest, then the text that the model reads.
+"""Reads prompt files: optional front matter with name, version and digest, then the text that the model reads.
 
 Prompts in `quorum/storage/book/prompts` ship with Quorum and are referred to by name. See docs/guides/prompts.md.
 """
@@ -54,14 +54,15 @@ def _read(path: Path, shipped: str) -> Prompt:
             raise BookError(f"{path}: cannot be read: not a file")
         content = read_text(path)
     found = _FRONT.fullmatch(content)
-    if found is None:
-        raise BookError(
-            f"{path}: has no front matter; begin with name, version, shows and sha256 between two `---` lines"
-        )
+    if found is None and content.lstrip().startswith("---"):
+        raise BookError(f"{path}: its front matter has no end; close it with a line `---`")
     try:
-        front = msgspec.convert(parse_yaml(found["front"], texts_only=True), _Front, strict=False)
+        front = _draft(path)
+        if found:
+            front = msgspec.convert(parse_yaml(found["front"], texts_only=True), _Front, strict=False)
+        text = (found["text"] if found else content).strip()
         prompt = msgspec.convert(
-            {"name": front.name, "version": front.version, "shows": front.shows, "text": found["text"].strip()}, Prompt
+            {"name": front.name, "version": front.version, "shows": front.shows, "text": text}, Prompt
         )
     except InvalidFileError as error:
         raise BookError(f"{path}: front matter: {error}") from None
@@ -69,6 +70,12 @@ def _read(path: Path, shipped: str) -> Prompt:
         raise BookError(f"{path}: {str(error).replace('`$.', '`').replace(' - at `', ', at `')}") from None
     _check_seal(path, prompt, front.sha256)
     return prompt
+
+
+def _draft(path: Path) -> _Front:
+    """Return the front matter that a file without any stands for."""
+    name = re.sub(r"[^a-z0-9]+", "-", path.stem.lower()).strip("-")[:63]
+    return _Front(name or DRAFT, 1, ("price", "texts"), DRAFT)
 
 
 def _check_seal(path: Path, prompt: Prompt, sealed: str) -> None:

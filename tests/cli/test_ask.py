@@ -152,7 +152,10 @@ def test_a_split_after_the_last_report_withholds_the_valuation_and_is_no_loss(us
 
     record = user.ask("2026-02-12T13:00")["records"]["reader"]
     expected = by_hand([Said(datetime.fromisoformat(WEDNESDAY), "NVDA", "BUY")], {"NVDA": unsplit}, "2026-02-12")
-    assert (record["holding"], "market value" in user.last_question) == (pytest.approx(expected["holding"], abs=0.01), False)
+    assert (record["holding"], "market value" in user.last_question) == (
+        pytest.approx(expected["holding"], abs=0.01),
+        False,
+    )
 
 
 @pytest.mark.slow

@@ -60,6 +60,7 @@ nav:
       - guides/ui.md
       - Backtest:
           - guides/ticker.md
+          - guides/league.md
           - guides/models.md
           - guides/questions.md
           - guides/prompts.md

@@ -16,6 +16,7 @@ from quorum.schemas.errors import BookError, QuorumError
 
 if TYPE_CHECKING:
     from quorum.replay.frictions.table import Frictions
+    from quorum.reports.league.shares import VoterShares
     from quorum.reports.luck.significance import Significance
     from quorum.reports.pages.attribution import Attribution
     from quorum.reports.pages.voter_earnings import VoterEarnings
@@ -80,10 +81,8 @@ def explain(
 
     Example: quorum explain runs/btc-sweep
     """
-    from quorum.cli.models.league import print_shares
-    from quorum.reports.league.shares import shares_of
     from quorum.reports.pages.choice import read_choice
-    from quorum.storage.rundir import BOOK, REPLAYED, RunDir
+    from quorum.storage.rundir import BOOK, REPLAYED
     from quorum.streams.workers.lake.source import open_source
 
     folder, session = ctx.with_resource(open_source(source, book))
@@ -108,12 +107,11 @@ def explain(
         refuse_options(ctx, "an explanation without the frictions", "code", *(() if voters else ("archive",)))
     significance = choice.significance(other_trials)
     keys = _tables(by or [])
-    earned = _earnings(folder, archive, workers, keep) if voters and not is_live else None
-    shares = shares_of(RunDir(folder)) if voters and is_live else None
+    earned = _earnings(folder, archive, workers, keep, is_live=is_live) if voters else None
     steps, obstacle = _frictions(folder, session, archive, code or []) if frictions else (None, None)
     profit = _attribution(folder, keys, is_whole=as_json, is_itemized=steps is None) if is_run else None
     if as_json:
-        tables = {"frictions": steps, "why_no_frictions": obstacle, "profit": profit, "voters": earned or shares}
+        tables = {"frictions": steps, "why_no_frictions": obstacle, "profit": profit, "voters": earned}
         print_json({"judged": choice.chosen.name, **tables, "luck": significance})
         return
     _print_frictions(steps, obstacle)
@@ -121,8 +119,6 @@ def explain(
         _print_profit(profit)
     if earned:
         _print_earnings(earned, folder if keep else None)
-    if shares:
-        print_shares(shares)
     _print_luck(significance, choice.chosen.name, profit.notes if profit else [])
 
 
@@ -217,14 +213,20 @@ def _print_luck(significance: Significance, judged: str, already_printed: list[s
         say(LIMITS)
 
 
-def _earnings(run: Path, archive: str | None, workers: int, keep: bool) -> VoterEarnings:
-    """Replay every coalition of a run's voters with a progress bar. With `keep`, add the result to the run."""
+def _earnings(
+    run: Path, archive: str | None, workers: int, keep: bool, *, is_live: bool
+) -> VoterEarnings | VoterShares:
+    """Replay every coalition of a backtest's voters with a progress bar. With `keep`, add the result to the run."""
     from quorum.connectors.store.protocol import place_of
     from quorum.display.console import fetch_progress
+    from quorum.reports.league.shares import shares_of
     from quorum.reports.pages.compare import Finished
     from quorum.reports.pages.voter_earnings import keep_earnings
     from quorum.research.earnings.shares import earnings_of
+    from quorum.storage.rundir import RunDir
 
+    if is_live:
+        return shares_of(RunDir(run))
     finished = Finished.read(run)
     replays = 2 ** len(finished.book.analysts.models)
     with fetch_progress(f"{replays:,} replays", replays) as advance:
@@ -234,11 +236,16 @@ def _earnings(run: Path, archive: str | None, workers: int, keep: bool) -> Voter
     return found
 
 
-def _print_earnings(found: VoterEarnings, kept_in: Path | None) -> None:
+def _print_earnings(found: VoterEarnings | VoterShares, kept_in: Path | None) -> None:
     """Print each voter's share, bill and net, and where to find the orders behind them."""
+    from quorum.cli.models.league import print_shares
+    from quorum.reports.league.shares import VoterShares
     from quorum.reports.pages.voter_earnings import HEADINGS
     from quorum.storage.rundir import EARNINGS, REPORT
 
+    if isinstance(found, VoterShares):
+        print_shares(found)
+        return
     *voters, total = ((each.label, *each.cells()) for each in (*found.rows, found.total))
     print_table(HEADINGS, [*voters, (), total], f"What each voter earned, {found.currency}")
     kept = f" or open {kept_in / (REPORT if (kept_in / REPORT).is_file() else EARNINGS)}" if kept_in else ""

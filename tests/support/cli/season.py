@@ -24,10 +24,6 @@ def play_season(user, days):
     said = defaultdict(list)
     bills = defaultdict(float)
 
-    def choose(server):
-        action = random.choice(["BUY", "BUY", "SELL", "HOLD"])
-        server.answer = json.dumps({"action": action, "confidence": 0.8, "reasoning": "It looks so."})
-
     with ExitStack() as stack:
         servers = {name: stack.enter_context(scripted()) for name in ("ann", "bob", "cy")}
         for number, day in enumerate(days):
@@ -43,7 +39,8 @@ def play_season(user, days):
 
             before = {name: server.bill for name, server in servers.items()}
             for server in servers.values():
-                choose(server)
+                action = random.choice(["BUY", "BUY", "SELL", "HOLD"])
+                server.answer = json.dumps({"action": action, "confidence": 0.8, "reasoning": "It looks so."})
             found = user.ask(f"{day}T12:00", *words)
 
             rows = {"ann": "ann", "cy": "cy", "bob": "bob" if number >= reworded else f"bob until {days[reworded - 1]}"}

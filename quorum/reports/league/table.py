@@ -32,6 +32,7 @@ from quorum.schemas.zones import day_of
 
 FEWEST_TO_JUDGE = 30
 """Independent calls. With fewer, a hit rate says little."""
+_OLD_SCORES = "Quorum 0.4.0 scored these calls by another rule; replay or ask again for always BUY and a finding."
 
 
 class SideRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -190,7 +191,13 @@ def _round_trip(book: Book, instrument: str) -> float:
 
 def shown(entrants: Iterable[Entrant]) -> list[Entrant]:
     """Return the entrants that have a row. The vote of one model is that model."""
-    return [x for x in entrants if x.kind != "vote" or (x.book and len(x.book.analysts.models) > 1)]
+    voters = [x for x in entrants if x.kind != "vote" or (x.book and len(x.book.analysts.models) > 1)]
+    return [x for x in voters if x.kind != "baseline"] if _lacks_moves(voters) else voters
+
+
+def _lacks_moves(entrants: Sequence[Entrant]) -> bool:
+    """Return whether the log is of 0.4.0, which has scored calls but not what buying would have made."""
+    return any(len(each.calls) for each in entrants) and not any(len(each.moves) for each in entrants)
 
 
 def league_of(
@@ -215,7 +222,8 @@ def league_of(
             evidence.append(Evidence(entrant, row.following, row.has_skill, gains, raw))
 
     rows.sort(key=lambda row: (row.is_retired, -row.following))
-    return League(currency=book.currency, is_live=is_live, finding=finding_of(evidence, is_live=is_live), rows=rows)
+    finding = _OLD_SCORES if _lacks_moves(entrants) else finding_of(evidence, is_live=is_live)
+    return League(currency=book.currency, is_live=is_live, finding=finding, rows=rows)
 
 
 def _unknown_since(entrant: Entrant, book: Book, cutoffs: Mapping[str, int]) -> int:

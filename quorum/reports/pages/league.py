@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from quorum.display.output import dollars
+from quorum.ledger.money import CENT
 from quorum.reports.league.finding import shown_name
 from quorum.reports.league.table import League, LeagueRow, SideRecord
 from quorum.schemas.currencies import money_of
@@ -15,6 +16,12 @@ def _right(row: LeagueRow) -> str:
         return ""
     low, high = row.interval
     return f"{100 * row.hit_rate:.0f} % ({100 * low:.0f} to {100 * high:.0f})"
+
+
+def _bill(row: LeagueRow) -> str:
+    if row.kind == "baseline":
+        return ""
+    return dollars(row.bill_usd) if row.bill_usd < CENT else f"${row.bill_usd:,.2f}"
 
 
 def _skill(row: LeagueRow) -> str:
@@ -49,9 +56,11 @@ def league_cells(league: League) -> list[tuple[str, ...]]:
         "right": _right,
         "following": lambda row: f"{row.following:+z,.2f}",
         "always BUY": lambda row: f"{row.always_buy:+z,.2f}",
-        "bill": lambda row: "" if row.kind == "baseline" else dollars(row.bill_usd),
+        "bill": _bill,
         "skill": _skill,
     }
+    if all(row.kind != "baseline" for row in rows):
+        del columns["always BUY"]
     if any(row.later for row in rows):
         columns["asked later"] = lambda row: _side(row.later)
     if any(row.remembered for row in rows):
@@ -74,8 +83,9 @@ def league_notes(league: League) -> Iterator[str]:
     bill = " and the bill" if money_of(league.currency) == "USD" else ""
     yield (
         f"A call is a BUY or SELL, scored over {horizons} from the first price that could be traded after the answer."
-        f" Following puts {stakes} {league.currency} on each call, and pays the costs{bill}. The column always BUY buys"
-        " after each of the row's answers. Skill means beating one's own average position by more than luck."
+        f" Following puts {stakes} {league.currency} on each call, and pays the costs{bill}; a SELL earns only"
+        " where shorts are allowed. The column always BUY buys after each of the row's answers. Skill means beating"
+        " one's own average position by more than luck."
     )
     if league.is_live and any(row.later or row.remembered for row in league.rows):
         yield "Answers to the questions of earlier days show calls right and profit. They never count as skill."

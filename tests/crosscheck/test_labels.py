@@ -110,6 +110,19 @@ def test_a_function_and_a_series_take_the_same_keyword(bars: Any, rule: str, has
     assert read == expected if bars is not DAILY else all(map(pd.Timestamp.__ge__, read, expected))
 
 
+@pytest.mark.parametrize("rule", ["4h", "1D"])
+def test_a_resampled_column_of_the_bars_takes_the_same_keyword(rule: str) -> None:
+    bars = HOURLY.assign(slow=HOURLY.close.resample(rule).last())
+    with pytest.raises(api.QuorumError, match=TWO_READINGS):
+        api.backtest(bars=bars, rule=lambda frame: frame.slow.ffill() > frame.close)
+    assert len(api.backtest(bars=bars, rule=lambda frame: trend(frame.close)).fills)
+
+    run = api.backtest(
+        bars=bars, rule=lambda frame: trend(frame.slow.dropna()).reindex(frame.index), known_at="period_end"
+    )
+    assert fill_times(run) == fill_times(api.backtest(bars=HOURLY, signal=by_hand(HOURLY, rule)))
+
+
 @pytest.mark.parametrize(("bars", "rule"), [(HOURLY, "4h"), (SESSIONS, "1D"), (DAILY, "MS")])
 def test_a_value_that_is_known_at_its_label_counts_from_the_first_bar_of_its_period(bars: Any, rule: str) -> None:
     signal = trend(bars.close.resample(rule).first().dropna())
@@ -225,6 +238,16 @@ FORESIGHTS = {
     "next week's winner": {"bars": CLOSES, "weights": (CLOSES.pct_change(5).shift(-5).rank(axis=1) == 4) * 0.9},
     "a series": {"bars": HOURLY, "series": {"up": DAY_IS_UP}, "rule": lambda frame: frame.up > 0},
     "a column": {"bars": HOURLY.assign(last=DAYS.close.transform("last")), "rule": lambda x: x["last"] > x.close},
+    "the day's mean": {"bars": HOURLY.assign(mid=DAYS.close.transform("mean")), "rule": lambda x: x.mid > x.close},
+    "the day's low": {
+        "bars": HOURLY,
+        "series": {"dip": DAYS.low.transform("min")},
+        "rule": lambda x: x.dip > x.close - 1,
+    },
+    "a column's gaps": {
+        "bars": DAILY.assign(dip=DAILY.close.where(DAILY.close.diff(-1) < 0)),
+        "rule": lambda x: x.dip.notna(),
+    },
 }
 
 

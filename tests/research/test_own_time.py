@@ -47,6 +47,12 @@ def undefined(bars: Any) -> Any:
     return SIDES[: len(bars.close)]
 
 
+@columns(frame="numpy")
+def predicted(bars: Any) -> Any:
+    return bars.prediction > 0
+
+
+PREDICTED = ONE.append_column("prediction", [SIDES]).append_column("unread", [np.where(SIDES[::-1] >= 0, np.nan, 1)])
 STRATEGIES = {
     "signal": {"bars": ONE, "signal": SIDES},
     "signals": {"bars": TWO, "signal": pa.table({"date": DAYS, "AA": SIDES, "BB": 1 - SIDES})},
@@ -54,6 +60,7 @@ STRATEGIES = {
     "indicator": {"bars": ONE, "rule": above},
     "declared warm-up": {"bars": ONE, "rule": declared},
     "leading NaN": {"bars": ONE, "rule": undefined},
+    "late column": {"bars": PREDICTED, "rule": predicted},
 }
 
 
@@ -74,6 +81,11 @@ def test_screening_and_the_engine_measure_the_same_time(name: str) -> None:
     for outcome in (shared.screened(run.book), shared.outcome(run.book, {})):
         assert outcome.metrics == pytest.approx({name: run.summary.metrics[name] for name in outcome.metrics}, abs=1e-3)
         assert outcome.idle_days == FIRST
+
+
+def test_a_late_column_that_the_function_does_not_read_changes_nothing() -> None:
+    rule = columns(frame="numpy")(lambda bars: bars.close > 21)
+    assert api.backtest(bars=PREDICTED, rule=rule).summary.start == api.backtest(bars=ONE, rule=rule).summary.start
 
 
 def test_an_instrument_whose_prices_have_ended_by_the_first_signal_is_not_bought_and_held() -> None:

@@ -24,6 +24,10 @@ from quorum.strategies.host.wants import sizes_up_to
 
 NOISE = 1e-12
 """A smaller weight is what arithmetic or an optimizer has left of 0."""
+FARTHEST_PRICE = 0.25
+"""A column counts as prices if it is mostly within this share of the close."""
+NOISE_DIGITS = 6
+"""Distances are rounded, or a constant multiple of the close would seem to change."""
 FEWEST_EVENTS = 5
 MOST_EVENT_SHARE = 0.25
 """A signal may mark crossings, and not positions, if it is 0 in all but so many rows, and this share of them."""
@@ -69,14 +73,28 @@ class BarTimes:
             problem = f"{name} is out of range at LABEL; it must be {sizes_up_to(self._largest)}"
             cells.refuse(np.abs(cells.values) > self._largest, problem)
         values, last = self._table(found, name)
-        self.caveats += self._look_ahead(values, name)
+        self.caveats += self._look_ahead(name, values)
         self.caveats += self._confusion_of_zero_and_nan(values, name)
         return self._at_closes(values, last)
 
-    def column(self, found: Sequence[Cells], name: str) -> tuple[Published, list[Caveat]]:
-        """Convert a column of the bars as `signal` does. Also return the caveats that apply if a strategy reads it."""
-        values, last = self._table(found, name)
-        return self._at_closes(values, last), [*self._look_ahead(values, f"The column {name!r}")]
+    def column(self, cells: Cells, name: str) -> tuple[Published, Published, list[Caveat]]:
+        """Convert the numbers of a column of the bars to two series: those with 0 in the gaps, and where the gaps are.
+
+        Also return the caveats that apply if a strategy reads the column.
+        """
+        name = f"The column {name!r}"
+        values = np.full(self._closes.shape, np.nan)
+        doubts = []
+        if len(cells.values):
+            steps, is_used, doubts = self._placement.of_column(cells, name)
+            _fill(values, cells, steps, is_used)
+
+        has_bar = self._closes > 0
+        numbers = np.where(has_bar, np.nan_to_num(values), np.nan)
+        gaps = np.where(has_bar, np.isnan(values), np.nan)
+        doubts = doubts or [*self._look_ahead(name, values, gaps, self._distance_from_close(values))]
+        last = len(values) - 1
+        return self._at_closes(numbers, last), self._at_closes(gaps, last), doubts
 
     def weights(self, found: Sequence[Cells], name: str) -> tuple[Published, Published]:
         """Convert a user's portfolio weights to two series: the weights where they change, and a count of rebalances.
@@ -89,7 +107,7 @@ class BarTimes:
         values, last = self._table(found, name)
         has_row = ~np.isnan(values).all(axis=1, keepdims=True)
         values = np.where(has_row, np.where(np.abs(values) > NOISE, values, 0.0), np.nan)
-        self.caveats += self._look_ahead(values, name)
+        self.caveats += self._look_ahead(name, values)
         if mistake := unmeant_leverage(values):
             self.caveats.append(of_leverage(mistake, f"The {name}"))
         self.caveats += self._unlisted(values, name)
@@ -108,7 +126,7 @@ class BarTimes:
             parts.append(Published._make(each[has_value] for each in columns))
             steps = self._ends.searchsorted(known)
             _fill(seen, cells, steps, has_value & (steps < len(seen)))
-        self.caveats += self._look_ahead(seen, name)
+        self.caveats += self._look_ahead(name, seen, self._distance_from_close(seen))
         return parts
 
     def _at_closes(self, values: Floats, last: int) -> Published:
@@ -133,7 +151,16 @@ class BarTimes:
     def _foresight(self) -> Foresight:
         return Foresight(self._prices, np.maximum.accumulate(self._labels.local))
 
-    def _look_ahead(self, values: Floats, name: str) -> Iterator[Caveat]:
+    def _distance_from_close(self, values: Floats) -> Floats:
+        """Return how far a column of prices, such as each day's mean, is from the close; NaN for any other column."""
+        with np.errstate(divide="ignore", invalid="ignore"):
+            distances = np.log(carried(values) / self._prices)
+        is_near = np.abs(distances) < FARTHEST_PRICE
+        are_prices = 2 * is_near.sum(axis=0) > np.isfinite(distances).sum(axis=0)
+        return np.where(is_near & are_prices, distances.round(NOISE_DIGITS), np.nan)
+
+    def _look_ahead(self, name: str, *views: Floats) -> Iterator[Caveat]:
+        """Yield a caveat if the bars are newest first, or if any of the ways to read a column foretells the prices."""
         if np.sign(np.diff(self._bars.labels.utc)).sum() < 0:
             yield Caveat.of(
                 "look_ahead",
@@ -141,7 +168,7 @@ class BarTimes:
                 "sort the bars before you compute it",
                 name=name,
             )
-        elif foretold := self._foresight.of(values):
+        elif foretold := next(filter(None, map(self._foresight.of, views)), None):
             yield Caveat.of(
                 "look_ahead",
                 "{name} foretells prices {ahead} ahead implausibly well (correlation {correlation:.2f}), as it would"

@@ -151,17 +151,17 @@ class FrameArchive:
             self._timeline.caveats += self._suspects[name]
 
     def _add_column(self, name: str, column: pa.ChunkedArray) -> None:
-        """Add a column of the bars, as known at their closes. What is not finite stays NaN."""
+        """Add a column of the bars. What is not finite stays NaN."""
         values = column.cast(pa.float64(), safe=False).to_numpy()
-        is_known = np.isfinite(values)
-        parts = {name: np.where(is_known, values, 0.0)} | ({} if is_known.all() else {name + MISSING: ~is_known})
-        for key, each in parts.items():
-            places = self._reader.places
-            cells = Cells(self._bars.labels, places, np.where(places == UNTRADED, np.nan, each))
-            published, caveats = self._timeline.column([cells], name)
-            self._add(key, published)
-            if caveats:
-                self._suspects[key] = caveats
+        places = self._reader.places
+        is_known = np.isfinite(values) & (places != UNTRADED)
+        cells = Cells(self._bars.labels.at(is_known), places[is_known], values[is_known])
+        numbers, gaps, caveats = self._timeline.column(cells, name)
+        self._add(name, numbers)
+        if gaps.value.any():
+            self._add(name + MISSING, gaps)
+        if caveats:
+            self._suspects |= dict.fromkeys(self._series.keys() & {name, name + MISSING}, caveats)
 
     def saved(self) -> Path:
         """Save the bars and series as an archive, unless it exists, and return its folder, `data-DIGEST`."""

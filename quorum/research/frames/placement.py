@@ -19,6 +19,12 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import BookError
 from quorum.strategies.columns.periods import KnownAt, look_like_ends, period_ends, spacing, start_months
 
+TWO_READINGS = "{name}: labels such as {label} start periods of several bars, so the values may look ahead"
+CHOOSE = (
+    'pass `known_at="period_end"` if a value uses its whole period, as after `.last()`, or `known_at="label"` if it is'
+    ' known at its label, as after `.first()`, `.shift(1)` or `label="right"`'
+)
+
 
 class _Periods(NamedTuple):
     """The period that each label starts."""
@@ -71,6 +77,20 @@ class Placement:
             steps = np.maximum(steps, periods.first)
         return steps, has_value & (np.minimum(steps, periods.last) >= 0) & (periods.first < len(self._ends))
 
+    def of_column(self, cells: Cells, name: str) -> tuple[Ints, Mask, list[Caveat]]:
+        """Return the step of each number in a column of the bars, whether it is used, and a doubt about that.
+
+        A resampled series that is assigned to the bars has numbers only where its periods start.
+        """
+        steps = self.labels.utc.searchsorted(cells.labels.utc, "right") - 1
+        is_used = self.labels.utc[steps] == cells.labels.utc
+        periods = self._periods(cells)
+        if periods is None or self._known_at == "label":
+            return steps, is_used, []
+        if self._known_at == "period_end":
+            return periods.last, is_used & periods.is_over, []
+        return steps, is_used, [Caveat.of("look_ahead", TWO_READINGS, CHOOSE, name=name, label=cells.labels.first())]
+
     def of_series(self, cells: Cells, name: str) -> Ints:
         """Return when each value of a series becomes known, in ns. A date has to end first."""
         if cells.known_at:
@@ -107,11 +127,7 @@ class Placement:
     def _reading(self, cells: Cells, name: str) -> KnownAt:
         """Return what the user has said about labels that start periods. Raises BookError if nothing."""
         if self._known_at is None:
-            raise BookError(
-                f"{name}: labels such as {cells.labels.first()} start periods of several bars, so the values may look"
-                ' ahead; pass `known_at="period_end"` if a value uses its whole period, as after `.last()`, or'
-                ' `known_at="label"` if it is known at its label, as after `.first()`, `.shift(1)` or `label="right"`'
-            )
+            raise BookError(f"{TWO_READINGS.format(name=name, label=cells.labels.first())}; {CHOOSE}")
         return self._known_at
 
     def _periods(self, cells: Cells) -> _Periods | None:

@@ -37,7 +37,7 @@ from quorum.strategies.columns.answers import (
     unmeant_leverage,
     weights_of,
 )
-from quorum.strategies.columns.definition import FEWEST_CUTS, ColumnsDefinition
+from quorum.strategies.columns.definition import FEWEST_CUTS, MISSING, ColumnsDefinition
 from quorum.strategies.columns.frames import FrameBuilder, library_of
 from quorum.strategies.columns.labels import ColumnsError
 from quorum.strategies.columns.look_ahead import NOISE, Truncations
@@ -112,7 +112,7 @@ class ColumnsCaller:
 
                 # With more than four instruments, each gets fewer cuts in the test for look-ahead.
                 cuts = max(self.definition.cuts * 4 // max(len(asked), 4), FEWEST_CUTS)
-                answer = self._as_of_each_row(table, _standing(self._tested(table.adjusted(), cuts)))
+                answer = self._finished(table, self._tested(table.adjusted(), cuts))
 
                 # With these counts, `answer` can tell later whether the bars have come as foreseen.
                 shown = range(len(listed)) if is_wide else [index]
@@ -134,7 +134,41 @@ class ColumnsCaller:
 
     def untested_answer(self, table: StoredBars) -> Answer:
         """Return what `foresee` computes from a table, without the test for look-ahead. Raises the function's error."""
-        return self._as_of_each_row(table, _standing(self._compute(table.adjusted())))
+        return self._finished(table, self._compute(table.adjusted()))
+
+    def reads(self, table: StoredBars, name: str) -> bool:
+        """Return whether the function's output for a table changes with the values of one of its columns."""
+        shuffled = np.random.default_rng(0).permutation(table.columns[name])
+        changed = table._replace(columns=table.columns | {name: shuffled})
+        try:
+            with catch_warnings(action="ignore"):
+                return not are_close(self._compute(table.adjusted()), self._compute(changed.adjusted()))
+        except Exception:  # noqa: BLE001 - the backtest reports the function's error, with its place
+            return False
+
+    def _finished(self, table: StoredBars, output: Answer) -> Answer:
+        """Return the answer that a backtest trades, given the function's output for the whole table."""
+        answer = self._as_of_each_row(table, _standing(output))
+        if self.definition.weights or not (waiting := self._rows_without_input(table, answer)):
+            return answer
+        is_waiting = np.arange(len(table.times)) < waiting
+        return answer | {name: np.where(is_waiting, np.nan, answer[name]) for name in SIGNALS if name in answer}
+
+    def _rows_without_input(self, table: StoredBars, answer: Answer) -> int:
+        """Return for how many rows at the start the function wants nothing, and lacks a series that it reads.
+
+        `frame.prediction > 0` is False before the first prediction, but the strategy has not begun then.
+        """
+        firsts = {}
+        for name in table.columns.keys() & self.definition.series:
+            is_missing = np.isnan(table.columns[name]) | (table.columns.get(name + MISSING, 0) > 0)
+            firsts[name] = _first_true(~is_missing)
+        late = sorted((first, name) for name, first in firsts.items() if first)
+        if not late:
+            return 0
+
+        flat = _first_true(np.nan_to_num([answer[name] for name in SIGNALS if name in answer]).any(axis=0))
+        return next((min(first, flat) for first, name in reversed(late) if flat and self.reads(table, name)), 0)
 
     def _asked_indexes(self) -> list[int]:
         """Return the indexes of the instruments that the function is called for, or `[ALL]` if it returns weights."""
@@ -198,7 +232,7 @@ class ColumnsCaller:
             # The others are called once for each stretch between two dividends.
             answer = {name: column.copy() for name, column in whole.items()}
             has_signal = np.nan_to_num([*whole.values()]).any(axis=0)
-            first_signal = int(np.append(has_signal, True).argmax())
+            first_signal = _first_true(has_signal)
             for lo, hi in pairwise([0, *ex_rows]):
                 try:
                     part = _standing(self._compute(table.cut(0, hi).adjusted()))
@@ -232,8 +266,8 @@ class ColumnsCaller:
         if index == ALL:
             return rows.panel(self.symbols)
         table = rows.table(index, self.symbols[index])
-        firsts = (np.append(np.isnan(table.columns[name]), False).argmin() for name in self._features)
-        return table.cut(int(max(firsts, default=0)), len(table.times))
+        firsts = (_first_true(~np.isnan(table.columns[name])) for name in self._features)
+        return table.cut(max(firsts, default=0), len(table.times))
 
     def _compute(self, table: StoredBars) -> Answer:
         """Call the user's function on a table of bars, and return its output by column, with NaN during the warm-up."""
@@ -270,6 +304,11 @@ def are_close(one: Answer, other: Answer) -> bool:
     if one.keys() != other.keys():
         return False
     return all(np.allclose(one[name], other[name], NOISE, NOISE, equal_nan=True) for name in one)
+
+
+def _first_true(flags: np.ndarray) -> int:
+    """Return the index of the first flag that is set, or their number if none is."""
+    return int(np.append(flags, True).argmax())
 
 
 def _standing(answer: Answer) -> Answer:

@@ -162,7 +162,7 @@ class _Reader:
         elif isinstance(event, yaml.SequenceStartEvent):
             value = [self._value(each, depth + 1) for each in self._until(yaml.SequenceEndEvent)]
         else:
-            value = self._map(depth)
+            value = self._map(depth, has_braces=event.flow_style)
         if event.anchor is not None:
             self._shared[event.anchor] = _Shared(value, self._size - before)
         self._require_few(event)
@@ -176,16 +176,19 @@ class _Reader:
         self._require_few(event)
         return shared.value
 
-    def _map(self, depth: int) -> dict[Any, Any]:
+    def _map(self, depth: int, *, has_braces: bool) -> dict[Any, Any]:
         entries: dict[Any, Any] = {}
         merged: dict[Any, Any] = {}
         for event in self._until(yaml.MappingEndEvent):
             if not isinstance(event, yaml.ScalarEvent):
                 _refuse(event, "a name must be a plain word")
+            following = next(self._events)
+            if has_braces and event.value[:1].isdigit() and following.start_mark.index == following.end_mark.index:
+                _refuse(event, "a comma within { } ends a number; write it as in 2.5 or 100000")
             name = self._value(event, depth + 1)
             if name in entries:
                 _refuse(event, f"{_quoted(event.value)} is set twice; remove one")
-            entries[name] = self._value(next(self._events), depth + 1)
+            entries[name] = self._value(following, depth + 1)
             if name == _MERGE:
                 merged = _merged(event, entries[name])
         entries.pop(_MERGE, None)

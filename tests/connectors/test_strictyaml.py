@@ -78,8 +78,10 @@ def test_reads_supported_yaml(text: str, value: object) -> None:
         ('a: "C:\\Users"', "line 1: a backslash"),
         ("a: @NQ", "line 1: a text that begins with @"),
         ("a: 1\n b: 2", "line 2: it is indented too far"),
+        ("a: {b: 2,5}", "line 1: a comma within { } ends a number"),
+        ("a: {b: 100,000.50, c: 1}", "line 1: a comma within { } ends a number"),
     ],
-    ids=range(35),
+    ids=range(37),
 )
 def test_rejects_unsafe_and_ambiguous_yaml_quickly(text: str, message: str) -> None:
     def reject() -> str:

@@ -84,7 +84,7 @@ class BarTimes:
         """
         name = f"The column {name!r}"
         values = np.full(self._closes.shape, np.nan)
-        doubts = []
+        doubts: list[Caveat] = []
         if len(cells.values):
             steps, is_used, doubts = self._placement.of_column(cells, name)
             _fill(values, cells, steps, is_used)

@@ -306,7 +306,7 @@ def are_close(one: Answer, other: Answer) -> bool:
     return all(np.allclose(one[name], other[name], NOISE, NOISE, equal_nan=True) for name in one)
 
 
-def _first_true(flags: np.ndarray) -> int:
+def _first_true(flags: np.ndarray | np.bool_) -> int:
     """Return the index of the first flag that is set, or their number if none is."""
     return int(np.append(flags, True).argmax())
 

@@ -11,6 +11,8 @@ from quorum.schemas.events.parts import AccountPart, CandlesPart, FigurePart, Pe
 from quorum.schemas.events.verdicts import PricePart
 from quorum.schemas.zones import DAY_S, zone_of
 
+_SCORED = "It is scored over that time, from the first price that can be traded after your answer."
+_SCORED_BEFORE = "Unless you name another horizon, it is scored at the first question after {}."
 _UNITS = (("month", 2_629_746), ("week", 7 * DAY_S), ("day", DAY_S), ("hour", 3_600), ("minute", 60), ("second", 1))
 _WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 _PERIODS: dict[Period, str] = {
@@ -122,12 +124,16 @@ def horizon(terms: TermsPart) -> Iterator[str]:
         days, minutes = divmod(terms.horizon_min, 1_440)  # seven trading days are no week
         span = _length(60 * terms.horizon_min) if minutes or days == 1 else f"{days} days"
         yield (
-            f"Horizon: {span} of trading. Your vote is in force that long, or until the next one. It is scored"
-            " over that time, from the first price that can be traded after your answer."
-            f" {_spacing(terms, unless)}"
+            f"Horizon: {span} of trading. Your vote is in force that long, or until the next one."
+            f" {_SCORED} {_spacing(terms, unless)}"
         )
     elif terms.every_min:
         yield f"Horizon: {_length(60 * terms.every_min)}, until the next question{unless}."
+
+
+def earlier_wordings(question: str) -> list[str]:
+    """Return how 0.4.0 may have worded a rendered question, so that its recorded calls can be checked."""
+    return [question.replace(_SCORED, _SCORED_BEFORE.format(limit)) for limit in ("that", "7 days")]
 
 
 def _spacing(terms: TermsPart, unless: str) -> str:

@@ -22,7 +22,7 @@ from quorum.connectors.models.prompts import Rendered, render, sent_sha256
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
-from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven, VerdictRequested, requests_of
+from quorum.schemas.events.verdicts import ASKED_LATER, QuestionAsked, VerdictGiven, VerdictRequested, requests_of
 from quorum.storage.atomic_folder import NewFolder, check_new
 from quorum.storage.log import JOURNAL, log_sha256_of
 from quorum.storage.rundir import RunDir
@@ -107,6 +107,8 @@ def _of_run(run: RunDir) -> Iterator[DatasetExample]:
     requests = requests_of(run.events("verdict-requests", QuestionAsked))
     outcomes = {outcome.prediction: outcome for outcome in run.events("portfolio", OutcomeMeasured)}
     for verdict in run.events(JOURNAL, VerdictGiven):
+        if verdict.question.startswith(ASKED_LATER):  # the model may have known the outcome
+            continue
         request = requests.get(verdict.request_id)
         if request is None:
             raise ArchiveError(f"{run.root}: the log lacks the question of verdict {verdict.id}; it may be truncated")

@@ -32,7 +32,7 @@ _VOTING = {
     "verdict-requests": "QuestionAsked",
     "signals": "ConsensusReached|ConsensusFailed",
     JOURNAL: "VerdictGiven|VerdictFailed",
-    "portfolio": "OutcomeMeasured",
+    "portfolio": "OutcomeMeasured|MoveMeasured",
 }
 """Most of a log with voters, by file. A change in how a book trades seldom changes any of it."""
 _SKIPPED = set("|".join(_VOTING.values()).split("|")) - {"ConsensusReached"}

@@ -85,12 +85,12 @@ class Questions:
         self._closings: dict[str, list[QuestionEnd]] = defaultdict(list)
         self._requests: dict[str, QuestionAsked] = {}
         self._answers: dict[str, list[VerdictGiven | VerdictFailed]] = defaultdict(list)
-        self._outcomes: dict[str, OutcomeMeasured] = {}
+        self._outcomes: dict[str, list[OutcomeMeasured]] = defaultdict(list)
         for event in events:
             if isinstance(event, QuestionAsked):
                 self._requests[event.question] = event
             elif isinstance(event, OutcomeMeasured):
-                self._outcomes[event.prediction] = event
+                self._outcomes[event.prediction].append(event)
             elif isinstance(event, QuestionEnd):
                 self._closings[event.instrument].append(event)
             elif isinstance(event, VerdictGiven | VerdictFailed):
@@ -149,8 +149,9 @@ class Questions:
         return answer
 
     def _outcome(self, prediction: str, seq: int) -> PredictionOutcome | None:
-        found = self._outcomes.get(prediction)
-        if found is None or found.seq > seq:
+        """Return the newest outcome that was known by a journal record. Late data may revise it afterwards."""
+        found = max((each for each in self._outcomes.get(prediction, ()) if each.seq <= seq), key=seq_of, default=None)
+        if found is None:
             return None
         return PredictionOutcome(horizon_ms=found.horizon_ms, return_pct=found.return_pct, correct=found.correct)
 

@@ -25,7 +25,7 @@ from quorum.reports.measures.scorecard import HitRate, calibrated, hit_rate, pre
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.events.accounting import VOTE_NAME, Timeframe
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
-from quorum.schemas.events.verdicts import NOTHING, VerdictFailed, VerdictGiven
+from quorum.schemas.events.verdicts import ASKED_LATER, NOTHING, VerdictFailed, VerdictGiven
 from quorum.schemas.fields import LATEST_NS, Regime
 
 Table = dict[str, Rows]
@@ -65,7 +65,7 @@ def columns_of(events: Sequence[Event]) -> AnswerColumns:
     answers: dict[str, list[tuple[object, ...]]] = defaultdict(list)
     for event in events:
         at = event.observed_at
-        if isinstance(event, VerdictGiven | VerdictFailed):
+        if isinstance(event, VerdictGiven | VerdictFailed) and not event.question.startswith(ASKED_LATER):
             result = results[event.action if isinstance(event, VerdictGiven) else event.reason]
             usage = (event.latency_ms, event.prompt_tokens, event.reply_tokens, event.cost_usd)
             answers[event.model].append((at, symbols[event.instrument], result, *usage))

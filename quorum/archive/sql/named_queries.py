@@ -5,6 +5,8 @@ from __future__ import annotations
 from inspect import cleandoc
 from typing import NamedTuple
 
+from quorum.schemas.events.verdicts import ASKED_LATER
+
 
 class Query(NamedTuple):
     """A query and a description of its result."""
@@ -29,13 +31,13 @@ QUERIES: dict[str, Query] = {
     ),
     "agreement": _query(
         "How often two models give the same action to the same question.",
-        """
+        f"""
         SELECT a.model, b.model AS other_model, count(*) AS questions,
                round(100 * avg(CAST(a.action = b.action AS INT)), 1) AS agree_pct
         FROM verdict_given AS a JOIN verdict_given AS b USING (question)
-        WHERE a.model < b.model
+        WHERE a.model < b.model AND NOT starts_with(question, '{ASKED_LATER}')
         GROUP BY ALL ORDER BY agree_pct DESC, a.model, other_model
-        """,
+        """,  # noqa: S608 - a constant
     ),
     "slippage": _query(
         "Mean slippage of entries and exits against the approved price, in basis points; below 0 is better.",
@@ -88,6 +90,7 @@ QUERIES: dict[str, Query] = {
                round(avg(power(confidence - CAST(correct AS INT), 2)), 4) AS brier,
                round(avg(return_pct * if(action = 'SELL', -1, 1)), 4) AS return_pct
         FROM outcome_measured
+        WHERE id NOT IN (SELECT revises FROM outcome_measured)
         GROUP BY ALL ORDER BY ALL
         """,
     ),

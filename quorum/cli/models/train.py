@@ -68,7 +68,7 @@ def data(
         typer.Option(
             min=1,
             max=WEEK_MIN,
-            help="Prediction horizon, in minutes. Default: an hour, or the time to the next question.",
+            help="Prediction horizon, in minutes. Default: the book's `strategy.bias_ttl_min`.",
         ),
     ] = None,
     validation_from: Annotated[str | None, typer.Option(help="Start of the validation period, UTC.")] = None,

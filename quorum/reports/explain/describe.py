@@ -364,6 +364,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     accounting.OutcomeMeasured: lambda e: (
         f"{e.model} was {'right' if e.correct else 'wrong'} with {e.action}:"
         f" {e.instrument} moved {percent(e.return_pct)} in {span(e.horizon_ms * NS_PER_MS)}"
+        f"{', as revised by late data' if e.revises else ''}"
     ),
     accounting.MoveMeasured: lambda e: f"{e.instrument} moved {percent(e.return_pct)} over the question's horizon",
     operations.AlertRaised: lambda e: str(e.text),

@@ -24,7 +24,16 @@ from quorum.reports.explain.evidence import Answer, OrderEvidence, Signal
 from quorum.reports.explain.verdict import Cited, ExplainedCall, Why
 from quorum.reports.explain.why_not import Miss, WhyNot
 from quorum.schemas.events.targets import TargetsStated
-from quorum.schemas.events.verdicts import PORTFOLIO, ModelCallEnded, OpinionPart, PricePart, TextPart, VerdictGiven
+from quorum.schemas.events.verdicts import (
+    ANALYSIS,
+    ASKED_LATER,
+    PORTFOLIO,
+    ModelCallEnded,
+    OpinionPart,
+    PricePart,
+    TextPart,
+    VerdictGiven,
+)
 from quorum.schemas.fields import Time, TimeOrZero
 
 INDENT = "  "
@@ -232,13 +241,18 @@ def _signal_lines(signal: Signal) -> list[str]:
 
 
 def _outcome_lines(why: Why) -> list[str]:
-    outcome = why.outcome
-    if why.verdict.instrument == PORTFOLIO:
+    verdict = why.verdict
+    if why.outcome:
+        return [describe(why.outcome)]
+    if verdict.instrument == PORTFOLIO:
         return ["none: weights are not scored one by one"]
-    if outcome is None:
-        acts = isinstance(why.verdict, VerdictGiven) and why.verdict.action != "HOLD"
-        return ["not measured: its horizon has not ended" if acts else "none: the verdict predicted no move"]
-    return [describe(outcome)]
+    if not isinstance(verdict, VerdictGiven) or verdict.action == "HOLD":
+        return ["none: the verdict predicted no move"]
+    if verdict.question.startswith(ASKED_LATER):
+        return ["none: it was given after the outcome, so the league keeps it apart from the live calls"]
+    if verdict.question.startswith(ANALYSIS) or verdict.is_second_round:
+        return ["none: only the first answer in a vote is scored"]
+    return ["not measured: its horizon has not ended, or the model answered again before a price could be traded"]
 
 
 def _fields(event: msgspec.Struct) -> list[str]:

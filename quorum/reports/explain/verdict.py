@@ -7,6 +7,7 @@ found stay empty.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from operator import attrgetter
 from pathlib import Path
 from typing import get_args
 
@@ -17,6 +18,7 @@ from quorum.agents.consensus.prompt import digest_of
 from quorum.archive.reader.archive import Archive
 from quorum.archive.reader.locate import find_files
 from quorum.archive.reader.session_closes import SessionCloses
+from quorum.connectors.models.prompt_lines import earlier_wordings
 from quorum.connectors.models.prompts import WITH_RESULTS, Rendered, render, sent_sha256, with_results
 from quorum.connectors.models.provider import corrected
 from quorum.reports.explain.event_search import Finder, SearchSpan, id_prefix_mark, mark_of
@@ -41,12 +43,13 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
     requests_of,
 )
+from quorum.schemas.fields import LATEST_NS
 
 LISTED = 5
 """Maximum number of ids in a message."""
 BEFORE_NS = NS_PER_DAY
 AFTER_NS = 9 * NS_PER_DAY
-"""A question is at most a day older than its verdict; the outcome is measured within about a week after it."""
+"""A question is at most a day older than its verdict, and its vote ends within about a week after it."""
 
 
 class ExplainedCall(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,7 +58,7 @@ class ExplainedCall(msgspec.Struct, frozen=True, kw_only=True):
     started: ModelCallStarted
     ended: ModelCallEnded | None = None
     sent_is_prompt: bool
-    """Whether the digest of what was sent matches the prompt as it is rendered now, with any tools' results.
+    """Whether the digest of what was sent matches the prompt that is shown, with any tools' results.
 
     The log has only the end of a conversation, so for a turn in one, the digest of its question is compared.
     """
@@ -115,22 +118,22 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str], book: 
     recorded: Answer | None = _first(place, "id", verdict.repeats, None, *get_args(Answer)) if verdict.repeats else None
     signal: Signal | None = _first(place, "question", verdict.question, span, *get_args(Signal))
     rounds = place.find([mark_of(verdict.question)], span, QuestionAsked) if not verdict.is_second_round else ()
-    prompt = render(request) if request else None
     steps = _tool_calls(place, verdict)
+    prompt, calls = _as_sent(place, recorded or verdict, render(request) if request else None, steps)
     return Why(
         verdict=verdict,
         request=request,
         system=prompt.system if prompt else "",
         user=prompt.user if prompt else "",
         prompt_is_recorded=request is None or _is_recorded(request, verdict),
-        calls=_calls(place, recorded or verdict, prompt, steps),
+        calls=calls,
         tool_calls=tuple(steps),
         recorded=recorded,
         cited=tuple(_cited(place, request, archives, book)) if request else (),
         vote=signal,
         was_asked_again=any(each.is_second_round and verdict.model in each.models for each in rounds),
         counted=next((vote for vote in signal.votes if vote.verdict == verdict.id), None) if signal else None,
-        outcome=_first(place, "prediction", verdict.id, span, OutcomeMeasured),
+        outcome=_outcome(place, verdict),
     )
 
 
@@ -161,9 +164,28 @@ def _first(place: Finder, field: str, id: str, span: SearchSpan | None, *types: 
     return next((event for event in place.find([mark_of(id)], span, *types) if getattr(event, field) == id), None)
 
 
+def _outcome(place: Finder, verdict: Answer) -> OutcomeMeasured | None:
+    """Return the newest outcome of a verdict. Late data may have revised the first."""
+    found = place.find([mark_of(verdict.id)], SearchSpan(verdict.observed_at, LATEST_NS), OutcomeMeasured)
+    return max((each for each in found if each.prediction == verdict.id), key=attrgetter("seq"), default=None)
+
+
 def _is_recorded(request: VerdictRequested, verdict: Answer) -> bool:
     digest = digest_of(request.prompt)
     return digest == request.prompt_sha256 and verdict.prompt_sha256 in ("", digest)
+
+
+def _as_sent(
+    place: Finder, verdict: Answer, prompt: Rendered | None, steps: list[ToolCalled]
+) -> tuple[Rendered | None, tuple[ExplainedCall, ...]]:
+    """Return a verdict's prompt and calls. The prompt has an earlier release's wording if that is what they sent."""
+    calls = _calls(place, verdict, prompt, steps)
+    if prompt and not all(call.sent_is_prompt for call in calls):
+        for earlier in (prompt._replace(user=user) for user in earlier_wordings(prompt.user)):
+            checked = _calls(place, verdict, earlier, steps)
+            if all(call.sent_is_prompt for call in checked):
+                return earlier, checked
+    return prompt, calls
 
 
 def _calls(

@@ -23,7 +23,7 @@ from quorum.schemas.events import control, decisions
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.events.lessons import ReviewRequested
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
-from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+from quorum.schemas.events.verdicts import ASKED_LATER, VerdictFailed, VerdictGiven
 from quorum.schemas.topics import EVENT_TYPES
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
@@ -153,10 +153,14 @@ class Decisions:
         return self
 
     def on_verdict_failed(self, event: VerdictFailed) -> None:
+        if event.question.startswith(ASKED_LATER):
+            return
         self.models[event.model].cost_usd += event.cost_usd
         _count(self.models[event.model].failed, event.reason)
 
     def on_verdict_given(self, event: VerdictGiven) -> None:
+        if event.question.startswith(ASKED_LATER):
+            return
         record = self.models[event.model]
         record.cost_usd += event.cost_usd
         record.verdicts += 1

@@ -70,7 +70,8 @@ class _Log:
         elif type(event) is OrderRequested:
             answer = self._answer
             at = event.observed_at
-            self._placed[event.id] = answer.question if answer and answer.seq == event.seq else at, at, event.purpose
+            origin = answer.question if answer and answer.observed_at == at else at
+            self._placed[event.id] = origin, at, event.purpose
 
     derived = journal
 

@@ -68,6 +68,11 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 _NUL = re.compile(r"(\\\\)|\\u0000")
 """A NUL in JSON, which PostgreSQL cannot store; or an escaped backslash, which must not be taken for its start."""
 _INSERT = SQL("INSERT INTO {0} SELECT * FROM jsonb_populate_recordset(NULL::{0}, %s) ON CONFLICT DO NOTHING")
+_DELETE_REVISED = """
+    DELETE FROM ml.prediction_outcomes old USING ml.prediction_outcomes new
+    WHERE (old.source, old.book, old.prediction) = (new.source, new.book, new.prediction) AND old.seq < new.seq
+        AND old.source = %s AND old.prediction = ANY(%s)
+"""
 log = getLogger("quorum.postgres")
 
 
@@ -105,13 +110,18 @@ class Tables:
             yield
 
     def insert(self, events: Sequence[Event]) -> None:
-        """Insert the events that have no row yet. An event that PostgreSQL cannot store is noted in `ml.gaps`."""
+        """Insert the events that have no row yet. An event that PostgreSQL cannot store is noted in `ml.gaps`.
+
+        A prediction keeps only its newest outcome, so that no query counts a revised one.
+        """
         try:
             with self._connection.transaction():
                 for table, kinds in TABLES.items():
                     if rows := [self._row(event) for event in events if type(event) in kinds]:
                         text = _NUL.sub(lambda found: found[1] or "\ufffd", msgspec.json.encode(rows).decode())
                         self._connection.execute(_INSERT.format(Identifier("ml", table)), [text])
+                if scored := [each.prediction for each in events if isinstance(each, accounting.OutcomeMeasured)]:
+                    self._connection.execute(_DELETE_REVISED, [self.source, scored])
         except (psycopg.DataError, psycopg.errors.NotNullViolation, psycopg.errors.ProgramLimitExceeded) as error:
             if len(events) == 1:
                 self.add_gap(f"event {events[0].id[:100]!a}", f"PostgreSQL refused it: {error.diag.message_primary}")

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.agents.policy.ways_of_asking import horizon_min
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
@@ -96,9 +97,9 @@ def _with_full_log(root: Path) -> RunDir:
 
 
 def _horizon_ms(books: Sequence[Book]) -> int:
-    """Return an hour, or the longest time between two questions: a later question has the outcome's price."""
-    between_ms = (max(book.analysts.every_min * MS_PER_MIN, book.features.bar_s * 1000) for book in books)
-    return max([60 * MS_PER_MIN, *between_ms])
+    """Return the horizon over which the model will be scored, or the time to the next question if that is longer."""
+    minutes = (max(horizon_min(book), book.analysts.every_min, book.features.bar_s // 60) for book in books)
+    return max(minutes, default=60) * MS_PER_MIN
 
 
 def _of_run(run: RunDir, source: str, recipe: Recipe) -> Iterator[TrainingExample | None]:

@@ -177,6 +177,7 @@ def _publish(desk: Desk, call: Prediction) -> None:
     high_ratio = call.high / call.price
     low_ratio = call.low / call.price
     is_buy = call.action == "BUY"
+    length_ns = max(call.horizon_ns, call.ended_at - call.running_since)
     measured = desk.emit(
         OutcomeMeasured,
         key,
@@ -190,7 +191,7 @@ def _publish(desk: Desk, call: Prediction) -> None:
         correct=call.return_pct > 0.0 if is_buy else call.return_pct < 0.0,
         best_pct=100.0 * (high_ratio - 1.0 if is_buy else 1.0 - low_ratio),
         worst_pct=100.0 * (low_ratio - 1.0 if is_buy else 1.0 - high_ratio),
-        timeframe=TIMEFRAMES[timeframe_index(max(call.horizon_ns, call.ended_at - call.started_at) // NS_PER_MS)],
+        timeframe=TIMEFRAMES[timeframe_index(length_ns // NS_PER_MS)],
         regime=call.regime,
     )
 
@@ -266,7 +267,7 @@ def follow_late_action(desk: Desk, instrument: InstrumentState, action: Corporat
 
     def spans_it(call: Prediction) -> bool:
         has_started = not (call.awaits or call.is_superseded)
-        return has_started and call.started_at < action.occurred_at < (call.ended_at or NEVER)
+        return has_started and call.running_since < action.occurred_at < (call.ended_at or NEVER)
 
     for call in filter(spans_it, [*predictions.past, *predictions.open]):
         if action.action == "split":

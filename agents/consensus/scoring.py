@@ -75,7 +75,9 @@ def follow(predictions: Predictions, span: Span, clock: Clock) -> bool:
 
 def _start(waiting: Sequence[Prediction], span: Span, clock: Clock) -> None:
     """Start the calls that could be traded at a span's open. No return is measured from zero or below."""
-    starting = [call for call in waiting if span.began_at >= call.tradable_from and span.open > 0.0]
+    if span.open <= 0.0:
+        return
+    starting = [call for call in waiting if span.began_at >= (call.tradable_from or call.made_at)]
     newest = {call.model: call for call in starting}
     for call in starting:
         call.awaits = ""

@@ -156,7 +156,7 @@ class Prediction(msgspec.Struct, kw_only=True):
     regime: Regime
     made_at: int
     tradable_from: int = 0
-    """A price from this time on can start it."""
+    """A price from this time on can start it. It is 0 in a state of 0.4.0."""
     horizon_ns: int = 0
     """Trading time from its start to its end."""
 
@@ -191,6 +191,11 @@ class Prediction(msgspec.Struct, kw_only=True):
     def is_scored(self) -> bool:
         """Whether it is a BUY or a SELL that has run to its end."""
         return bool(self.ended_at and self.action != "HOLD")
+
+    @property
+    def running_since(self) -> int:
+        """When its move began. A call of 0.4.0 without `started_at` began with its answer."""
+        return self.started_at or self.made_at
 
     @property
     def return_pct(self) -> float:

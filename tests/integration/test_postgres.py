@@ -256,6 +256,16 @@ def test_the_scorecard_groups_outcomes_by_regime(dsn: str) -> None:
     assert rows == [("calm", 0.5, 1.5, 2.0), (None, 1.0, None, None)]
 
 
+def test_a_prediction_keeps_only_its_newest_outcome(dsn: str) -> None:
+    first, other, *_ = RunDir(RUN).events("portfolio", OutcomeMeasured)
+    second = replace(first, id="second", revises=first.id, seq=first.seq + 1)
+    third = replace(first, id="third", revises=second.id, seq=first.seq + 2)
+    with connect(dsn) as connection, (tables := Tables(connection, "live", "")).transaction():
+        for batch in [first, other], [second, third], [first]:  # the last as after a restart
+            tables.insert(batch)
+    assert {row[0] for row in query(dsn, "SELECT id FROM ml.prediction_outcomes")} == {other.id, "third"}
+
+
 def test_hostile_events_do_not_hold_up_the_others(dsn: str) -> None:
     verdict = next(RunDir(RUN).events("journal", VerdictGiven))
     texts = ["a\0b", "\\u0000", "\\\0", "'); DROP SCHEMA ml CASCADE; --", "%s {0} $1", "\\.\n\U0001f680\u202e"]

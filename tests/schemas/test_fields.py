@@ -194,6 +194,7 @@ def test_a_list_has_a_maximum_length_and_items_of_its_own_type(path: str) -> Non
     limits = {
         "QuoteTicked.depth": 396,
         "HistoryGiven.bars": 5_000,
+        "HistoryGiven.calls": 1_000,
         "QuestionAsked.prompt": 5_000,
         "TargetsStated.targets": 10_000,
     }

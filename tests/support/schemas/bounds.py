@@ -12,7 +12,8 @@ import msgspec
 from msgspec import inspect
 
 from quorum.schemas.base import Event, Record
-from quorum.schemas.events.control import HistoryGiven, PastBar, Reading
+from quorum.schemas.events.accounting import DayOpen, MoveMeasured
+from quorum.schemas.events.control import HistoryGiven, PastBar, PastCall, Reading
 from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, Route, TradeApproved, Vote
 from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.execution import OrderRequested, Trail
@@ -50,6 +51,8 @@ PARTS: dict[type[Record], tuple[type[Record], str, int | None]] = {
     Route: (TradeApproved, "routes", 0),
     Neighbour: (TradesRecalled, "neighbours", 0),
     PastBar: (HistoryGiven, "bars", 0),
+    PastCall: (HistoryGiven, "calls", 0),
+    DayOpen: (MoveMeasured, "opens", 0),
     Sample: (LessonProposed, "samples", 0),
     Performance: (CandidateScored, "performance", None),
     InstructionPart: (QuestionAsked, "prompt", 0),
@@ -119,7 +122,7 @@ NUMBERS = {
     "above zero": """
         CandlesPart.bar_s
         CorporateActionApplied.new_shares CorporateActionApplied.old_shares
-        BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
+        BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns PastCall.horizon_ns
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
         ModelCallStarted.attempt ToolCalled.step Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
@@ -143,7 +146,7 @@ NUMBERS = {
         JournalProcessed.bars_needed JournalProcessed.working_orders SoftwareChanged.part""",
     "not positive": "OutcomeMeasured.worst_pct PricePart.drawdown",
     "0 to 1": """
-        VotePart.confidence OpinionPart.confidence
+        VotePart.confidence OpinionPart.confidence PastCall.confidence
         LessonProposed.p_value Performance.accuracy Performance.low Performance.high Performance.one_sided
         VerdictGiven.confidence VerdictGiven.size_hint ConsensusReached.confidence ConsensusReached.size_hint
         TradeProposed.confidence PortfolioScaled.scale
@@ -164,7 +167,7 @@ NUMBERS = {
         LessonProposed.expires_at Sample.start Sample.end
         PlacementStarted.send_by TradeClosed.opened_at Neighbour.closed_at
         QuestionAsked.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
-        MoveMeasured.started_at MoveMeasured.ended_at
+        MoveMeasured.started_at MoveMeasured.ended_at DayOpen.at PastCall.made_at
         BacklogFound.until""",
     "time or zero": """
         Target.until TargetsStated.bar_end HaltRequested.until
@@ -182,7 +185,7 @@ NUMBERS = {
         FigurePart.value FigurePart.year_before
         Reading.value TermsPart.round_trip_bps CandlesPart.last_price ValuePart.value ValuePart.masked
         VotePart.return_pct AccountPart.position_pct AccountPart.cash_pct AccountPart.entry_price AccountPart.quantity
-        AccountPart.equity TermsPart.last_close MoveMeasured.return_pct
+        AccountPart.equity TermsPart.last_close MoveMeasured.return_pct DayOpen.return_pct
         Sample.mean_pct Sample.others_mean_pct Performance.lead SeriesPublished.reading
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct
         Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow
@@ -271,6 +274,7 @@ MAY_BE_EMPTY = """
     Target.reason StrategyFailed.error StrategyWarned.text EntryCap.reason HaltRequested.reason
     Passage.source Passage.title Passage.text PassagesRequested.query PassagesRetrieved.failure
     AccountPart.currency Brief.text OutcomeMeasured.question OutcomeMeasured.revises MoveMeasured.revises
+    PastCall.outcome
     NoticeQueued.text NoticeQueued.incident PortfolioScaled.limit
     PlacementStarted.stop PlacementChanged.order
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text

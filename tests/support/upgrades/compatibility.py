@@ -12,6 +12,8 @@ from typing import TypeVar
 
 import msgspec
 
+from quorum.agents.running import RunningBook
+from quorum.agents.state.consensus import OutcomesState
 from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import Event
@@ -50,7 +52,7 @@ def incompatibilities(recording: Recording) -> Iterator[str]:
             audit(run)
         except QuorumError as error:
             yield f"{book}: the audit fails: {error}"
-        yield from _desk(book, events)
+        yield from _desk(book, events, has_other_score=recording.version == "0.4.0")
         yield from _strategy(book, events)
         yield from _paper_account(book, _of(book, events[ACCOUNTS], StateSaved))
 
@@ -67,7 +69,7 @@ def _of(book: str, events: Sequence[Event], kind: type[E]) -> list[E]:
     return [event for event in events if isinstance(event, kind) and event.book == book]
 
 
-def _desk(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
+def _desk(book: str, events: Mapping[str, list[Event]], *, has_other_score: bool) -> Iterator[str]:
     """Continue from every snapshot, as after a crash: orders that the release has sent must come out again."""
     last = [each for each in _of(book, events[PROGRESS], JournalProcessed) if each.key == book][-1]
     journal = [entry for entry in _of(book, events[JOURNAL], Event) if entry.seq <= last.seq]
@@ -79,11 +81,20 @@ def _desk(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
             yield f"{where} cannot be read"
             continue
         rebuilt.feed(journal[: saved.seq])
-        if host.running.snapshot() != rebuilt.running.snapshot():
+        if _state(host, without_calls=has_other_score) != _state(rebuilt, without_calls=has_other_score):
             yield f"{where} is not the state that the journal leads to"
         host.feed(journal)
         if host.failure or host.processed().id != last.id:
             yield f"{where} leads to other events than the release emitted: {host.failure}"
+
+
+def _state(host: BookHost, *, without_calls: bool) -> bytes:
+    """Return a desk's state. The calls that 0.4.0 has saved follow its own rule, and have a test of their own."""
+    copy = RunningBook(host.name)
+    copy.restore(host.running.snapshot())
+    if copy.desk and without_calls:
+        copy.desk.voting.outcomes = OutcomesState()
+    return copy.snapshot()
 
 
 def _strategy(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:

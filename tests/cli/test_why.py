@@ -289,3 +289,13 @@ def test_why_order_lists_the_vote_of_each_model(tmp_path: Path) -> None:
 )
 def test_rejects_a_bad_id_or_source_in_one_sentence(args: tuple[str | Path, ...], reason: str) -> None:
     assert reason in refusal("why", *args)
+
+
+def test_a_call_of_the_last_release_is_shown_in_the_words_that_it_sent(tmp_path: Path) -> None:
+    shutil.unpack_archive(SESSION.parent / "ask-0.4.0.zip", tmp_path)
+    folder = next(tmp_path.rglob("book.json")).parent
+    verdict = next(each for each in RunDir(folder).events("journal", VerdictGiven) if each.parameters_sha256)
+    result = quorum("why", verdict.id, "--run", folder, "--cassette", next(tmp_path.rglob("*.cassette")).parent)
+    assert (result.code, result.err) == (0, "")
+    assert "Unless you name another horizon" in result.out
+    assert ": is the prompt above" in result.out

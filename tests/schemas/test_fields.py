@@ -174,8 +174,9 @@ def test_rejects_a_word_outside_the_fields_list(path: str) -> None:
 
 @pytest.mark.parametrize("path", fields_of(bool))
 def test_a_flag_accepts_only_true_and_false(path: str) -> None:
-    for value in (0, 1, "true", None):
+    for value in (0, 1, "true"):
         assert_refused(path, value)
+    (assert_accepted if path == "PastCall.was_correct" else assert_refused)(path, None)
 
 
 @pytest.mark.parametrize("path", fields_of(bytes))

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from quorum.agents.state.rollout import Round
 from quorum.agents.state.snapshot import pack, unpack
-from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import book_of
 from quorum.schemas.codec import decode
 from quorum.schemas.events.accounting import OutcomeMeasured
@@ -42,9 +42,10 @@ def host(recording):
 def outcomes_after(host, *bars):
     """Feed bars of a minute, each as its end, open and close, and return the outcomes."""
     seqs = count(host.seq + 1)
+    starts = count(host.running.desk.instruments[ETH].market.closed_until * NS_PER_S, NS_PER_MIN)
     records = []
     for at, first, last in bars:
-        head = {"id": f"{at}", "key": ETH, "book": "voting", "occurred_at": at, "observed_at": at}
+        head = {"id": f"{ETH}/bar60/{next(starts)}", "key": ETH, "book": "voting", "occurred_at": at, "observed_at": at}
         prices = {"open": first, "high": max(first, last), "low": min(first, last), "close": last}
         records.append(BarClosed(**head, **prices, seq=next(seqs), volume=1.0, interval_ns=NS_PER_MIN))
         records.append(ClockTicked(**head | {"id": f"clock/{at}", "key": "voting"}, seq=next(seqs)))

@@ -424,7 +424,7 @@ class PaperBook:
     def processed(self, cause: str) -> JournalProcessed:
         """Return the paper account's progress report.
 
-        In the report, `orders` is the number of answers given so far and `requests` is the number of working orders.
+        In the report, `orders` is the number of answers so far, and `requests` that of the things that await prices.
         """
         return processed(
             derived_id(f"{self.name}/{cause}", "executor", self.seq),

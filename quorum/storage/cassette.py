@@ -25,6 +25,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.checks import check
 from quorum.schemas.codec import UNREADABLE, decode, encode
 from quorum.schemas.errors import ArchiveError, FileAccess, RefusedError
+from quorum.schemas.events.verdicts import ModelCallStarted
 
 SUFFIX = ".cassette"
 SYNC_EVERY_S = 1.0
@@ -78,28 +79,40 @@ def read_cassette(root: Path) -> Iterator[tuple[str, Event]]:
             yield entry.place, entry.what
 
 
-def read_entries(root: Path) -> Iterator[CassetteLine]:
-    """Yield all entries of a cassette, or none if the folder does not exist yet."""
+def read_entries(root: Path, since: int = 0) -> Iterator[CassetteLine]:
+    """Yield the entries of a cassette, or none if the folder does not exist yet.
+
+    With `since`, in ns, they begin with the last file that was complete before that time.
+    """
     check_plain(root)
-    for path in sorted(root.glob(f"*{SUFFIX}")):
-        with FileAccess(path, "read"), path.open("rb") as file:
-            yield from _entries(path, file)
+    paths = sorted(root.glob(f"*{SUFFIX}"))
+    if since:
+        old = (number for number in reversed(range(len(paths))) if _ends_before(paths[number], since))
+        del paths[: next(old, 0)]
+    for path in paths:
+        yield from _entries(path)
 
 
-def _entries(path: Path, file: BinaryIO) -> Iterator[CassetteLine]:
+def _ends_before(path: Path, at: int) -> bool:
+    times = [each.what.observed_at for each in _entries(path) if isinstance(each.what, ModelCallStarted)]
+    return max(times, default=at) < at
+
+
+def _entries(path: Path) -> Iterator[CassetteLine]:
     before = ""
     run = ""
-    for number, line in enumerate(lines(file, path), start=1):
-        place = f"{path}, line {number}"
-        if not line.endswith(b"\n") and _is_cut(line):
-            return
-        try:
-            before, what = _entry(line, before)
-        except (*UNREADABLE, RefusedError) as error:
-            raise ArchiveError(f"{place}: invalid entry: {error}; restore the file from a backup") from None
-        if isinstance(what, RunMark):
-            run = what.run
-        yield CassetteLine(place, run, what)
+    with FileAccess(path, "read"), path.open("rb") as file:
+        for number, line in enumerate(lines(file, path), start=1):
+            place = f"{path}, line {number}"
+            if not line.endswith(b"\n") and _is_cut(line):
+                return
+            try:
+                before, what = _entry(line, before)
+            except (*UNREADABLE, RefusedError) as error:
+                raise ArchiveError(f"{place}: invalid entry: {error}; restore the file from a backup") from None
+            if isinstance(what, RunMark):
+                run = what.run
+            yield CassetteLine(place, run, what)
 
 
 def _is_cut(line: bytes) -> bool:

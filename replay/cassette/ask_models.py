@@ -236,10 +236,11 @@ def recorded_run(book: Book, archive: object, start_ns: int | None, end_ns: int 
 class Recording:
     """One session of asking models and saving their answers in a cassette, the cache of model calls."""
 
-    def __init__(self, book: Book, root: Path, run: str, lookup: Lookup | None = None) -> None:
+    def __init__(self, book: Book, root: Path, run: str, lookup: Lookup | None = None, *, since: int = 0) -> None:
         """Open the cassette and add up what was spent according to it. `run` is the recording's id; see `recorded_run`.
 
-        `lookup` serves the tools. Raises ArchiveError if the cassette is unusable, and BookError if a price is unknown.
+        `lookup` serves the tools. Calls before `since`, in ns, need not be read. Raises ArchiveError if the cassette is
+        unusable, and BookError if a price is unknown.
         """
         self._book = book
         self._root = root
@@ -256,7 +257,7 @@ class Recording:
         self._cassette = CassetteWriter(root, run, servers_of(book))
         try:
             self.asked = Asked(RecordedVerdicts())
-            self._read(root, run)
+            self._read(root, run, since)
             self._prices = {name: price_of(worst_calls(book, name, 0)[2]) for name in self._parameters}
             self._voters = own_book_clients(
                 book, self.budget, self.record_call, time.time_ns, lookup=lookup, replies=self._replies
@@ -273,11 +274,11 @@ class Recording:
     def _is_any_unproven(self) -> bool:
         return any(queue.is_unproven for queue in self._queues.values())
 
-    def _read(self, root: Path, run: str) -> None:
+    def _read(self, root: Path, run: str, since: int) -> None:
         """Read the recorded verdicts and the spending, both of this recording, if it has not ended, and of others."""
         calls: list[Call] = []
         own_calls: set[str] = set()
-        for place, of_run, what in read_entries(root):
+        for place, of_run, what in read_entries(root, since):
             if isinstance(what, VerdictGiven | VerdictFailed) and is_answer(what):
                 self.asked.recorded.add(place, what)
             elif isinstance(what, ModelCallStarted | ModelCallEnded):

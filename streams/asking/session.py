@@ -137,7 +137,7 @@ class AskSession:
         """Write the log, the summary and the report into the folder, so that it can be read like any other run."""
         self._host.turn(is_last=True)
         with NewFolder(self._folder, RUN_FILES) as new:
-            exported = export(self._log, self._log.book, new.path)
+            exported = export(self._log, self._log.book, new.path, has_all_inputs=True)  # each got its turn
             measure(new.path, exported, "These are the questions of `quorum ask`.")
             new.publish()
 

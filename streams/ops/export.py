@@ -41,14 +41,21 @@ class Exported(msgspec.Struct, frozen=True):
 
 
 def export(
-    event_log: BookLog, name: str, out: Path, *, book: Book | None = None, market_data: bool = True, last: int = 0
+    event_log: BookLog,
+    name: str,
+    out: Path,
+    *,
+    book: Book | None = None,
+    market_data: bool = True,
+    last: int = 0,
+    has_all_inputs: bool = False,
 ) -> Exported:
     """Write `book.json` and `log/` up to the entry `last`, or with all that a book's desk has processed so far.
 
     The settings are the newest in the log; `book` provides those of a rehearsal, whose log has none. Without
     `market_data`, the journal has no market events, as after a local replay, where the archive contains them. Inputs
-    that the journal lacks are noted for the audit. Raises LogError if the desk has processed nothing yet, DivergedError
-    if the journal is lost or has a gap.
+    that the journal lacks are noted for the audit, unless the caller knows that it `has_all_inputs`. Raises LogError if
+    the desk has processed nothing yet, DivergedError if the journal is lost or has a gap.
     """
     exported, logged = copy_log(event_log, name, out, last or _processed(event_log, name), market_data=market_data)
     if not exported.journal_entries:
@@ -56,7 +63,7 @@ def export(
     if (book := logged or book) is None:
         raise LogError(f"{event_log.where} has no settings for book {name}: its topic `{BOOKS}` lacks them")
     (out / "book.json").write_bytes(msgspec.json.format(encode(book), indent=2) + b"\n")
-    if market_data:  # a rehearsal is audited against its archive instead
+    if market_data and not has_all_inputs:  # a rehearsal is audited against its archive instead
         _unjournaled(event_log, name, out).write(out)
     return exported
 

@@ -129,3 +129,12 @@ def test_a_backtest_of_the_folders_book_sends_its_prompt(user):
     assert quorum("replay", FOLDER / "book.yaml", *words).code == 0
     replayed = user.model.requests[2]["messages"]
     assert (replayed[0], "Position: none" in replayed[-1]["content"]) == (asked[0], True)
+
+
+def test_the_days_budget_counts_every_visit_of_an_old_folder(user):
+    for at in (MONDAY, TUESDAY, LATER):
+        cost = Decimal(user.ask(at, "NVDA", *user.option)["bill_usd"])
+    book = FOLDER / "book.yaml"
+    book.write_text(book.read_text().replace("per_day_usd: 10", f"per_day_usd: {cost * 12:.4f}"))
+    codes = [user.run(f"2026-02-12T13:{minute}", "--again").code for minute in range(10, 24)]
+    assert (codes[0], codes[-1], len(user.model.requests) < 3 + 12) == (0, 1, True)

@@ -7,6 +7,8 @@ from pathlib import Path
 
 from quorum.connectors.environment import VARIABLES
 
+BOOK_LOG = "log.sqlite"
+"""The file of an embedded log, in its book's subfolder of `books_folder`."""
 _HOMES = {"CACHE": ".cache", "CONFIG": ".config", "STATE": ".local/state"}
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from quorum.api.served_books import ServedBook
+from quorum.api.listing import ServedBook
 from quorum.replay.difference.changes import PARAMETER, SECTIONS, rule_option
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError

@@ -68,9 +68,9 @@ class Commander:
         the same caller with the same key is executed only once. Permissions are not checked here.
         """
         source = self._sources.find(book)
-        event_log = self._sources.event_log
-        if source.kind != "live" or event_log is None:
+        if (logged := self._sources.log_of(source)) is None:
             raise QuorumError(f"{book} is a finished run; only live books take commands")
+        event_log = logged.event_log
         id = f"{caller.holder}/{digest(ascii((key or secrets.token_hex(), book, kind.__name__, fields)))[:24]}"
         now = time.time_ns()
         event = kind(id=id, key=source.name, occurred_at=now, observed_at=now, operator=caller.operator, **fields)

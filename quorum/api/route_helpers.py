@@ -58,11 +58,17 @@ def held(name: str) -> params.Depends:
     return params.Depends(get)
 
 
+async def _served(request: HTTPConnection) -> object:
+    sources = request.app.state.sources
+    await sources.update(request.path_params.get("book") or request.query_params.get("book", ""))
+    return sources
+
+
 async def _caller(request: HTTPConnection) -> object:
     return request.state.caller
 
 
-Served = Annotated[ServedBooks, held("sources")]
+Served = Annotated[ServedBooks, Depends(_served)]
 Commands = Annotated[Commander, held("commander")]
 Caller = Annotated[Credential, Depends(_caller)]
 BookId = Annotated[str, Path(description="An id from /api/v1/books, such as `live:btc` or `run:demo`.")]

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import getpass
 import signal
+import socket
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -13,19 +15,24 @@ import typer
 from quorum.cli.live_connection import kafka_log
 from quorum.cli.options import SERVE_PORT
 from quorum.cli.printing import say, tell
-from quorum.connectors.files.user_folders import books_folder
+from quorum.connectors.files.user_folders import BOOK_LOG, books_folder
 from quorum.runtime.garbage_collection import freeze, gc_paused
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.api.security.access import ServerAccess
-    from quorum.streams.event_log import EventLog
 
 WORKSPACE = typer.Option(
     exists=True,
     file_okay=False,
     help="Folder for the data, books and backtests that you create in the browser. Without RUNS and --live,"
     " the default is the current folder.",
+)
+PORT = typer.Option(
+    min=0,
+    max=65_535,
+    help=f"Port to listen on; 0 takes a free one. Default: {SERVE_PORT}. If that is in use, a server without --url and"
+    " --live takes a free one.",
 )
 
 
@@ -35,7 +42,7 @@ def serve(
         list[str] | None,
         typer.Argument(metavar="[RUNS]...", help="Run folders, folders that contain runs, or lakes."),
     ] = None,
-    book: Annotated[str, typer.Option(help="Name of the book to show, if a lake or this machine has several.")] = "",
+    book: Annotated[str, typer.Option(help="Show only this book of a lake, or of this machine.")] = "",
     workspace: Annotated[Path | None, WORKSPACE] = None,
     live: Annotated[bool, typer.Option("--live", help="Follow the books on Kafka (QUORUM_KAFKA_*).")] = False,
     history: Annotated[
@@ -43,7 +50,7 @@ def serve(
     ] = 24,
     read_only: Annotated[bool, typer.Option("--read-only", help="Refuse commands, orders and what-ifs.")] = False,
     host: Annotated[str, typer.Option(help="Address to listen on.")] = "127.0.0.1",
-    port: Annotated[int, typer.Option(min=0, max=65_535, help="Port to listen on; 0 takes a free one.")] = SERVE_PORT,
+    port: Annotated[int | None, PORT] = None,
     url: Annotated[
         list[str] | None, typer.Option(help="Address that browsers use, such as a TLS proxy's; repeatable.")
     ] = None,
@@ -54,7 +61,8 @@ def serve(
     program, create a token with `quorum ops token NAME`. The server describes its API at /docs.
 
     Without arguments, the current folder is the workspace, and the web UI shows the runs in its subfolders `runs` and
-    `out`. Beside them, it shows the book that `quorum paper` or `quorum live` is running on this machine.
+    `out`. Beside them, it shows every book of `quorum paper` and `quorum live` on this machine, also those that are
+    down or start later.
 
     Example: quorum serve
 
@@ -67,7 +75,7 @@ def serve(
     with gc_paused():
         from quorum.api.security.access import access_of
         from quorum.api.served_books import ServedBooks
-        from quorum.api.server import listen, server_of
+        from quorum.api.server import server_of
         from quorum.streams.workers.lake.source import is_lake, open_sources
 
     workspace = workspace or (None if runs or live else Path())
@@ -76,10 +84,12 @@ def serve(
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     folders = ctx.with_resource(open_sources(runs, book)) if runs else []
     event_log = kafka_log() if live else None
-    if not (live or runs):
-        event_log = _local_book(book)
-    sources = ServedBooks(folders, event_log, history * 3_600, workspace)
-    with listen(host, port) as listener:
+    if book and not (live or runs or (books_folder() / book / BOOK_LOG).is_file()):
+        raise QuorumError(f"this machine has no live book {book!r}; `quorum status` lists them")
+    sources = ServedBooks(folders, event_log, history * 3_600, workspace, book)
+    if port is None and (url or live):  # a proxy or a container expects it there
+        port = SERVE_PORT
+    with listen_at(host, port) as listener:
         announce(access, host, listener.getsockname()[1])
         if live:
             say(f"Pages open once the last {history} h have been read from Kafka.")
@@ -92,22 +102,14 @@ def serve(
         server.run([listener])
 
 
-def _local_book(name: str) -> EventLog | None:
-    """Return the embedded log of the book `name`, or else of the only book that is running on this machine.
+def listen_at(host: str, port: int | None) -> socket.socket:
+    """Return a listening socket. Without a port, it takes the usual one, or else a free one. Raises QuorumError."""
+    from quorum.api.server import listen
 
-    Raises QuorumError if there is no book of that name.
-    """
-    if not (name or any(books_folder().glob("*/"))):
-        return None  # without importing the live system
-    from quorum.streams.transports.embedded.log import EmbeddedLog
-
-    logs = EmbeddedLog.all()
-    chosen = [each for each in logs if (each.book == name if name else not each.store.is_down)]
-    if name and not chosen:
-        raise QuorumError(f"this machine has no live book {name!r}; `quorum status` lists them")
-    if len(chosen) > 1:
-        tell(f"several books are running ({', '.join(each.book for each in chosen)}); to show one, add --book NAME")
-    return chosen[0] if len(chosen) == 1 else None
+    if port is None:
+        with suppress(QuorumError):  # the page of a book may have it
+            return listen(host, SERVE_PORT)
+    return listen(host, port or 0)
 
 
 def announce(access: ServerAccess, host: str, port: int) -> None:

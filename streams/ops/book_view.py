@@ -79,6 +79,8 @@ class BookView(msgspec.Struct, kw_only=True):
     has_settings: bool = False
     is_down: bool = False
     """Whether no process runs this book's SQLite log. On Kafka, only a silent journal shows that a book is down."""
+    continues_with: str = ""
+    """The command line that continues a book that is down; empty if its log does not say."""
     begun_at: int = 0
     """Time at which its first journal record was observed, in ns; 0 if unknown."""
     seq: int | None = None

@@ -291,7 +291,8 @@ def about_prices(value: BookValue | None) -> str:
 
 def _why_no_worker(view: BookView, now: int) -> str:
     if view.is_down:
-        return f"its process is not running; continue it with `quorum {'live' if view.accounts else 'paper'} BOOK.yaml`"
+        command = view.continues_with or f"quorum {'live' if view.accounts else 'paper'} BOOK.yaml"
+        return f"its process is not running; continue it with `{command}`"
     if view.journal_seq is None and view.seq:
         return (
             f"its journal is missing, although a desk had reached record {view.seq:,}; see docs/runbook/lost-topic.md"

@@ -18,7 +18,6 @@ import pytest
 from quorum.api.security.credentials import CredentialFolder
 from quorum.api.served_books import ServedBooks
 from quorum.api.server import listen
-from quorum.cli.serve import _local_book
 from quorum.connectors.extras import EXTRA_OF
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import KafkaError
@@ -102,7 +101,6 @@ def test_the_running_book_is_served_beside_the_runs_and_its_equity_follows_the_p
     run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("QUORUM_PAPER_DIR", str(tmp_path / "paper"))
-    assert _local_book("") is None
     book = make_book(name="btc", models=0, strategy={"rule": "external"}, risk={"manual_trades": True})
     with running(book, time.time_ns() // NS_PER_DAY * NS_PER_DAY) as rig:
         rig.trade(1, 40_000.0)
@@ -110,10 +108,10 @@ def test_the_running_book_is_served_beside_the_runs_and_its_equity_follows_the_p
         for price in (40_000.0, 40_100.0, 40_200.0, 40_300.0):
             rig.trade(60, price)
 
-        with serving(run, event_log=_local_book("")) as server:
+        with serving(run, workspace=tmp_path) as server:
             listed = server.client().get("/api/v1/books").json()
             chart = server.client().get("/api/v1/books/live:btc/chart", params={"interval_s": 60}).json()
     assert (len(listed["live"]), len(listed["runs"])) == (1, 1)
     equity = chart["equity"]["equity"][:4]
     assert equity == sorted(set(equity)), "all of this lies between two marks"
-    assert (_local_book(""), "no live book" in refusal("serve", "--book=eth")) == (None, True)
+    assert "no live book" in refusal("serve", "--book=eth")

@@ -15,8 +15,8 @@ import httpx2
 import msgspec
 import pytest
 
+from quorum.api.listing import ServedBook
 from quorum.api.routes import whatif
-from quorum.api.served_books import ServedBook
 from quorum.replay.difference import child_process
 from quorum.schemas.book.code import Code
 from tests.support.api.serving import Server, serving

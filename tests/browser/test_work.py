@@ -393,14 +393,12 @@ def test_questions_are_priced_and_a_job_is_canceled(toy: Page, tmp_path: Path, m
 
 
 @pytest.mark.nightly
-def test_a_paper_book_is_started_watched_and_stopped(page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("QUORUM_PAPER_DIR", str(Path("paper").resolve()))
+def test_a_paper_book_is_started_watched_and_stopped(page: Page) -> None:
     shutil.copy(EXAMPLES / "live.yaml", ".")
     visit(page, "new", base="live.yaml")
     press(page, "Start on paper")
-    with page.context.expect_page() as opened:
-        press(page, "Watch")
-    expect(card(opened.value, "live live")).to_contain_text("running")
-    opened.value.close()
+    page.get_by_role("link", name="Watch").press("Enter")
+    expect(page.get_by_role("heading", level=1)).to_contain_text("running")
+    page.go_back()
     press(page, "Stop")
     expect(card(page, "Run")).to_contain_text("live is stopped")

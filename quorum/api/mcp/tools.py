@@ -20,7 +20,7 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
 
 Tool = Callable[..., Awaitable[object]]
-BookId = Annotated[str, Field(pattern=r"^(live|run):[A-Za-z0-9_.=-]+$", description="Such as live:btc or run:demo.")]
+BookId = Annotated[str, Field(pattern=r"^(live|run):[A-Za-z0-9_.=~-]+$", description="Such as live:btc or run:demo.")]
 
 
 class Server(MCPServer[None]):

@@ -15,10 +15,11 @@ import msgspec
 
 from quorum.agents.text.lexicon import polarity, words
 from quorum.api.idempotent_commands import Commander
+from quorum.api.listing import ServedBook
 from quorum.api.predictions.questions import QUESTIONS, ModelAnswer, RecordedVote, answer_of, logged_answer
 from quorum.api.predictions.scores import COLUMNS
 from quorum.api.security.credentials import Credential
-from quorum.api.served_books import ServedBook, ServedBooks
+from quorum.api.served_books import ServedBooks
 from quorum.connectors.voters import Opinion, offline_voters
 from quorum.display.formats import iso
 from quorum.market.calendar import WALL_CLOCK, clocks
@@ -75,12 +76,13 @@ def matching(symbol: str, instruments: Iterable[str]) -> list[str]:
 async def find_subject(sources: ServedBooks, symbol: str, book: str | None) -> AnalysisSubject:
     """Find the book and the instrument that a symbol refers to. Raises QuorumError if none or several match.
 
-    The search covers `book` if it is given, or else the live books or, on a server without --live, its only run.
+    The search covers `book` if it is given, or else the live books or, if there is none, the server's only run.
     """
     if book:
+        await sources.update(book)
         books = [sources.find(book)]
-    elif sources.event_log is not None:
-        books = list(sources.live())
+    elif (live := await sources.all_live()) or sources.event_log is not None:
+        books = [each for each in live if not sources.is_down(each)] or list(live)
     else:
         books = sources.all()
         if len(books) > 1:

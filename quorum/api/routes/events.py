@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
@@ -54,23 +55,26 @@ class OrderEvents(msgspec.Struct, frozen=True):
 
 
 class Sender:
-    """Publishes posted events to the live log, one request at a time, in a thread of its own."""
+    """Publishes posted events to live logs, one request at a time, in a thread of its own."""
 
     def __init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, "events")
-        self._publisher = list["Publisher"]()
+        self._publishers: dict[str, tuple[EventLog, Publisher]] = {}
+        """By the place of their log."""
 
     async def send(self, event_log: EventLog, events: Sequence[Event]) -> None:
         """Return once the events are stored. Raises LogError."""
         await asyncio.wrap_future(self._thread.submit(self._publish, event_log, events))
 
     def _publish(self, event_log: EventLog, events: Sequence[Event]) -> None:
-        publisher = self._publisher.pop() if self._publisher else event_log.publisher()
+        known, publisher = self._publishers.pop(event_log.where, (None, None))
+        if publisher is None or known is not event_log:
+            publisher = event_log.publisher()
         try:
             publisher.publish(events)
         except (BufferError, *event_log.errors) as error:  # type: ignore[misc]
             raise LogError(f"{error or 'too many events are waiting'}; send the same events again") from None
-        self._publisher.append(publisher)  # one that has failed is of no further use
+        self._publishers[event_log.where] = event_log, publisher  # one that has failed is of no further use
 
 
 _sending = returns(StoredReceipt)
@@ -88,27 +92,38 @@ async def send_events(
     """
     if caller.scopes.isdisjoint({"publish", "execute"}):
         raise _lacks(caller, "publish")
-    books = [timeline.book_at(timeline.last_seq) for timeline in sources.live().values()]
-    if sources.event_log is None or not books:
+    live = await sources.all_live()
+    books = [timeline.book_at(timeline.last_seq) for timeline in live.values()]
+    logs = {source.name: logged.event_log for source in live if (logged := sources.log_of(source))}
+    down = {source.name for source in live if sources.is_down(source)}
+    if not books:
         raise QuorumError("no live book runs here, and finished runs take no events")
     try:
         values = msgspec.json.decode(await request.body(), type=list[msgspec.Raw])
     except UNREADABLE:
         raise QuorumError("the body must be a JSON array of events") from None
     intake = Intake(books)
-    events = []
+    batches: dict[EventLog, list[Event]] = defaultdict(list)
+    count = 0
     for number, value in enumerate(values):
         try:
-            if event := _accepted(bytes(value), intake, books, caller):
-                events.append(event)
+            event, readers = _accepted(bytes(value), intake, books, caller)
         except QuorumError as error:
             raise QuorumError(f"event {number} is refused, so none was stored: {error}") from None
-    await sender.send(sources.event_log, events)
-    return Json(StoredReceipt(len(events)))
+        # Prices for a running book must not pile up in the log of one that was stopped long ago.
+        for event_log in {logs[name] for name in readers - down or readers}:
+            batches[event_log].append(event)
+        count += bool(readers)
+    for event_log, events in batches.items():
+        await sender.send(event_log, events)
+    return Json(StoredReceipt(count))
 
 
-def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Credential) -> Event | None:
-    """Return the event if the caller may send it and a journal would take it; None for a repeat. Raises QuorumError."""
+def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Credential) -> tuple[Event, set[str]]:
+    """Return an event and the names of the books that read it; none for a repeat.
+
+    Raises QuorumError if the caller may not send it, or a journal would refuse it.
+    """
     event = decode(value)
     now = time.time_ns()
     kind = type(event).__name__
@@ -120,14 +135,14 @@ def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Crede
     accepted = intake.accept(RawRecord(topic, 0, 0, now // NS_PER_MS, value, event), now)
     if isinstance(accepted, RecordRefused):
         if reason_class(accepted.reason) == DUPLICATE:
-            return None
+            return event, set()
         raise QuorumError(accepted.reason)
     readers = [book for book in books if book.name in accepted[1]]
     if not readers:
         raise RefusedError(kind, "key", "is read by no book", event.id)
     if topic == FILLS and getattr(readers[0].accounts.get(venue_of(event.key)), "kind", "") != "own":
         raise RefusedError(kind, "key", "is not traded in an account of kind own", event.id)
-    return event
+    return event, {book.name for book in readers}
 
 
 def _lacks(caller: Credential, scope: str) -> HTTPException:
@@ -146,9 +161,9 @@ async def follow_orders(
     Asking with each answer's `next_offset` gives every event exactly once, also across restarts.
     """
     source = sources.find(book)
-    if source.kind != "live" or sources.follower is None:
+    if (logged := sources.log_of(source)) is None:
         raise QuorumError(f"{book} is a finished run; /api/v1/books/{book}/events?group=orders lists its orders")
-    orders = sources.follower.orders[source.name]
+    orders = logged.follower.orders[source.name]
     await sources.until(lambda: len(orders) > offset, wait_s)
     if sources.problem:
         raise LogError(sources.problem)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from operator import attrgetter
 from typing import Annotated
 
 import msgspec
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 
 from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
 from quorum.api.route_helpers import Json, Served, returns
+from quorum.api.served_books import ServedBooks
 from quorum.market.calendar import Clock, clocks
 from quorum.reports.explain.causes import DescribedEvent
 from quorum.reports.explain.describe import describe
@@ -71,6 +71,8 @@ class DataCoverage(msgspec.Struct, frozen=True, kw_only=True):
 class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
     """A record that was refused. `quorum ops letters` has all of its bytes."""
 
+    book: str
+    """The id of the book whose log has it; empty on Kafka, where books share their topics."""
     at: int
     position: str
     reason: str
@@ -97,8 +99,7 @@ async def get_inbox(
 ) -> Json:
     """List what waits for a person, alerts, data coverage and dead letters. A run shows what waited at its end."""
     inbox = Inbox()
-    live = {each.name: each for each in sources.live()}
-    for source in [sources.find(book)] if book else live.values():
+    for source in [sources.find(book)] if book else await sources.all_live():
         timeline = await sources.open(source.id)
         state = timeline.state_at(timeline.last_seq)
         now = time.time_ns() if source.kind == "live" and state.status != "retired" else state.at
@@ -117,16 +118,32 @@ async def get_inbox(
         if source.kind == "run":
             alerts: list[Event] = timeline.up_to(timeline.last_seq, MAX_ITEMS, (AlertRaised, ProcessingFailed))
             inbox.alerts.extend(_item(source.id, each) for each in reversed(alerts))
-    if sources.follower and (not book or sources.find(book).kind == "live"):
-        for alert in sorted(sources.follower.alerts, key=attrgetter("observed_at"), reverse=True):
-            id = live[alert.book].id if alert.book in live else ""
+    if not book or sources.find(book).kind == "live":
+        _add_notices(inbox, sources, book)
+    inbox.trades.sort(key=lambda item: item.event.observed_at)
+    inbox.texts.sort(key=lambda item: item.event.observed_at)
+    return Json(inbox)
+
+
+def _add_notices(inbox: Inbox, sources: ServedBooks, book: str) -> None:
+    """Add the alerts and the refused records of one live book, or of all. Those of a cluster concern each book."""
+    ids = {each.name: each.id for each in sources.live()}
+    for logged in sources.logs():
+        for alert in logged.follower.alerts:
+            id = ids.get(alert.book or logged.book, "")
             if not book or id in (book, ""):
                 inbox.alerts.append(_item(id, alert))
-        for each in reversed(sources.follower.dead_letters):
+
+        id = ids.get(logged.book, "")
+        for each in reversed(logged.follower.dead_letters) if not book or id in (book, "") else ():
             excerpt = each.payload.decode(errors="replace")
-            letter = DeadLetter(at=each.observed_at, position=each.position, reason=each.reason, excerpt=excerpt)
+            letter = DeadLetter(
+                book=id, at=each.observed_at, position=each.position, reason=each.reason, excerpt=excerpt
+            )
             inbox.dead_letters.append(letter)
-    return Json(inbox)
+
+    inbox.alerts.sort(key=lambda item: -item.event.observed_at)
+    inbox.dead_letters.sort(key=lambda letter: -letter.at)
 
 
 def _item(book: str, event: Event, subject: Event | None = None) -> Item:

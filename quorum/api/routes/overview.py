@@ -11,8 +11,9 @@ import msgspec
 from fastapi import APIRouter
 from starlette.responses import StreamingResponse
 
+from quorum.api.listing import RunSummary, ServedBook, StudySummary
 from quorum.api.route_helpers import Json, OrderedJson, Served, held, returns
-from quorum.api.served_books import RunSummary, ServedBook, ServedBooks, StudySummary
+from quorum.api.served_books import ServedBooks
 from quorum.api.shared_results import Broadcast
 from quorum.reports.state import BookState
 from quorum.storage.label import Label
@@ -37,6 +38,8 @@ class ListedRun(msgspec.Struct, frozen=True, kw_only=True):
 
     id: str
     name: str
+    """Name of the book."""
+    folder: str
     rule: str
     models: tuple[str, ...]
     written_at: int
@@ -50,6 +53,8 @@ class Books(msgspec.Struct, frozen=True):
     """Everything that the server shows."""
 
     live: list[LiveBook]
+    loading: list[str]
+    """The names of live books that are not listed yet, because their logs are being read."""
     runs: list[ListedRun]
     studies: dict[str, StudySummary]
     """Sweeps, experiments and arenas by id, the newest first."""
@@ -61,14 +66,18 @@ class Books(msgspec.Struct, frozen=True):
 
 
 @router.get("/books", **returns(Books))
-async def list_books(sources: Served, known: str = "") -> Json:
+async def list_books(sources: Served, known: str = "", *, wait: bool = True) -> Json:
     """List the live books with their current state, and the runs with their results.
 
-    If `known` is the current `revision`, runs and studies are left out.
+    If `known` is the current `revision`, runs and studies are left out. With `wait=false`, the answer does not wait for
+    the logs of books that have just been found.
     """
-    await sources.discover()
-    listed = [] if known == sources.revision else [*sources.all(), *sources.studies()]
-    runs = [msgspec.convert(each, ListedRun, from_attributes=True) for each in listed if each.folder and not each.study]
+    await asyncio.to_thread(sources.runs.scan)
+    if wait:
+        await sources.all_live()
+    revision = sources.runs.revision  # first, since another thread may change the runs
+    listed = [] if known == revision else sources.runs.all()
+    runs = [_listed(each) for each in listed if not each.study]
     studies = {each.id: each.study for each in sorted(listed, key=lambda each: -each.written_at) if each.study}
     live = [
         LiveBook(id=source.id, health=health, state=timeline.state_at(timeline.last_seq))
@@ -76,7 +85,22 @@ async def list_books(sources: Served, known: str = "") -> Json:
         if (health := health_of(sources, source))
     ]
     problems = _problems(sources, {each.state.book for each in live})
-    return OrderedJson(Books(live, runs, studies, sources.revision, sources.workspace is not None, problems))
+    loading = sorted(sources.local.loading.keys() - sources.local.failures.keys()) if sources.local else []
+    return OrderedJson(Books(live, loading, runs, studies, revision, sources.workspace is not None, problems))
+
+
+def _listed(run: ServedBook) -> ListedRun:
+    return ListedRun(
+        id=run.id,
+        name=run.name,
+        folder=run.shown_folder,
+        rule=run.rule,
+        models=run.models,
+        written_at=run.written_at,
+        label=run.label,
+        summary=run.summary,
+        has_report=run.has_report,
+    )
 
 
 class EventStream(StreamingResponse):
@@ -118,16 +142,17 @@ def _heads(sources: ServedBooks) -> str:
 
 def health_of(sources: ServedBooks, source: ServedBook) -> BookStatus | None:
     """Return the health of a live book, or None for a run."""
-    if source.kind != "live" or sources.follower is None:
+    if (logged := sources.log_of(source)) is None:
         return None
-    timeline = sources.follower.timelines[source.name]
-    view = sources.follower.overview.books[source.name]
+    timeline = logged.follower.timelines[source.name]
+    view = logged.follower.overview.books[source.name]
     return status_of(view, time.time_ns(), timeline.state_at(timeline.last_seq))
 
 
 def _problems(sources: ServedBooks, shown: set[str]) -> list[str]:
-    problems = [sources.problem, *sources.skipped] if sources.problem else list(sources.skipped)
-    if follower := sources.follower:
+    reasons = dict(sources.local.failures) if sources.local else {}
+    for follower in (each.follower for each in sources.logs()):
         for name in (view.book for view in follower.overview.in_order() if view.book not in shown):
-            problems.append(f"Book {name} is not shown: {follower.unreadable.get(name, 'no desk has started it')}.")
-    return problems
+            reasons[name] = follower.unreadable.get(name, "no desk has started it")
+    hidden = (f"Book {name} is not shown: {reason}." for name, reason in reasons.items())
+    return [*filter(None, [sources.problem]), *sources.runs.skipped, *hidden]

@@ -175,7 +175,7 @@ async def active_signals(
     min_confidence: Annotated[float, Query(ge=0, le=1)] = 0,
 ) -> Json:
     """Return the votes to BUY or SELL that have not expired or been replaced."""
-    books = [sources.find(book)] if book else list(sources.live())
+    books = [sources.find(book)] if book else list(await sources.all_live())
     signals: list[ActiveSignal] = []
     notes = [] if books else ["No live book is served. Set `book` to see the signals of a run."]
     for source in books:

@@ -111,7 +111,7 @@ def list_differing_settings(sources: Served) -> Json:
 @router.get("/studies/{study}", **returns(Study))
 def get_study(sources: Served, study: str) -> Json:
     """Return a sweep, an experiment or an arena: its candidates, the best first, and its significance test."""
-    for source in sources.studies():
-        if source.id == study and source.folder:
-            return OrderedJson(Study.read(source.folder))
+    source = sources.runs.get(study)
+    if source and source.study and source.folder:
+        return OrderedJson(Study.read(source.folder))
     raise NotFoundError("no study has this id; /api/v1/books lists them")

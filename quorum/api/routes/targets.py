@@ -70,10 +70,10 @@ async def state_targets(
     Needs the scope `strategy`. If one target is malformed (422) or the book refuses it (409), none takes effect.
     """
     source = sources.find(book)
-    event_log = sources.event_log
-    follower = sources.follower
-    if source.kind != "live" or event_log is None or follower is None:
+    if (logged := sources.log_of(source)) is None:
         raise QuorumError(f"{book} is a finished run; only live books take targets")
+    event_log = logged.event_log
+    follower = logged.follower
     if follower.timelines[source.name].book.strategy.rule != "external":
         raise HTTPException(HTTPStatus.CONFLICT, f"{book} has a strategy of its own; set `strategy.rule: external`")
     event = _event_of(await request.body(), source.name, caller.holder)

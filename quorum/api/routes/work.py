@@ -19,7 +19,6 @@ from pydantic import BaseModel, Field
 from quorum.api.errors import without_paths
 from quorum.api.route_helpers import Caller, Json, Served, require, returns
 from quorum.api.routes.whatif import run_folder
-from quorum.api.security.login import Granted
 from quorum.api.served_books import ServedBooks
 from quorum.api.work.deleting import delete_result
 from quorum.api.work.drafts import BookDraft, Planner, Word, check_name, free_name
@@ -221,12 +220,22 @@ async def open_row(jobs: Working, sources: Served, study: str, rank: int) -> Jso
 @router.put("/results/{result}/label", **returns(Label))
 async def label_result(jobs: Working, sources: Served, result: str, body: LabelRequest) -> Json:
     """Name and annotate a run or a study in the workspace. Its id, its folder and its log stay as they are."""
+    return Json(_relabel(jobs, sources, result, body.model_dump()))
+
+
+@router.patch("/results/{result}/label", **returns(Label))
+async def change_label(jobs: Working, sources: Served, result: str, body: LabelRequest) -> Json:
+    """Change only the name or only the note. What the request leaves out stays as it is."""
+    return Json(_relabel(jobs, sources, result, body.model_dump(exclude_unset=True)))
+
+
+def _relabel(jobs: Jobs, sources: ServedBooks, result: str, changes: dict[str, str]) -> Label:
     _, folder = sources.find_result(result)
     jobs.workspace.check_own(folder)
-    label = Label(body.title.strip(), body.note.strip())
+    label = msgspec.structs.replace(Label.read(folder), **{field: text.strip() for field, text in changes.items()})
     label.write(folder)
     sources.add_run(folder)
-    return Json(label)
+    return label
 
 
 class Deleted(msgspec.Struct):
@@ -243,7 +252,6 @@ async def remove_result(jobs: Working, sources: Served, result: str, written_at:
 
     Its book, its data and paid answers are kept, and the significance test still counts it as an attempt.
     """
-    await sources.discover()
     source, folder = sources.find_result(result)
     if written_at not in (None, float(source.written_at)):
         raise HTTPException(HTTPStatus.CONFLICT, f"{result} has been replaced by a newer one; look at it first")
@@ -267,14 +275,3 @@ async def cancel_job(jobs: Working, caller: Caller, job: str) -> Json:
         require(caller, "operate")
     await jobs.cancel(job)
     return Json(found)
-
-
-@router.post("/jobs/{job}/link", **returns(str))
-async def paper_link(jobs: Working, caller: Caller, access: Granted, job: str) -> Json:
-    """Return a link that logs the caller's browser in to a paper book's page, with no more rights or time than here."""
-    found = jobs.find(job)
-    if caller.kind != "session":
-        raise HTTPException(HTTPStatus.FORBIDDEN, "only a browser gets a link; a token works there as it is")
-    if (found.action, found.status) != ("paper", "running") or not found.result:
-        raise QuorumError("this job has no page")
-    return Json(access.credentials.link(found.result, caller.name, caller.scopes, caller.signs_as, caller.expires_s))

@@ -1,7 +1,7 @@
 // Runs the UI. A page is an async function from the URL's parameters to elements. It is called again whenever the URL
 // or a live book changes, and `patch` applies the difference.
 
-import { ApiError, isLive } from "./lib/api.js";
+import { ApiError, isLive, results } from "./lib/api.js";
 import { h, patch } from "./lib/dom.js";
 import { adjust, current, startRouting } from "./lib/route.js";
 import { onChange } from "./lib/stream.js";
@@ -23,12 +23,17 @@ const PAGES = new Map(Object.entries({
 }));
 const CHECK_EVERY_MS = 3000;
 const MIN_PAUSE_MS = 100;
+/** The parameters that point into a run's log, and would mean something else in another's. */
+const IN_A_RUN = { trade: null, seq: null, why: null };
+const IDLE = ["no worker", "retired"];
 
 const main = document.querySelector("main");
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const placeOf = (route) => `${route.page} ${route.book}`;
 let shown = null;
 let renderer = null;
+/** The run that was last rendered, as it was listed then. */
+let drawnRun = {};
 
 /** Return a function that runs `work`. Calls during a run lead to one more run, so a slow server gets no backlog. */
 function coalesced(work) {
@@ -52,9 +57,10 @@ function coalesced(work) {
 
 /** Return the book that a page shows if its URL names none. */
 function defaultBook(page) {
-  const [live, run] = [server.live[0]?.id, server.runs[0]?.id];
+  const live = (server.live.find(({ health }) => !IDLE.includes(health.state)) ?? server.live[0])?.id;
+  const run = server.runs[0]?.id;
   if (page === "book" || page === "models") return live ?? run;
-  return page === "what-if" || page === "result" || (page === "inbox" && !live) ? run : null;
+  return page === "what-if" || page === "result" || (page === "inbox" && !live && !server.loading.length) ? run : null;
 }
 
 async function contentOf(route) {
@@ -83,10 +89,18 @@ async function draw() {
   showFrame();
 }
 
+/** Return whether a new run has been written to the folder of the one on the page, since the last call. */
+function isReplaced({ book }) {
+  const before = drawnRun;
+  drawnRun = { book, listed: results.get(book) };
+  return before.book === book && before.listed && before.listed.written_at !== drawnRun.listed?.written_at;
+}
+
 /** Bring the page up to date. Another page or book starts at once: a slow comparison must not delay a kill. */
 export function render() {
   const book = !current().book && defaultBook(current().page);
   if (book) return adjust({ book });
+  if (isReplaced(current())) return adjust(IN_A_RUN);
   const place = placeOf(current());
   if (renderer?.place !== place) renderer = { place, run: coalesced(draw) };
   main.ariaBusy = shown !== current();
@@ -101,16 +115,17 @@ const follow = coalesced(async () => {
   await sleep(Math.min(CHECK_EVERY_MS, MIN_PAUSE_MS + 2 * (performance.now() - began)));
 });
 
-/** Notice a lost server, and a book that has gone silent: neither sends a message. */
+/** Notice a lost server, a book that has gone silent, and a run that has changed: none of them sends a message. */
 const check = coalesced(async () => {
   const isBack = await checkServer();
   const { book } = current();
-  if (!server.isLost && (isBack || !book || isLive(book))) follow();
+  const hasChanged = JSON.stringify(results.get(book)) !== JSON.stringify(drawnRun.listed);
+  if (!server.isLost && (isBack || !book || isLive(book) || hasChanged)) follow();
 });
 
 await checkServer();
 while (!server.me) await sleep(CHECK_EVERY_MS).then(checkServer);
-const isEmpty = server.live.length + server.runs.length + Object.keys(server.studies).length === 0;
+const isEmpty = server.live.length + server.runs.length + server.loading.length + Object.keys(server.studies).length === 0;
 if (isEmpty && server.has_workspace && !location.hash) history.replaceState(null, "", "#/new");
 startRouting(render);
 onChange((books) => (!current().book || books.includes(current().book)) && follow());

@@ -18,6 +18,7 @@ from typing import Annotated, Any, cast
 import msgspec
 from pydantic import BaseModel, Field, ValidationError, ValidatorFunctionWrapHandler, WrapValidator
 
+from quorum.api.run_folders import named_folder
 from quorum.api.work.jobs import Action, JobPlan
 from quorum.api.work.workspace import CASSETTE, RUNS, Workspace
 from quorum.connectors.files.strict_yaml import parse_yaml
@@ -99,7 +100,7 @@ class Planner:
             root = workspace.root if workspace else Path.cwd()
             folder = self.run.folder
             self._base = self.run.book
-            self._stem = draft.base.removeprefix("run:")
+            self._stem = _spelled(named_folder(folder).name) or self._base.name
             self._like = f"./{folder.relative_to(root)}" if folder.is_relative_to(root) else str(folder)
         else:
             self._like = draft.base
@@ -118,7 +119,8 @@ class Planner:
         stem = f"{self._stem[: MAX_NAME - 12]}-sweep" if action == "sweep" else self._stem
         is_unchanged = not (self.run or draft.settings or draft.rule) and draft.models is None
         books = () if is_unchanged and self._like and action == "replay" else ("{}.yaml",)
-        return draft.name or free_name(stem, self._workspace, *books, RUNS + "/{}")
+        is_taken = bool(self.run) and action == "replay"  # by the run, which may be outside `runs`
+        return draft.name or free_name(stem, self._workspace, *books, RUNS + "/{}", is_taken=is_taken)
 
     @property
     def workspace(self) -> Workspace:
@@ -402,15 +404,26 @@ def check_name(name: str) -> str:
     return name
 
 
-def free_name(wanted: str, workspace: Workspace | None, *places: str) -> str:
+def free_name(wanted: str, workspace: Workspace | None, *places: str, is_taken: bool = False) -> str:
     """Return a valid book name like `wanted` that is not in use, with a number appended if necessary.
 
     `places` are path templates, such as `{}.yaml`, none of which may exist with that name. Without a workspace, the
-    name ends in `-what-if` instead.
+    name ends in `-what-if` instead. With `is_taken`, `wanted` itself is in use elsewhere.
     """
-    stem = re.sub(r"[^a-z0-9]+", "-", wanted.lower())[: MAX_NAME - 6].strip("-") or "new"
+    stem = _spelled(wanted)[: MAX_NAME - 6].strip("-") or "new"
     if workspace is None:
         return f"{stem}-what-if"[-MAX_NAME:].strip("-")
-    plain = re.sub(r"-\d\d?$", "", stem)
-    names = (stem if n == 1 else f"{plain}-{n}" for n in count(1))
-    return next(name for name in names if not any(workspace.is_taken(each.format(name)) for each in places))
+
+    def exists(name: str) -> bool:
+        return (is_taken and name == stem) or any(workspace.is_taken(each.format(name)) for each in places)
+
+    # `first-2` is followed by `first-3`, but the number in `sweep-row-1` or `ema-20` belongs to the name.
+    original = re.sub(r"-\d\d?$", "", stem)
+    counted = original if exists(original) else stem
+    names = (stem if n == 1 else f"{counted}-{n}" for n in count(1))
+    return next(name for name in names if not exists(name))
+
+
+def _spelled(name: str) -> str:
+    """Return a name in the characters of a book's name; empty if it has none of them."""
+    return re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")

@@ -195,6 +195,8 @@ class Jobs:
                 elif plan.action == "paper" and not job.result and line.startswith("Serving http://127.0.0.1:"):
                     job.result = f"http://127.0.0.1:{int(line.rpartition(':')[2])}"
                     self.workspace.unfinished.difference_update(plan.creates)
+                    if self._sources.local:
+                        self._sources.local.include(plan.name)
                 elif line:
                     job.output = [*job.output, self._shown(line[:MAX_LINE_CHARS])][-MAX_LINES:]
         await child.wait()

@@ -44,11 +44,12 @@ class EmbeddedOptions(NamedTuple):
 
 
 def run_embedded(
-    book: Book, options: EmbeddedOptions, priced_like: Mapping[str, AccountSettings] | None = None
+    book: Book, options: EmbeddedOptions, command: str, priced_like: Mapping[str, AccountSettings] | None = None
 ) -> None:
     """Start or continue a book, and run it until a signal comes. Raises QuorumError if it cannot start.
 
-    `priced_like` has the accounts of a book that is only simulated. They still say where its prices come from.
+    `command` is the command line that continues it. `priced_like` has the accounts of a book that is only simulated.
+    They still say where its prices come from.
     """
     require_installed("live", models_of_books([book]))
     from quorum.cli.live.optional_parts import add_feeds, add_page
@@ -82,7 +83,8 @@ def run_embedded(
 
         terminal = Terminal(decided, StatusBoard(process.health).update)
         show_link = add_page(process, options.port, terminal.show)
-        process.run(partial(_start, event_log, start), show_link, display=terminal)
+        note_command = partial(event_log.store.note_command, command)
+        process.run(note_command, partial(_start, event_log, start), show_link, display=terminal)
         say(f"{book.name} has been retired" if process.registry.retired else f"{book.name} is stopped; {STOPPED}")
 
 

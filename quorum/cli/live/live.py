@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.cli.live.continuing import continuing_command
 from quorum.cli.live.embedded import EmbeddedOptions, run_embedded
 from quorum.cli.live.options import (
     Alerts,
@@ -125,7 +126,7 @@ def live(
     feeds_file = Path(feeds) if feeds and feeds != "implied" else None
     if not is_kafka_chosen():
         options = feeds_file, warm_up, alerts, lake, yes, port, metrics_port, url, confirm, cannot_withdraw
-        run_embedded(files[0], EmbeddedOptions(*options))
+        run_embedded(files[0], EmbeddedOptions(*options), continuing_command(ctx))
         return
 
     require_installed("kafka", models_of_books(files))

@@ -6,12 +6,10 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorum.cli.options import SERVE_PORT
 from quorum.cli.printing import tell
-from quorum.cli.serve import announce
+from quorum.cli.serve import announce, listen_at
 from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import QuorumError
 from quorum.streams.hosting.process import Process
 from quorum.streams.supervisor.monitoring.pages import LOCAL
 
@@ -55,15 +53,8 @@ def add_page(
     """
     from quorum.api.embedded_server import EmbeddedServer
     from quorum.api.security.access import access_of
-    from quorum.api.server import listen
 
     access = access_of(LOCAL, ())
-    try:
-        listener = listen(LOCAL, SERVE_PORT if port is None else port)
-    except QuorumError:
-        if port is not None:
-            raise
-        listener = listen(LOCAL, 0)
-    process.opened.enter_context(listener)
+    listener = process.opened.enter_context(listen_at(LOCAL, port))
     process.parts["page"] = lambda: EmbeddedServer(process.event_log, access, listener, show)
     return lambda: announce(access, LOCAL, listener.getsockname()[1])

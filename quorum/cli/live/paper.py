@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.live.continuing import continuing_command
 from quorum.cli.live.embedded import EmbeddedOptions, run_embedded
 from quorum.cli.live.options import Alerts, History, Lake, MetricsPort, Port, VenueUrl
 from quorum.cli.options import Overrides, Yes
@@ -19,6 +20,7 @@ SUFFIX = "-paper"
 
 
 def paper(
+    ctx: typer.Context,
     file: Annotated[Path, typer.Argument(help="Book to start or continue.", metavar="BOOK.yaml")],
     overrides: Overrides = None,
     feeds: Annotated[
@@ -59,7 +61,7 @@ def paper(
     if book.name != written.name:
         say(f"{written.name} runs as {book.name}, with simulated money")
     options = EmbeddedOptions(feeds, warm_up, alerts, lake, yes, port, metrics_port, url)
-    run_embedded(book, options, priced_like=written.accounts)
+    run_embedded(book, options, continuing_command(ctx), priced_like=written.accounts)
 
 
 def _simulated(book: Book) -> Book:

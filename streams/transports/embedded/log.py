@@ -265,7 +265,15 @@ class EmbeddedWatcher(Watcher):
         if last:
             head = read_head(last.value)
             self.overview.at_end_of_journal({head.book: head.seq}, last.written_at)
-            self.overview.books[head.book].is_down = self._store.is_down
+            view = self.overview.books[head.book]
+            view.is_down, view.continues_with = _downtime(self._store)
+
+
+def _downtime(store: SqliteStore) -> tuple[bool, str]:
+    """Return whether no process runs a book and, if so, the command that continues it."""
+    if store.is_owned or not store.is_down:
+        return False, ""
+    return True, store.fact("command") or ""
 
 
 class EmbeddedFollower(TimelineFollower):
@@ -275,21 +283,37 @@ class EmbeddedFollower(TimelineFollower):
         super().__init__(history_s)
         self._store = store
         self._cursor = Cursor(store, {}, DERIVED_TOPICS)
-        self._is_behind = False
+        self.is_behind = False
+        """Whether the last read has left rows for the next."""
+        self._downtime = False, ""
 
     def close(self) -> None:
         self._cursor.close()
 
     def poll(self) -> list[StoredEvent]:
         self._store.watch(self._cursor, is_watching=True)
-        if not self._is_behind:
+        if not self.is_behind:
             time.sleep(POLL_S)  # a busy book's decisions are read in batches, which leaves more time to its desk
             self._cursor.wake.wait(FOLLOW_S)
         give_way()
         self._cursor.wake.clear()
+        return self.read()
+
+    def read(self) -> list[StoredEvent]:
+        """Return the next rows without waiting, like `poll` in any thread. Raises LogError."""
+        self._downtime = _downtime(self._store)
         rows = self._cursor.read()
-        self._is_behind = len(rows) == PAGE
+        self.is_behind = len(rows) == PAGE
         return rows
+
+    def apply(self, records: Sequence[StoredEvent]) -> None:
+        super().apply(records)
+        for view in self.overview.books.values():
+            view.is_down, view.continues_with = self._downtime
+
+    def catch_up(self) -> None:
+        self._downtime = _downtime(self._store)
+        super().catch_up()
 
     def _load(self) -> None:
         """Build the timeline at the start, from all decisions but only the recent part of the journal."""

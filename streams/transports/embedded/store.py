@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from quorum.connectors.files.locks import lock_file
+from quorum.connectors.files.user_folders import BOOK_LOG
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode_own, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError
@@ -33,7 +34,7 @@ from quorum.streams.transports.embedded.parts import StoredEvent as StoredEvent 
 from quorum.streams.workers.sequencer.intake import PUBLIC
 
 T = TypeVar("T")
-FILE = "log.sqlite"
+FILE = BOOK_LOG
 LOCK = "lock"
 FORMAT = 1
 FORMAT_WITH_PARTS = 2
@@ -464,13 +465,18 @@ class SqliteStore:
         with self._writing, self._connection() as connection:
             connection.execute("INSERT OR REPLACE INTO facts VALUES ('is_running', ?)", [is_running])
 
+    def note_command(self, command: str) -> None:
+        """Note the command line that continues the book. Raises LogError."""
+        with self._writing:
+            self._query("INSERT OR REPLACE INTO facts VALUES ('command', ?)", command)
+
     # Reading
 
     def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
         """Return a named piece of metadata about the log, or None if it is not set.
 
         Every log has `id` and `inputs_read`. A log with archived rows has `archived`, and a backup has `lake_id`.
-        `is_running` stays true after a crash.
+        `is_running` stays true after a crash, and `command` continues the book.
         """
         return next((value for (value,) in self._query("SELECT value FROM facts WHERE name = ?", name)), None)
 

@@ -16,10 +16,12 @@ export class ApiError extends Error {
 }
 
 export const isLive = (book) => book.startsWith("live:");
-/** The names that the user has given to runs and studies, by id. */
-export const titles = new Map();
-export const folderName = (book) => book.slice(book.indexOf(":") + 1);
-export const bookName = (book) => titles.get(book) ?? folderName(book);
+/** The runs and studies by id, as /api/v1/books lists them. */
+export const results = new Map();
+export const folderOf = (book) => results.get(book)?.folder;
+/** Return the name that follows from a run's folder, which is "demo" for out/demo/run, or a live book's name. */
+export const folderName = (book) => folderOf(book)?.replace(/\/run$/, "").split("/").at(-1) ?? book.slice(book.indexOf(":") + 1);
+export const bookName = (book) => results.get(book)?.label.title ?? folderName(book);
 export const bookPath = (book, what) => `/books/${encodeURIComponent(book)}/${what}`;
 export const apiUrl = (path, parameters = {}) => `/api/v1${path}${query(parameters)}`;
 

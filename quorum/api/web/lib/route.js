@@ -44,6 +44,13 @@ export function adjust(changes) {
   return render();
 }
 
+/** Show another page in place of this one, to which Back then does not return. */
+export function leaveFor(next) {
+  route = next;
+  write();
+  return render();
+}
+
 /** Put the route into the address bar, unless the browser has gone elsewhere and is about to say so. */
 function write() {
   if (location.hash !== written || written === url(route)) return;

@@ -1,6 +1,6 @@
 // All live books, finished runs and studies. Runs that are ticked are drawn on one chart.
 
-import { bookName, folderName } from "../lib/api.js";
+import { bookName } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { ruleLabel } from "../lib/labels.js";
@@ -39,13 +39,14 @@ export async function booksPage(route) {
       server.has_workspace && h("a.button", { href: "#/new" }, "Start a run"),
     ),
     live.filter(isFound).map(liveBook),
+    server.loading.length > 0 && caption(`Reading the logs of ${server.loading.join(", ")}…`),
     runs.length > 0 && h("section.card", { key: "runs", "aria-label": "Runs" },
       live.length > 0 && h("h2", "Finished runs", moneyBadge(BACKTEST)),
       dataTable({ id: "runs", label: "Finished runs", rows: runs, columns: all, sort: "-Created", controls }),
       chooser),
     chosen.length > 0 && (await overlayOf(chosen).then(drawn, (error) => alarm(prose(error.message)))),
     studies.length > 0 && card("Sweeps, experiments and arenas", h("ul.items", studies.map(studyItem))),
-    live.length + runs.length === 0 && empty("There is no run yet, and no book is running."),
+    live.length + server.loading.length + runs.length === 0 && empty("There is no run yet, and no book is running."),
   ];
 }
 
@@ -89,11 +90,11 @@ function columns(chosen) {
       summary ? summary.interrupted && badge("partial", "bad") : badge("incomplete", "bad"),
       warnings.length > 0 && h("span.badge.warn", { title: warnings.join("\n").replaceAll("`", "") },
         summary.stopped ? "stopped" : "caveats"),
-      editButton(run), noteOf(run),
+      editButton(run), h("p.folder", { title: run.folder }, name(run.folder)), noteOf(run),
     ];
   }
   return {
-    Run: { value: (run) => [bookName(run.id), run.label.title && folderName(run.id), run.label.note].filter(Boolean).join(" · "), left: true, show: named },
+    Run: { value: (run) => [bookName(run.id), run.folder, run.label.note].filter(Boolean).join(" · "), left: true, show: named },
     Return: metric("total_return_pct", (x) => gain(x, format.signedPercent)),
     "Pessimistic fills": { value: (run) => run.summary?.pessimistic_return_pct, show: (x) => gain(x, format.signedPercent) },
     Drawdown: metric("max_drawdown_pct", format.percent),
@@ -112,6 +113,7 @@ function studyItem([study, listed]) {
   const { kind, significance, candidates } = listed;
   return h("li", { key: study },
     h("a", { href: url({ page: "study", study }) }, name(bookName(study))), " ",
-    badge(`${kind} of ${format.count(candidates)}`), editButton({ ...listed, id: study }), noteOf(listed), caption(prose(significance)),
+    badge(`${kind} of ${format.count(candidates)}`), editButton({ ...listed, id: study }), h("p.folder", name(listed.folder)), noteOf(listed),
+    caption(prose(significance)),
   );
 }

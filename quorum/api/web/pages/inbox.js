@@ -108,8 +108,8 @@ function coverage({ book, instrument, events, start, covered_pct, gaps, longest_
   );
 }
 
-function deadLetter({ at, position, reason, excerpt }) {
-  return h("li", { key: position },
-    h("p", reason), caption(time(at), " · ", position), folded("Record", h("pre", excerpt)),
+function deadLetter({ book, at, position, reason, excerpt }) {
+  return h("li", { key: `${book} ${position}` },
+    h("p", reason), caption(time(at), book && [" · ", named(book)], " · ", position), folded("Record", h("pre", excerpt)),
   );
 }

@@ -1,6 +1,6 @@
 // What surrounds every page: the navigation, the user, and the banner that says when figures cannot be trusted.
 
-import { forget, get, isLive, post, titles } from "../lib/api.js";
+import { forget, get, isLive, post, results } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { current, url } from "../lib/route.js";
@@ -13,7 +13,7 @@ const UNKNOWN = { money: "unknown", money_text: "possibly REAL MONEY" };
 let answeredAt = Date.now();
 
 /** Who is logged in and which books there are, as of the last check. */
-export const server = { me: null, live: [], runs: [], isLost: false };
+export const server = { me: null, live: [], loading: [], runs: [], isLost: false };
 export const may = (scope) => server.me.scopes.includes(scope);
 export const canKeep = () => server.has_workspace && may("work");
 
@@ -27,14 +27,13 @@ export function moneyOf(book) {
 export async function checkServer() {
   try {
     const { revision: known, runs, studies } = server;
-    const listing = get("/books", { known }, PATIENCE_MS);
+    const listing = get("/books", { known, wait: false }, PATIENCE_MS);
     const [me, books] = await Promise.all([server.me ?? get("/me", {}, PATIENCE_MS), listing]);
     if (books.revision !== known) {
       forget(); // a run may have been replaced
-      titles.clear();
-      for (const [id, { label }] of [...books.runs.map((run) => [run.id, run]), ...Object.entries(books.studies)]) {
-        if (label.title) titles.set(id, label.title);
-      }
+      results.clear();
+      for (const run of books.runs) results.set(run.id, run);
+      for (const [id, study] of Object.entries(books.studies)) results.set(id, study);
     }
     const wasLost = server.isLost;
     Object.assign(server, books, books.revision === known && { runs, studies }, { me, isLost: false });

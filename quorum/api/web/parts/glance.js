@@ -1,25 +1,31 @@
 // A book at a glance: its status, its figures, what is wrong with it, and the buttons that stop it.
 
-import { bookName, isLive } from "../lib/api.js";
+import { bookName, folderOf, isLive, results } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { current, url } from "../lib/route.js";
-import { alarm, badge, gain, gauge, name, select, tile, tiles } from "./basics.js";
+import { alarm, badge, gain, gauge, name, prose, select, tile, tiles } from "./basics.js";
 import { commandButton } from "./command.js";
 import { whyLink } from "./events.js";
 import { moneyOf } from "./frame.js";
 
 const TONES = { running: "good", paused: "warn", retired: "plain", "market closed": "plain" };
+const AGE = /(?<=^no clock entry) for [^;]*/;
 const OUT_OF_DATE = {
   "no venue": "The executor is missing or reports a problem, so orders may not reach the venue. See quorum status.",
   behind: "The desk is behind its journal, so these figures are out of date.",
-  "no worker": "No worker is running this book, or Kafka is down. These figures are out of date, and commands wait.",
+  "no worker": "These figures are out of date, and commands wait.",
   stopped: "The book has stopped after an error, and no longer manages its positions.",
 };
 
 export const statusBadge = (status) => badge(status, TONES[status] ?? "bad");
 
-export const bookChoices = (books) => books.map(({ id }) => [id, bookName(id) + (isLive(id) ? ` (${moneyOf(id).money_text})` : "")]);
+/** Return the options of a list of books. A run whose name another one has too is given with its folder. */
+export function bookChoices(books) {
+  const namesakes = Map.groupBy(results.keys(), bookName);
+  const detail = (id) => (isLive(id) ? moneyOf(id).money_text : namesakes.get(bookName(id))?.length > 1 && folderOf(id));
+  return books.map(({ id }) => [id, bookName(id) + (detail(id) ? ` (${detail(id)})` : "")]);
+}
 
 /** Build the list that shows the same page for another book. */
 export function bookPicker(label, choices) {
@@ -38,8 +44,9 @@ export function healthAlarm(health) {
     `Prices are stale or missing, so equity may be wrong and exits may be late: ${health.stale.join(", ")}.`;
   const unknown = !health.positions_known &&
     "Positions are unknown, and equity may be wrong: check at the venue. If this lasts, see docs/runbook/lost-topic.md.";
-  const problems = [OUT_OF_DATE[health.state], unknown, stale].filter(Boolean);
-  return problems.length > 0 && alarm(problems.join(" "));
+  const advice = health.state === "no worker" && `This book is down: ${health.reason.replace(AGE, "")}.`;
+  const problems = [advice, OUT_OF_DATE[health.state], unknown, stale].filter(Boolean);
+  return problems.length > 0 && alarm(prose(problems.join(" ")));
 }
 
 export function haltNote(book, { halt, failure }) {

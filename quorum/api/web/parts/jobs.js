@@ -1,6 +1,6 @@
 // The server's jobs: their progress, their commands and output, and the button that cancels one.
 
-import { apiUrl, get, post, send } from "../lib/api.js";
+import { apiUrl, get, send } from "../lib/api.js";
 import { announce, h } from "../lib/dom.js";
 import { refresh, url } from "../lib/route.js";
 import { alarm, badge, button, caption, caveats, folded, name, prose, table } from "./basics.js";
@@ -70,7 +70,6 @@ function jobItem(job) {
   const { id, action, status, progress, result, output } = job;
   const attempt = (work) => () => work().catch((error) => refusals.set(id, error.message)).then(refresh);
   const cancel = attempt(() => send("DELETE", apiUrl(`/jobs/${id}`)));
-  const watch = attempt(async () => open(await post(apiUrl(`/jobs/${id}/link`)), "_blank", "noopener"));
   const [isTrading, error] = [status === "running" && result, refusals.get(id) ?? (!awaited.has(id) && job.error)];
   const printed = output.length > 0 && h("pre.output", { tabindex: 0 }, output.join("\n"));
   const lines = (pattern) => output.flatMap((line) => line.match(pattern)?.[1] ?? []);
@@ -83,7 +82,7 @@ function jobItem(job) {
       h("div.controls",
         action === "replay" && result && h("a.button", { href: url({ page: "result", book: result }) }, "Open"),
         action === "sweep" && result && h("a.button", { href: url({ page: "study", study: result }) }, "Open"),
-        isTrading && button("Watch", watch),
+        isTrading && h("a.button", { href: url({ page: "book", book: `live:${job.name}` }) }, "Watch"),
         status === "running" && button(isTrading ? "Stop" : "Cancel", cancel, { key: "cancel" }),
       ),
     ),

@@ -4,7 +4,7 @@
 import { apiUrl, bookName, folderName, send } from "../lib/api.js";
 import { announce, h, patch } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { adjust, current, refresh, url } from "../lib/route.js";
+import { adjust, current, leaveFor, refresh } from "../lib/route.js";
 import { alarm, button, caption, field, name, prose } from "./basics.js";
 import { canKeep, checkServer } from "./frame.js";
 import { runsIn } from "./overlay.js";
@@ -41,34 +41,39 @@ function edit(result) {
   const named = h("input", { ".value": title, placeholder: folderName(id), maxlength: 80, autofocus: true });
   const noted = h("textarea", { ".value": note, rows: 4, maxlength: 2000 });
   const headers = { "Content-Type": "application/json" };
-  const save = () =>
-    send("PUT", apiUrl(`${pathOf(id)}/label`), { headers, body: JSON.stringify({ title: named.value, note: noted.value }) });
+  const opened = { title: named.value, note: noted.value };
+  function save() {
+    // Only what was edited is sent, since another tab may have changed the rest.
+    const edited = Object.entries({ title: named.value, note: noted.value }).filter(([key, text]) => text !== opened[key]);
+    return send("PATCH", apiUrl(`${pathOf(id)}/label`), { headers, body: JSON.stringify(Object.fromEntries(edited)) });
+  }
   const instead = isFinished(result) && button("Delete…", () => {
     dialog.close();
     confirmDeleting([result]);
   }, { class: "danger apart" });
-  const dialog = ask(`Edit ${bookName(id)}`, [field("Name", named), field("Note", noted)], h("button.primary", "Save"), save, instead);
+  const fields = [caption(name(result.folder)), field("Name", named), field("Note", noted)];
+  const dialog = ask(`Edit ${bookName(id)}`, fields, h("button.primary", "Save"), save, instead);
 }
 
 function confirmDeleting(results) {
   const left = [...results];
   const remaining = [];
   async function remove() {
-    // Ticked runs are charted, and a refresh must not ask for one that is just being deleted.
+    // A refresh must not ask for a run that is just being deleted, be it on its own page or among the ticked ones.
+    if (results.some(({ id }) => [current().book, current().study].includes(id))) leaveFor({ page: "books" });
     const ticked = runsIn(current()).filter((id) => !results.some((each) => each.id === id));
     await adjust({ runs: ticked.join() });
 
     for (; left.length; left.shift()) {
-      const { id, kept } = await send("DELETE", apiUrl(pathOf(left[0].id), { written_at: left[0].written_at }));
-      if (kept.length) remaining.push(`${folderName(id)}: ${kept.join(", ")}`);
+      const { kept } = await send("DELETE", apiUrl(pathOf(left[0].id), { written_at: left[0].written_at }));
+      if (kept.length) remaining.push(`${left[0].folder}: ${kept.join(", ")}`);
     }
     announce("Deleted");
-    if (results.some(({ id }) => id === current().study)) location.assign(url({ page: "books" }));
   }
   const isOne = results.length === 1;
   const dialog = ask(`Delete ${isOne ? bookName(results[0].id) : format.plural(results.length, "run")}?`,
     [
-      !isOne && h("p.subject", results.map(({ id }) => bookName(id)).join(", ")),
+      h("ul.subject.folders", { tabindex: 0 }, results.map(({ folder, label }) => h("li", name(folder), label.title && [" · ", name(label.title)]))),
       h("p", "The results are removed from the disk. This cannot be undone."),
       caption("Books, data, paid answers and your own files are kept. The significance test still counts what you have tried."),
     ],

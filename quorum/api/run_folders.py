@@ -74,6 +74,10 @@ class RunFolders:
             self.scan()
         return self._by_id.get(id)
 
+    def named(self, id: str) -> list[ServedBook]:
+        """Return the runs whose ids are this one with a digest, as of the last scan."""
+        return [each for each in self.all() if each.id.partition("~")[0] == id]
+
     def add(self, folder: Path) -> ServedBook:
         """Read a run or a study, and serve it for as long as it exists. Raises ArchiveError if it is neither."""
         with self._lock:

@@ -96,15 +96,22 @@ class ServedBooks:
         return [*self.live(), *(each for each in self.runs.all() if not each.study)]
 
     def find(self, id: str) -> ServedBook:
-        """Return the live book or the run with this id. Raises NotFoundError."""
-        is_live = id.startswith(LIVE)
-        source = next((each for each in self.live() if each.id == id), None) if is_live else self.runs.get(id)
-        if source is None or source.study:
+        """Return the live book or the run with this id. Raises NotFoundError.
+
+        The digest in a run's id may be left out if no other run has that name.
+        """
+        if id.startswith(LIVE):
+            found = [each for each in self.live() if each.id == id]
+        else:
+            found = [exact] if (exact := self.runs.get(id)) else self.runs.named(id)
+        if len(found) > 1:
+            raise NotFoundError(f"{len(found)} runs are called {id}; /api/v1/books lists their folders and ids")
+        if not found or found[0].study:
             raise NotFoundError(f"no book has the id {id[:80]!r}; /api/v1/books lists them")
-        return source
+        return found[0]
 
     def find_result(self, id: str) -> tuple[ServedBook, Path]:
-        """Return a run or a study, and its folder. Raises NotFoundError."""
+        """Return a run or a study by its whole id, and its folder. Raises NotFoundError."""
         if (source := self.runs.get(id)) is None or source.folder is None:
             raise NotFoundError(f"no run or study has the id {id[:80]!r}; /api/v1/books lists them")
         return source, source.folder
@@ -119,8 +126,11 @@ class ServedBooks:
         self._loaded.pop(id, None)
 
     async def update(self, id: str = "") -> None:
-        """Bring this machine's books up to date, and wait for the history of the one with this id."""
-        if self.local:
+        """Bring this machine's books up to date, and wait for the history of the one with this id.
+
+        A request about a run waits for none of them.
+        """
+        if self.local and not id.startswith("run:"):
             await self.local.update()
             if id.startswith(LIVE):
                 await self.local.until_loaded(id.removeprefix(LIVE))
@@ -139,6 +149,7 @@ class ServedBooks:
         source = self.find(id)
         if source.folder is None:
             return self.live()[source]
+        id = source.id
         try:
             version = (source.folder / BOOK).stat().st_mtime_ns, source.written_at
         except OSError:

@@ -15,6 +15,7 @@ import numpy as np
 import pytest
 
 from quorum.api.work import workspace
+from quorum.api.work.jobs import Job
 from quorum.connectors.documents import embeddings
 from quorum.connectors.documents.library import Document, Library
 from quorum.connectors.files.code import read_code
@@ -339,3 +340,12 @@ def test_a_cancel_leaves_no_file_and_no_process(desk: Desk, tmp_path: Path, monk
         assert desk.client.delete(f"/api/v1/jobs/{job['id']}").json()["status"] == "canceled"
         wait_for(lambda: alive.read() == b"")
     assert desk.files() == before
+
+
+def test_a_link_to_a_paper_book_gives_no_more_than_the_login(desk: Desk) -> None:
+    desk.server.app.state.jobs.listed["p"] = Job("p", "paper", "b", "", result=desk.server.url)
+    assert desk.client.post("/api/v1/jobs/p/link").status_code == 403
+    ann = desk.server.person(frozenset({"work"}))
+    tab = desk.server.stranger()
+    tab.post("/login", json={"secret": ann.post("/api/v1/jobs/p/link").json().partition("#")[2]})
+    assert tab.get("/api/v1/me").json() == ann.get("/api/v1/me").json()

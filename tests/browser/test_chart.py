@@ -164,7 +164,7 @@ def test_an_arena_keeps_its_columns_and_sorts_them_as_numbers(tab: Page, tmp_pat
     Study("arena", "", [], [StudyRow({}, {}, cells={"name": x, "gain": y}) for x, y in cells.items()]).write(tmp_path)
     with serving(tmp_path) as server:
         server.log_in(tab)
-        visit(tab, "study", study=server.sources.studies()[0].id)
+        visit(tab, "study", study=next(each.id for each in server.sources.runs.all() if each.study))
         press(tab, "gain")
         expect(tab.locator("td:first-child")).to_have_text(list("bdac"))
         tab.goto("about:blank")

@@ -11,19 +11,19 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 from msgspec.structs import replace
 from playwright.sync_api import Locator, Page, Route, expect
 
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import TradeRequested
-from quorum.schemas.events.execution import OrderAccepted, OrderExpired, OrderFilled
+from quorum.schemas.events.execution import OrderAccepted, OrderFilled
 from quorum.schemas.events.market import QuoteTicked
 from tests.support.agents.builders import BTC, make_book
+from tests.support.api.serve_process import log_in
 from tests.support.api.serving import serving
 from tests.support.browser.browsing import PHONE, card, let_commands_wait, press, visit
-from tests.support.cli.commands import EXAMPLES, quorum
-from tests.support.embedded.paper import arguments, await_entries, entries
+from tests.support.cli.commands import quorum
+from tests.support.embedded.paper import arguments, await_entries, entries, try_to_buy, write_manual_book
 from tests.support.embedded.rig import BOOK, Rig, running
 from tests.support.patience import wait_for
 
@@ -41,27 +41,9 @@ def ask_to_close(page: Page, instrument: str) -> Locator:
     return page.get_by_role("dialog")
 
 
-def try_to_buy(instrument: str) -> bool:
-    """Ask for a long position, and return whether it was filled. A book that is behind opens none."""
-
-    def count(kind: type[OrderFilled | OrderExpired]) -> int:
-        return sum(each.key == instrument for each in entries("live", kind))
-
-    fills = count(OrderFilled)
-    expiries = count(OrderExpired)
-    stop = 0.7 * next(each.bid for each in entries("live", QuoteTicked) if each.key == instrument)
-    if quorum("control", "trade", "live", instrument, "long", "--stop", str(stop), "--wait", "300").code:
-        return False
-    wait_for(lambda: count(OrderFilled) > fills or count(OrderExpired) > expiries)
-    return count(OrderFilled) > fills
-
-
 def test_one_position_of_quorum_paper_is_closed_once(tab: Page, tmp_path: Path, complaints: list[str]) -> None:
     complaints.append("net::ERR")
-    example = yaml.safe_load((EXAMPLES / "live.yaml").read_text())
-    settings = {key: example[key] for key in ("name", "currency", "instruments", "features")}
-    settings |= {"strategy": {"rule": "external"}, "risk": {"manual_trades": True, "order_pct": 10}}
-    (file := tmp_path / "live.yaml").write_text(yaml.safe_dump(settings))
+    write_manual_book(file := tmp_path / "live.yaml")
 
     def buy(instrument: str) -> None:
         wait_for(lambda: any(each.key == instrument for each in entries("live", QuoteTicked)))
@@ -76,7 +58,7 @@ def test_one_position_of_quorum_paper_is_closed_once(tab: Page, tmp_path: Path, 
         try:
             await_entries(process, "live", QuoteTicked)  # type: ignore[arg-type]
             url = next(line.split()[1] for line in process.stdout or () if line.startswith("Serving "))
-            tab.goto(re.findall(r"http\S+", quorum("ops", "token", "--link", "--url", url).out)[0])
+            log_in(tab, url)
             tab.get_by_role("link", name="live", exact=True).press("Enter")
             for each in COINS:
                 buy(each)

@@ -390,15 +390,3 @@ def test_questions_are_priced_and_a_job_is_canceled(toy: Page, tmp_path: Path, m
     expect(toy.get_by_role("progressbar")).to_have_attribute("value", "0.25")
     press(toy, "Cancel")
     expect(card(toy, "Run")).to_contain_text("canceled")
-
-
-@pytest.mark.nightly
-def test_a_paper_book_is_started_watched_and_stopped(page: Page) -> None:
-    shutil.copy(EXAMPLES / "live.yaml", ".")
-    visit(page, "new", base="live.yaml")
-    press(page, "Start on paper")
-    page.get_by_role("link", name="Watch").press("Enter")
-    expect(page.get_by_role("heading", level=1)).to_contain_text("running")
-    page.go_back()
-    press(page, "Stop")
-    expect(card(page, "Run")).to_contain_text("live is stopped")

@@ -56,7 +56,7 @@ WRITES: dict[str, tuple[Scope, dict[str, Any]]] = {
     "/api/v1/books/{book}/targets": ("strategy", {"bar_end": 10**18, "targets": [{"instrument": BTC, "legs": []}]}),
     "/api/v1/drafts": ("replay", {"base": "run:demo"}),
     "/api/v1/jobs": ("work", {"base": "run:demo", "action": "replay"}),
-    **{path: ("work", {}) for path in (UPLOAD, "/api/v1/jobs/{job}")},
+    **{path: ("work", {}) for path in (UPLOAD, "/api/v1/jobs/{job}", "/api/v1/jobs/{job}/link")},
     "/api/v1/tickers": ("work", {"ticker": "NVDA"}),
     "/api/v1/studies/{study}/rows/{rank}": ("work", {}),
     **{path: ("work", {}) for path in ("/api/v1/results/{result}", "/api/v1/results/{result}/label")},

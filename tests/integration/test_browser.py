@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 from confluent_kafka import Producer
+from msgspec.structs import replace
 from playwright.sync_api import Locator, Page, expect
 
 from quorum.api.security.credentials import READ_ONLY
@@ -18,6 +19,7 @@ from quorum.streams.ops.changes import request_changes
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.agents.builders import make_book
 from tests.support.agents.lessons import LEARN
+from tests.support.api.serve_process import log_in, quorum_serve
 from tests.support.api.serving import Server, serving
 from tests.support.browser.browsing import (
     DEFUSED,
@@ -107,6 +109,30 @@ def test_pause_kill_and_resume_need_a_reason_and_the_scope(page: Page, server: S
     server.log_in(page, READ_ONLY)
     expect(tile(book, "Equity")).to_have_text("100,000.00")
     expect(book.get_by_role("button")).to_have_count(0)
+
+
+def test_serve_live_shows_the_books_that_start_on_kafka_and_commands_the_chosen_one(
+    tab: Page, kafka: Kafka, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
+    monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
+    monkeypatch.setattr("quorum.streams.workers.sequencer.entries.BEHIND_NS", NS_PER_DAY)
+    books = BOOK, replace(BOOK, name="second")
+    with quorum_serve("--live") as url, closing(tab.context):
+        let_commands_wait(tab, PATIENCE_S)
+        log_in(tab, url)
+        expect(tab.locator("main")).to_contain_text("no book is running")
+        with sequencing(kafka, *books), deciding(kafka, *books):
+            request_changes(KafkaLog(kafka), books, "test")
+            tick(kafka)
+            for name in ("btc", "second"):
+                expect(tile(card(tab, f"live {name}"), "Age of data")).to_contain_text(" s")
+            request_trade(kafka, "long", "breakout")
+            expect(card(tab, "live btc")).to_contain_text("1 trade to confirm")
+            give(card(tab, "live second"), "Pause", "drill")
+            expect(card(tab, "live second").get_by_role("heading")).to_contain_text("paused")
+            expect(card(tab, "live btc").get_by_role("heading")).not_to_contain_text("paused")
+        expect(card(tab, "live btc").get_by_role("alert")).to_contain_text("This book is down: no clock entry; start")
 
 
 def test_a_locked_instrument_has_a_button_that_asks_to_unlock_it(

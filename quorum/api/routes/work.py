@@ -19,6 +19,7 @@ from pydantic import BaseModel, Field
 from quorum.api.errors import without_paths
 from quorum.api.route_helpers import Caller, Json, Served, require, returns
 from quorum.api.routes.whatif import run_folder
+from quorum.api.security.login import Granted
 from quorum.api.served_books import ServedBooks
 from quorum.api.work.deleting import delete_result
 from quorum.api.work.drafts import BookDraft, Planner, Word, check_name, free_name
@@ -275,3 +276,14 @@ async def cancel_job(jobs: Working, caller: Caller, job: str) -> Json:
         require(caller, "operate")
     await jobs.cancel(job)
     return Json(found)
+
+
+@router.post("/jobs/{job}/link", **returns(str))
+async def paper_link(jobs: Working, caller: Caller, access: Granted, job: str) -> Json:
+    """Return a link that logs the caller's browser in to a paper book's page, with no more rights or time than here."""
+    found = jobs.find(job)
+    if caller.kind != "session":
+        raise HTTPException(HTTPStatus.FORBIDDEN, "only a browser gets a link; a token works there as it is")
+    if (found.action, found.status) != ("paper", "running") or not found.result:
+        raise QuorumError("this job has no page")
+    return Json(access.credentials.link(found.result, caller.name, caller.scopes, caller.signs_as, caller.expires_s))

@@ -16,6 +16,7 @@ import { showWhy } from "./pages/why.js";
 import { newPage, whatIfPage } from "./pages/work.js";
 import { alarm, heading } from "./parts/basics.js";
 import { checkServer, server, showFrame, showLost } from "./parts/frame.js";
+import { runsIn } from "./parts/overlay.js";
 
 const PAGES = new Map(Object.entries({
   books: booksPage, book: bookPage, models: modelsPage, compare: comparePage, "what-if": whatIfPage, inbox: inboxPage,
@@ -63,9 +64,17 @@ function defaultBook(page) {
   return page === "what-if" || page === "result" || (page === "inbox" && !live && !server.loading.length) ? run : null;
 }
 
+/** Return whether a route names a run that is not listed. The server might take its id for the name of another. */
+function isGone(route) {
+  const ids = [route.book, ...(route.page === "compare" ? runsIn(route) : [])];
+  return ids.some((id) => id && !isLive(id) && !results.has(id));
+}
+
 async function contentOf(route) {
   try {
     if (!PAGES.has(route.page)) throw new ApiError("There is no such page", 404);
+    if (isGone(route)) await checkServer();
+    if (isGone(route)) throw new ApiError("This run has been moved or deleted", 404);
     return await PAGES.get(route.page)(route);
   } catch (error) {
     if (!(error instanceof ApiError)) reportError(error);

@@ -286,8 +286,9 @@ class Planner:
     def _command(self, action: Action, book: Book, file: str, name: str) -> list[str]:
         draft = self._draft
         if action == "paper":
-            _check_paper(book, file, draft.max_usd)
-            return ["paper", file, "--port", "0"]
+            name = draft.name or book.name
+            _check_paper(book, name, file, draft.max_usd)
+            return ["paper", file, *(_set({"name": name}) if name != book.name else ()), "--port", "0"]
         options = span_options(draft.start, draft.end)
         if not options and self.run and (inputs := Replayed.read(self.run.folder)):
             options = span_options(*(iso(at) if at else "" for at in (inputs.start_ns, inputs.end_ns)))
@@ -369,11 +370,11 @@ def _is_same(written: dict[str, Any], model: msgspec.Struct) -> bool:
     return False
 
 
-def _check_paper(book: Book, file: str, max_usd: float | None) -> None:
+def _check_paper(book: Book, name: str, file: str, max_usd: float | None) -> None:
     if book.accounts:
         raise BookError(f"{file} names real accounts, which a page never trades; a saved copy has none")
-    if (books_folder() / book.name).exists():  # its log decides what runs, and may have accounts or paid models
-        raise BookError(f"name: {book.name} has traded before; save a copy, or continue it with `quorum paper {file}`")
+    if (books_folder() / name).exists():  # its log decides what runs, and may have accounts or paid models
+        raise BookError(f"name: {name} has traded before; choose another. If it is down, Runs shows how to continue it")
     if any(each.id.endswith("@file") for each in book.instruments):
         raise BookError("no venue has live prices of this data; import it as an instrument such as BTC/USDT@binance")
     if book.asks_outside and max_usd is None:
@@ -387,7 +388,7 @@ def _fitted(archive: Path, _version: int) -> Fitted:
 
 def _set(values: dict[str, Any]) -> list[str]:
     """Return the options that set these values. A text is quoted unless it is one word, so it stays a text."""
-    written = {path: re.sub(r'^"([a-z_]+)"$', r"\1", json.dumps(value)) for path, value in values.items()}
+    written = {path: re.sub(r'^"([a-z_][a-z0-9_-]*)"$', r"\1", json.dumps(value)) for path, value in values.items()}
     return [word for path, value in written.items() for word in ("--set", f"{path}={value}")]
 
 

@@ -9,9 +9,14 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
+import yaml
+
 from quorum.schemas.base import Event
+from quorum.schemas.events.execution import OrderExpired, OrderFilled
+from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.transports.embedded.log import EmbeddedLog
+from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.patience import wait_for
 
 WITHOUT_KAFKA = """
@@ -44,3 +49,26 @@ def entries(book: str, kind: type[Event]) -> list[Any]:
 def await_entries(process: subprocess.Popen[bytes], book: str, kind: type[Event], count: int = 1) -> None:
     wait_for(lambda: len(entries(book, kind)) >= count or process.poll() is not None)
     assert process.poll() is None
+
+
+def write_manual_book(file: Path) -> None:
+    """Write the book `live`, which trades at the test venue, and only on request."""
+    example = yaml.safe_load((EXAMPLES / "live.yaml").read_text())
+    settings = {key: example[key] for key in ("name", "currency", "instruments", "features")}
+    settings |= {"strategy": {"rule": "external"}, "risk": {"manual_trades": True, "order_pct": 10}}
+    file.write_text(yaml.safe_dump(settings))
+
+
+def try_to_buy(instrument: str) -> bool:
+    """Ask for a long position, and return whether it was filled. A book that is behind opens none."""
+
+    def count(kind: type[OrderFilled | OrderExpired]) -> int:
+        return sum(each.key == instrument for each in entries("live", kind))
+
+    fills = count(OrderFilled)
+    expiries = count(OrderExpired)
+    stop = 0.7 * next(each.bid for each in entries("live", QuoteTicked) if each.key == instrument)
+    if quorum("control", "trade", "live", instrument, "long", "--stop", str(stop), "--wait", "300").code:
+        return False
+    wait_for(lambda: count(OrderFilled) > fills or count(OrderExpired) > expiries)
+    return count(OrderFilled) > fills

@@ -71,23 +71,26 @@ function jobItem(job) {
   const attempt = (work) => () => work().catch((error) => refusals.set(id, error.message)).then(refresh);
   const cancel = attempt(() => send("DELETE", apiUrl(`/jobs/${id}`)));
   const [isTrading, error] = [status === "running" && result, refusals.get(id) ?? (!awaited.has(id) && job.error)];
+  const isStopped = action === "paper" && status === "canceled" && result;
+  const paperBook = url({ page: "book", book: `live:${job.name}` });
   const printed = output.length > 0 && h("pre.output", { tabindex: 0 }, output.join("\n"));
   const lines = (pattern) => output.flatMap((line) => line.match(pattern)?.[1] ?? []);
   const facts = lines(/^\W*(?:recognized|rows|span) \W*(.*\w)/).join(" · ").replaceAll("T00:00:00Z", "");
   const notes = lines(/^\W*note +(.*?)( \(--\S+\))?$/);
   return h("li.group", { key: id },
     h("div.bar",
-      h("p", LABELS[action], " ", h("b", name(job.name)), " ", badge(status, TONES[status]),
+      h("p", LABELS[action], " ", h("b", name(job.name)), " ", badge(isStopped ? "stopped" : status, TONES[status]),
         isUnderWay(job) && progress > 0 && h("span.caption", ` ${Math.floor(100 * progress)} %`)),
       h("div.controls",
         action === "replay" && result && h("a.button", { href: url({ page: "result", book: result }) }, "Open"),
         action === "sweep" && result && h("a.button", { href: url({ page: "study", study: result }) }, "Open"),
-        isTrading && h("a.button", { href: url({ page: "book", book: `live:${job.name}` }) }, "Watch"),
+        isTrading && h("a.button", { href: paperBook }, "Watch"),
         status === "running" && button(isTrading ? "Stop" : "Cancel", cancel, { key: "cancel" }),
       ),
     ),
     isUnderWay(job) && h("progress", { "aria-label": `Progress of ${job.name}`, value: progress }),
-    isTrading && caption("It trades until you stop it or this server. Its last command continues it in a terminal."),
+    isTrading && caption("It trades until you stop it or this server. Its positions then stay open."),
+    isStopped && h("p", { role: "status" }, "Its positions stay open. To continue it, run the command on ", h("a", { href: paperBook }, "its page"), "."),
     facts && caption(facts),
     caveats(lines(/^\W*quorum: warning: (.*)/)),
     notes.length > 0 && caption(`Notes: ${notes.join("; ")}.`),

@@ -1,27 +1,19 @@
-"""Time the way from a file to two compared runs, and a long list of runs: `python -m benchmarks.workbench CSV`.
+"""Time the way from a file to two compared runs: `python -m benchmarks.workbench CSV`.
 
 Only the mouse is used, without pauses. Picking a file in its dialog counts as two clicks, and so does a drop-down list.
-The list is timed from the start of the navigation until it is painted. Its runs are copies of one, without their logs.
 """
 
 from __future__ import annotations
 
 import argparse
-import shutil
 import time
 from pathlib import Path
-from statistics import median
 from tempfile import TemporaryDirectory
 
 from playwright.sync_api import Page, expect
 
-from benchmarks.chart import PROBE
-from quorum.api.security.credentials import SCOPES
 from tests.support.api.serving import serving
 from tests.support.browser.browsing import card, chromium, new_page, visit, wait_until_drawn
-
-RUNS = 1_000
-ROUNDS = 7
 
 
 def _replay(page: Page, runs: int, rule: str = "") -> int:
@@ -72,29 +64,10 @@ def _pictures(page: Page, root: Path, out: Path) -> None:
     shoot("compare")
 
 
-def _long_list(page: Page, run: Path, root: Path) -> None:
-    for n in range(RUNS):
-        shutil.copytree(run, root / f"run-{n}", ignore=shutil.ignore_patterns("*.html", "*.jsonl", "*.csv"))
-    began = time.monotonic()
-    times = []
-    with serving(root) as server:
-        print(f"The server read {RUNS:,} runs at its start, in {time.monotonic() - began:.1f} s.")
-        page.add_init_script(PROBE)
-        page.set_extra_http_headers({"authorization": f"Bearer {server.token(*SCOPES)}"})
-        for _ in range(1 + ROUNDS):
-            page.goto("about:blank")
-            page.goto(server.url)
-            times.append(page.evaluate("loaded"))
-        expect(card(page, "Runs")).to_contain_text(f"of {RUNS:,}")
-    print(f"Their list opens in {times[0]:.0f} ms at first, then in {median(times[1:]):.0f} ms (median).")
-
-
 def _main() -> None:
-    parser = argparse.ArgumentParser(description="Time starting work in the web UI, and a long list of runs.")
+    parser = argparse.ArgumentParser(description="Time starting work in the web UI.")
     parser.add_argument("prices", type=Path, metavar="CSV", help="bars that `quorum import` reads without options")
-    parser.add_argument(
-        "--pictures", type=Path, metavar="FOLDER", help="take the screenshots of docs/guides/ui.md instead of the list"
-    )
+    parser.add_argument("--pictures", type=Path, metavar="FOLDER", help="also take screenshots for docs/guides/ui.md")
     arguments = parser.parse_args()
     with TemporaryDirectory() as folder, chromium() as browser:
         root = Path(folder)
@@ -104,8 +77,6 @@ def _main() -> None:
             _two_runs(page, arguments.prices)
             if arguments.pictures:
                 _pictures(page, root, arguments.pictures)
-                return
-        _long_list(new_page(browser), next(root.glob("runs/*")), root / "many")
 
 
 if __name__ == "__main__":

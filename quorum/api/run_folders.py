@@ -136,7 +136,9 @@ class RunFolders:
         safe = _UNSAFE.sub("-", name)[:MAX_NAME_CHARS]
         if safe == name and self._owns_its_name(folder):
             return name
-        path = folder.relative_to(self._workspace) if self._workspace in folder.parents else folder
+        path = folder
+        if self._workspace and self._workspace in folder.parents:
+            path = folder.relative_to(self._workspace)  # so that a workspace can move
         return f"{safe.strip('-')}~{hashlib.sha256(os.fsencode(path)).hexdigest()[:DIGEST_CHARS]}"
 
     def _owns_its_name(self, folder: Path) -> bool:

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.control import BookPaused, TradeRequested
 from quorum.schemas.events.market import QuoteTicked
 from tests.support.agents.builders import BTC, make_book
@@ -52,7 +52,8 @@ def served(page: Page) -> Iterator[None]:
         yield
 
 
-def test_two_books_share_the_list_and_the_inbox(tab: Page) -> None:
+def test_two_books_share_the_list_and_the_inbox(tab: Page, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.streams.workers.sequencer.entries.BEHIND_NS", NS_PER_DAY)  # the test is its clock
     with book("one") as one, book("two") as two:
         two.command(TradeRequested, instrument=BTC, target="long", stop_price=900.0, needs_confirmation=True)
         two.trade(1)
@@ -64,6 +65,7 @@ def test_two_books_share_the_list_and_the_inbox(tab: Page) -> None:
             let_commands_wait(tab, 0)
             press(tab, "Confirm…")
             dialog = tab.get_by_role("dialog")
+            dialog.get_by_label("Reason").fill("agreed")
             press(dialog, "Confirm")
             expect(dialog).to_contain_text("Not done yet")
             two.now = time.time_ns()

@@ -6,6 +6,7 @@ import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
+from urllib.parse import unquote
 
 import pytest
 from playwright.sync_api import Locator, Page, expect
@@ -76,7 +77,7 @@ def test_runs_have_the_names_of_their_folders_in_any_script(tab: Page) -> None:
         expect(tab.get_by_role("heading", level=1)).to_contain_text("测试")
         with serving(workspace=Path.cwd()) as restarted:
             runs = restarted.client().get("/api/v1/books").json()["runs"]
-    assert [each["folder"] for each in runs if str(apple).endswith(each["id"])] == ["runs/苹果"]
+    assert [each["folder"] for each in runs if unquote(str(apple)).endswith(each["id"])] == ["runs/苹果"]
 
 
 def test_an_open_result_follows_a_replay_into_its_folder(tab: Page) -> None:
@@ -89,7 +90,7 @@ def test_an_open_result_follows_a_replay_into_its_folder(tab: Page) -> None:
         trades = card(tab, "Trades").get_by_role("row").all_text_contents()
         visit(tab, "result", book="run:a")
         expect(tab.locator(".tile .value")).not_to_have_text(figures)
-        replay("runs/a", later)
+        replay("runs/a", later, "--force")
         expect(tab.locator(".tile .value").first).to_have_text(figures[0])
         expect(card(tab, "Trades").get_by_role("row")).to_have_text(trades)
 

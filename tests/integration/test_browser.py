@@ -16,7 +16,7 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events import control
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
-from quorum.streams.transports.kafka.settings import Kafka
+from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.agents.builders import make_book
 from tests.support.agents.lessons import LEARN
 from tests.support.api.serve_process import log_in, quorum_serve
@@ -117,13 +117,14 @@ def test_serve_live_shows_the_books_that_start_on_kafka_and_commands_the_chosen_
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
     monkeypatch.setattr("quorum.streams.workers.sequencer.entries.BEHIND_NS", NS_PER_DAY)
-    books = BOOK, replace(BOOK, name="second")
+    second = replace(BOOK, name="second")
+    assert partition_of(second.name) != partition_of(BOOK.name), "each has workers of its own"
     with quorum_serve("--live") as url, closing(tab.context):
         let_commands_wait(tab, PATIENCE_S)
         log_in(tab, url)
         expect(tab.locator("main")).to_contain_text("no book is running")
-        with sequencing(kafka, *books), deciding(kafka, *books):
-            request_changes(KafkaLog(kafka), books, "test")
+        with sequencing(kafka, BOOK), deciding(kafka, BOOK), sequencing(kafka, second), deciding(kafka, second):
+            request_changes(KafkaLog(kafka), [BOOK, second], "test")
             tick(kafka)
             for name in ("btc", "second"):
                 expect(tile(card(tab, f"live {name}"), "Age of data")).to_contain_text(" s")

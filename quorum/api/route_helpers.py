@@ -60,7 +60,8 @@ def held(name: str) -> params.Depends:
 
 async def _served(request: HTTPConnection) -> object:
     sources = request.app.state.sources
-    await sources.update(request.path_params.get("book") or request.query_params.get("book", ""))
+    values = *request.path_params.values(), *(value for _, value in request.query_params.multi_items())
+    await sources.update(*(each for each in values if str(each).startswith(("live:", "run:", "study:"))))
     return sources
 
 

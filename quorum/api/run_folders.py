@@ -10,7 +10,7 @@ import hashlib
 import os
 import re
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from secrets import token_hex
@@ -48,13 +48,14 @@ class RunFolders:
         self._roots = [str(each) for each in (*self._given, *own) if not each.is_symlink()]
 
         self._lock = threading.Lock()
+        """Never held while the disk is read, so that a slow disk cannot stall the event loop."""
         self._by_id: dict[str, ServedBook] = {}
         self._known: dict[str, tuple[str, object]] = {}
         """The id of each folder, and its version when it was read."""
         self.revision = token_hex(8)
         """Changes with the list of runs and studies."""
-        self.skipped: list[str] = []
-        """One sentence for each run that cannot be read."""
+        self.skipped: dict[str, str] = {}
+        """Why a run cannot be read, by its id."""
 
         for root in given:
             if (root / BOOK).is_file():
@@ -68,47 +69,49 @@ class RunFolders:
         return list(self._by_id.values())
 
     def get(self, id: str) -> ServedBook | None:
-        """Return the run or the study with this id, as it is on the disk now."""
-        source = self._by_id.get(id)
-        if source is None or not self._is_current(str(source.folder)):
-            self.scan()
+        """Return the run or the study with this id, as of the last scan. Raises ArchiveError if it was unreadable."""
+        if reason := self.skipped.get(id):
+            raise ArchiveError(reason)
         return self._by_id.get(id)
 
     def named(self, id: str) -> list[ServedBook]:
-        """Return the runs whose ids are this one with a digest, as of the last scan."""
+        """Return the runs whose ids are this one with a digest."""
         return [each for each in self.all() if each.id.partition("~")[0] == id]
 
     def add(self, folder: Path) -> ServedBook:
         """Read a run or a study, and serve it for as long as it exists. Raises ArchiveError if it is neither."""
-        with self._lock:
-            return self._add(folder.resolve())
+        return self._add(folder.resolve())
 
     def remove(self, id: str) -> None:
         """Stop serving a run that is outside the served folders."""
-        with self._lock:
-            if source := self._by_id.get(id):
-                self._forget(str(source.folder))
+        if source := self._by_id.get(id):
+            self._forget(str(source.folder))
+
+    def refresh(self, ids: Iterable[str]) -> None:
+        """Scan the folders, unless the results with these ids are known and unchanged."""
+        sources = map(self._by_id.get, ids)
+        if not all(each and self._is_current(str(each.folder)) for each in sources):
+            self.scan()
 
     def scan(self) -> None:
         """Read what is new or has changed, and forget what is gone."""
-        with self._lock:
-            folders = dict.fromkeys(each for root in self._roots for each in _runs_in(root, MAX_DEPTH))
-            for folder in [each for each in self._known if each not in folders]:
-                if any(_runs_in(folder, 0)):
-                    folders[folder] = None
-                else:
-                    self._forget(folder)
+        folders = dict.fromkeys(each for root in self._roots for each in _runs_in(root, MAX_DEPTH))
+        for folder in [each for each in list(self._known) if each not in folders]:
+            if any(_runs_in(folder, 0)):
+                folders[folder] = None
+            else:
+                self._forget(folder)
 
-            skipped = []
-            for folder in folders:
-                try:
-                    if not self._is_current(folder):
-                        self._add(Path(folder))
-                except (ArchiveError, OSError) as error:
-                    self._forget(folder)
-                    reason = str(error).replace(folder, self._shown(Path(folder)))
-                    skipped.append(f"A run is not shown: {_encodable(reason)}")
-            self.skipped = skipped
+        skipped = {}
+        for folder in folders:
+            try:
+                if not self._is_current(folder):
+                    self._add(Path(folder))
+            except (ArchiveError, OSError) as error:
+                self._forget(folder)
+                reason = str(error).replace(folder, self._shown(Path(folder)))
+                skipped[f"run:{self._name_in_id(Path(folder))}"] = _encodable(reason)
+        self.skipped = skipped
 
     def _is_current(self, folder: str) -> bool:
         known = self._known.get(folder)
@@ -117,18 +120,21 @@ class RunFolders:
     def _add(self, folder: Path) -> ServedBook:
         version = _version(str(folder))  # first, so that a change during the read is noticed later
         source = _read(folder, self._name_in_id(folder), self._shown(folder))
-        if source != self._by_id.get(source.id):
-            if source.id not in self._by_id:
-                self._forget(str(folder))  # a run may have replaced a study
-            self._by_id[source.id] = source
-            self.revision = token_hex(8)
-        self._known[str(folder)] = source.id, version
+        if source.id not in self._by_id:
+            self._forget(str(folder))  # a run may have replaced a study
+        with self._lock:
+            self.skipped = {id: reason for id, reason in self.skipped.items() if id != source.id}
+            self._known[str(folder)] = source.id, version
+            if source != self._by_id.get(source.id):
+                self._by_id[source.id] = source
+                self.revision = token_hex(8)
         return source
 
     def _forget(self, folder: str) -> None:
-        if known := self._known.pop(folder, None):
-            self._by_id.pop(known[0], None)
-            self.revision = token_hex(8)
+        with self._lock:
+            if known := self._known.pop(folder, None):
+                self._by_id.pop(known[0], None)
+                self.revision = token_hex(8)
 
     def _name_in_id(self, folder: Path) -> str:
         """Return a folder's name if no other folder could have it, and otherwise add a digest of its path."""

@@ -125,14 +125,16 @@ class ServedBooks:
         self.runs.remove(id)
         self._loaded.pop(id, None)
 
-    async def update(self, id: str = "") -> None:
-        """Bring this machine's books up to date, and wait for the history of the one with this id.
+    async def update(self, *ids: str) -> None:
+        """Bring what has these ids up to date; without any, the books of this machine.
 
-        A request about a run waits for none of them.
+        A request about a run waits for no live book, and one about a live book for no folder of runs.
         """
-        if self.local and not id.startswith("run:"):
+        if results := [id for id in ids if not id.startswith(LIVE)]:
+            await asyncio.to_thread(self.runs.refresh, results)
+        if self.local and (not ids or len(results) < len(ids)):
             await self.local.update()
-            if id.startswith(LIVE):
+            for id in ids:
                 await self.local.until_loaded(id.removeprefix(LIVE))
 
     async def all_live(self) -> dict[ServedBook, Timeline]:

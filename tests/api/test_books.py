@@ -198,8 +198,8 @@ def test_edited_and_unreadable_runs_are_reported_and_block_nothing(run: Path, tm
         (piped / "summary.json").unlink()
         os.mkfifo(piped / "summary.json")
         problem, pipe = server.client().get("/api/v1/books").json()["problems"]
-        assert pipe.startswith("A run is not shown: piped/summary.json")
-        assert problem.startswith("A run is not shown: linked/log/secret.jsonl")
+        assert pipe.startswith(f"A run is not shown: …/{tmp_path.name}/piped/summary.json")
+        assert problem.startswith(f"A run is not shown: …/{tmp_path.name}/linked/log/secret.jsonl")
         assert CHANGED in get(server.client(), "run:edited", "state")["caveats"]
         assert CHANGED not in get(server.client(), "run:demo", "state")["caveats"]
 
@@ -214,7 +214,7 @@ def test_a_huge_file_and_a_name_that_is_not_text_block_nothing(run: Path, tmp_pa
     assert (len(listed["runs"]), sorted("MiB" in each for each in listed["problems"])) == (1, [False, True])
 
 
-@pytest.mark.parametrize("reader", ["quorum.api.served_books._runs_in", "quorum.api.served_books._written_at"])
+@pytest.mark.parametrize("reader", ["quorum.api.run_folders._runs_in", "quorum.api.run_folders._written_at"])
 def test_the_server_answers_while_the_list_of_books_waits_for_the_disk(
     client: httpx2.Client, book: str, monkeypatch: pytest.MonkeyPatch, reader: str
 ) -> None:
@@ -222,6 +222,7 @@ def test_the_server_answers_while_the_list_of_books_waits_for_the_disk(
     read = resolve_name(reader)
 
     def slow(*arguments: object) -> object:
+        monkeypatch.setattr(reader, read)  # the next request looks at its own run
         answers.append(get(client, book, "state"))
         return read(*arguments)
 

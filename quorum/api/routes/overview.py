@@ -155,4 +155,5 @@ def _problems(sources: ServedBooks, shown: set[str]) -> list[str]:
         for name in (view.book for view in follower.overview.in_order() if view.book not in shown):
             reasons[name] = follower.unreadable.get(name, "no desk has started it")
     hidden = (f"Book {name} is not shown: {reason}." for name, reason in reasons.items())
-    return [*filter(None, [sources.problem]), *sources.runs.skipped, *hidden]
+    skipped = (f"A run is not shown: {reason}" for reason in sources.runs.skipped.values())
+    return [*filter(None, [sources.problem]), *skipped, *hidden]

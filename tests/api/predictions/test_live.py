@@ -24,6 +24,7 @@ from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.ops.book_view import BookView
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.patience import PATIENCE_S
 
@@ -32,7 +33,8 @@ pytestmark = pytest.mark.slow
 
 def following(run: Path, **timelines: Timeline) -> ServedBooks:
     sources = ServedBooks([run], KafkaLog(Kafka(bootstrap="unused:9092")))
-    sources.follower = cast("Any", SimpleNamespace(timelines=timelines))
+    views = SimpleNamespace(books={name: BookView(book=name) for name in timelines})
+    sources.follower = cast("Any", SimpleNamespace(timelines=timelines, overview=views))
     return sources
 
 

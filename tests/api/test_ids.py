@@ -53,7 +53,7 @@ def test_posted_prices_reach_the_books_that_are_running(tmp_path: Path) -> None:
         up.trade(1)
         tick = TradeTicked(id="posted", key=BTC, occurred_at=now, observed_at=now, price=1_000.0, size=1.0)
         answer = server.client("publish").post("/api/v1/events", json=[json.loads(encode(tick))])
-        assert answer.json() == {"stored": 1}
+        assert answer.json() == {"count": 1}
         up.trade(1)
         assert "posted" in {each.id for each in up.entries(TradeTicked)}
     with running(make_book(name="down", models=0), now) as continued:

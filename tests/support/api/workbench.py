@@ -31,7 +31,8 @@ class Desk:
         return set(self.root.rglob("*"))
 
     def write(self, **settings: object) -> None:
-        book = {"name": "b", "archive": "archive", "instruments": [{"id": BTC}]} | settings
+        book = {"name": "b", "archive": "archive", "instruments": [{"id": BTC}], "replay": {"allow": ["volume"]}}
+        book |= settings
         (self.root / "b.yaml").write_text(yaml.safe_dump(book))
 
     def start(self, action: str = "replay", **draft: object) -> httpx2.Response:

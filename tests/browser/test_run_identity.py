@@ -73,6 +73,8 @@ def test_runs_have_the_names_of_their_folders_in_any_script(tab: Page) -> None:
         replay("runs/测试")
         expect(row(tab, "runs/测试").get_by_role("link")).to_have_text("测试")
         assert_accessible(tab)
+        tab.get_by_label("Find").fill("runs/测")
+        expect(card(tab, "Runs").get_by_role("table").get_by_role("link")).to_have_text(["测试"])
         tab.get_by_role("link", name="测试").press("Enter")
         expect(tab.get_by_role("heading", level=1)).to_contain_text("测试")
         with serving(workspace=Path.cwd()) as restarted:

@@ -31,8 +31,8 @@ export async function booksPage(route) {
   const drawn = (overlay) => equityCard(overlay, "Ticked runs", settingsTable(overlay));
   const fixed = columns(chosen);
   const [varying, chooser] = settingColumns(route, Object.keys(fixed));
-  const { Strategy, Instruments, From, Days, Created, ...results } = fixed;
-  const all = { ...results, ...varying, Strategy, Instruments, From, Days, Created };
+  const { Strategy, Instruments, From, Days, Created, Folder, ...results } = fixed;
+  const all = { ...results, ...varying, Strategy, Instruments, From, Days, Created, Folder };
   return [
     heading("Runs", [live.length > 0 && `${format.plural(live.length, "live book")} · `, format.plural(runs.length, "run")],
       live.length > 1 && field("Live book", h("input", { type: "search", ".value": find, oninput })),
@@ -94,7 +94,7 @@ function columns(chosen) {
     ];
   }
   return {
-    Run: { value: (run) => [bookName(run.id), run.folder, run.label.note].filter(Boolean).join(" · "), left: true, show: named },
+    Run: { value: (run) => [bookName(run.id), run.label.note].filter(Boolean).join(" · "), left: true, show: named },
     Return: metric("total_return_pct", (x) => gain(x, format.signedPercent)),
     "Pessimistic fills": { value: (run) => run.summary?.pessimistic_return_pct, show: (x) => gain(x, format.signedPercent) },
     Drawdown: metric("max_drawdown_pct", format.percent),
@@ -106,6 +106,7 @@ function columns(chosen) {
     From: text((run) => run.summary?.start.slice(0, 10)),
     Days: { value: (run) => run.summary?.days, show: format.count },
     Created: { value: (run) => (run.written_at ? format.time(run.written_at) : null), show: (x) => x?.slice(5, 16) },
+    Folder: { value: (run) => run.folder, hidden: true },
   };
 }
 

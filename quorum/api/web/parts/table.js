@@ -13,15 +13,15 @@ export const tableState = (id) => ["sort", "find", "page"].map((name) => current
 /**
  * Build a table. `columns` maps each heading to `{ value, show, left, rank }`: `value(row)` is the number, text or null that
  * is sorted, searched and exported, and `show(value, row)` its cell. A column without `value` only shows something.
- * `rank(row)` is sorted instead, if it is given.
+ * `rank(row)` is sorted instead, if it is given. A column that is `hidden` is only searched and exported.
  * `sort` is a heading, after a "-" for the largest first. The URL's parameters are `ID-sort`, `ID-find` and `ID-page`.
  * `onpick(row)` receives clicks on a row; give the keyboard a link or a button in it. The table opens at `chosen`.
  */
 export function dataTable({ id, label, rows, columns, sort = "", size = 15, controls, chosen, onpick }) {
   const { [`${id}-sort`]: order = sort, [`${id}-find`]: words = "", [`${id}-page`]: asked } = current();
   const set = (name, value) => adjust({ [`${id}-page`]: null, [`${id}-${name}`]: value });
-  const all = Object.entries(columns);
-  const valued = all.filter(([, { value }]) => value);
+  const all = Object.entries(columns).filter(([, { hidden }]) => !hidden);
+  const valued = Object.entries(columns).filter(([, { value }]) => value);
   const by = columns[order.replace(/^-/, "")];
   const found = sorted(matching(rows, valued, words), by?.rank ?? by?.value, order.startsWith("-"));
   const pages = Math.ceil(found.length / size);

@@ -21,6 +21,7 @@ from quorum.research.recall.question_variants import Design, QuestionCollector, 
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import AnalystSettings, Book, Instrument
 from quorum.schemas.book.voters import ModelSettings
+from quorum.schemas.events.accounting import MoveMeasured
 from quorum.schemas.events.verdicts import PROMPT_VERSION, PricePart, VerdictRequested
 
 BTC = "BTC/USD@test"
@@ -49,7 +50,7 @@ def closes(seed: int, count: int) -> list[float]:
 
 def market(seed: int) -> QuestionCollector:
     """Return hourly questions on a synthetic market."""
-    history = QuestionCollector(BOOK)
+    history = QuestionCollector()
     prices = closes(seed, HOURS)
     instruction = instruction_of(BOOK)
     for k, close in enumerate(prices):
@@ -84,6 +85,19 @@ def market(seed: int) -> QuestionCollector:
                 trigger="cadence",
             )
         )
+        if k:
+            move = MoveMeasured(
+                id=str(k),
+                key=BTC,
+                occurred_at=at,
+                observed_at=at,
+                instrument=BTC,
+                question=str(k - 1),
+                started_at=at - HOUR,
+                ended_at=at,
+                return_pct=100 * price.return_since_ask,
+            )
+            history.follow(move)
     return history
 
 
@@ -131,7 +145,7 @@ def conclusions(seed: int) -> dict[str, Conclusion]:
         "coin": coin,
         "always BUY": lambda _: 1,
     }
-    plan = plan_of(BOOK, history, "m", CUTOFF, Design(200, 60, 60))
+    plan = plan_of(BOOK, history, "m", CUTOFF, Design(200, 60))
     prompts = {each.id: "\n".join(render(each)[:2]) for each in plan.requests()}
     return {
         name: conclude(measure(plan, {id: model(prompt) for id, prompt in prompts.items()}))

@@ -42,7 +42,8 @@ def vote(q):
 @pytest.fixture
 def stub(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[StubModel]:
     monkeypatch.setattr("quorum.cli.backtest.matrix.pool_of", lambda *_: InProcess())
-    rows = [bar(BTC, k, close, open=close, low=close) for k, close in enumerate(CLOSES)]
+    prices = zip([CLOSES[0], *CLOSES], CLOSES, strict=False)
+    rows = [bar(BTC, k, b, open=a, high=max(a, b), low=min(a, b)) for k, (a, b) in enumerate(prices)]
     archive(tmp_path / "archive", bars=rows)
     with stub_model() as model:
         yield model
@@ -88,7 +89,7 @@ def test_planted_models_get_the_right_conclusions() -> None:
 @pytest.fixture(scope="module")
 def remembered() -> RecallFinding:
     """Measure a model that is always right before its cut-off, unless it is masked, and otherwise always buys."""
-    plan = plan_of(planted.BOOK, planted.market(0), "m", planted.CUTOFF, Design(100, 30, 60))
+    plan = plan_of(planted.BOOK, planted.market(0), "m", planted.CUTOFF, Design(100, 30))
     right = {case.requests["recorded"].id: int(np.sign(case.move.change)) for case in plan.before.cases}
     return measure(plan, {each.id: 1 for each in plan.requests()} | right)
 
@@ -107,7 +108,7 @@ def test_an_unclear_result_starts_with_what_the_mask_takes_away(remembered: Reca
 
 
 def test_a_sign_of_recall_needs_more_evidence_than_a_single_figure() -> None:
-    plan = plan_of(planted.BOOK, planted.market(0), "m", planted.CUTOFF, Design(100, 30, 60))
+    plan = plan_of(planted.BOOK, planted.market(0), "m", planted.CUTOFF, Design(100, 30))
     buys = {case.requests[arm].id: 1 for case in plan.after.cases for arm in ("recorded", "dated")}
     after = measure(plan, {each.id: 0 for each in plan.requests()} | buys).after
     assert after
@@ -147,7 +148,7 @@ def test_every_answer_is_priced_in_advance_and_paid_for_once(
     book = load_book(tmp_path / "book.yaml")
     span = ArchiveSpan(tmp_path / "archive", None, None)
     history = read_history(book, span, lambda _: None)
-    plan, larger = (plan_of(book, history, "one", CUTOFF_NS, Design(count, 30, 1)) for count in (30, 31))
+    plan, larger = (plan_of(book, history, "one", CUTOFF_NS, Design(count, 30)) for count in (30, 31))
 
     @contextmanager
     def watch(stop: Callable[[], None]) -> Iterator[Callable[[object], None]]:
@@ -182,7 +183,7 @@ def test_a_recording_answers_one_arm(tmp_path: Path, stub: StubModel, mask: bool
 
 
 def test_missing_data_and_invalid_answers_give_no_conclusion() -> None:
-    plan = plan_of(planted.BOOK, planted.market(0), "m", 2 * planted.CUTOFF, Design(60, 30, 60))
+    plan = plan_of(planted.BOOK, planted.market(0), "m", 2 * planted.CUTOFF, Design(60, 30))
     votes = {each.id: 1 for each in plan.requests()}
     assert "add newer data" in conclude(measure(plan, votes)).sentence
     for case in plan.before.cases[::4]:

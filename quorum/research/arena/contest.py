@@ -272,8 +272,7 @@ def _cutoff(book: Book, voters: Sequence[str], stated: Mapping[str, int]) -> int
 
 def _memory_tests(panel: Book, archive: Place, cutoffs: Mapping[str, int], questions: int) -> list[RecallPlan]:
     book = replace(panel, analysts=replace(panel.analysts, models=tuple(cutoffs)))
-    horizon_min = max(book.strategy.bias_ttl_min, book.analysts.every_min)
-    design = Design(questions, max(MIN_CASES, round(DAYS_PER_QUESTION * questions)), horizon_min)
+    design = Design(questions, max(MIN_CASES, round(DAYS_PER_QUESTION * questions)))
     history = read_history(book, ArchiveSpan(archive, None, None), lambda _: None)
     plans = [plan_of(book, history, name, at, design) for name, at in cutoffs.items()]
     return [each for each in plans if each.before.cases]

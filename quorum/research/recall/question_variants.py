@@ -5,7 +5,6 @@ The choice depends on a hash of instrument and time, so a larger sample contains
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from hashlib import sha256
 from typing import Literal, NamedTuple
@@ -25,16 +24,20 @@ from quorum.replay.cassette.gateway import answered
 from quorum.replay.cassette.recorded import Verdict
 from quorum.replay.settings import Progress
 from quorum.replay.warm_up import Past
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, derived_id
+from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.book.book import Book, ConsensusSettings
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.errors import BookError
+from quorum.schemas.events.accounting import MoveMeasured
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, VerdictRequested
 from quorum.schemas.voter_inputs import INPUTS
+from quorum.storage.log import NoLog
 
 Arm = Literal["recorded", "masked", "dated", "misdated"]
 MIN_CASES = 30
 """With fewer cases, a bootstrap interval is too narrow."""
+MAX_OVERLAP = 0.02
+"""Share of a move that the next may overlap. With ticks, a move ends a little after its horizon."""
 REPEATS = 3
 """Number of times that a closed-book question is asked."""
 _OR_SKIP = "or give the date as models.NAME.cutoff"
@@ -51,7 +54,7 @@ class Move(NamedTuple):
     request: VerdictRequested
     until: int
     change: float
-    """Return from the question's price to the price at `until`, as a fraction."""
+    """Return up to the price at `until`, as a fraction."""
 
     @property
     def at(self) -> int:
@@ -64,9 +67,9 @@ class QuestionCollector:
     by instrument.
     """
 
-    def __init__(self, book: Book) -> None:
+    def __init__(self) -> None:
         """Start without questions."""
-        self._every = book.analysts.every_min * NS_PER_MIN
+        self._measured: dict[str, MoveMeasured] = {}
         self._abstention = computed(abstention("Only the question is needed."))
         self.requests: dict[str, list[VerdictRequested]] = {}
 
@@ -75,20 +78,25 @@ class QuestionCollector:
         self.requests.setdefault(request.instrument, []).append(request)
         return answered(request, self._abstention, 0)
 
-    def moves(self, horizon_ns: int) -> list[Move]:
-        """Return the price moves over `horizon_ns` after the collected questions, in order of time.
+    def follow(self, event: Event) -> None:
+        """Keep what the desk has measured after a question. That is the move which the question names."""
+        if isinstance(event, MoveMeasured):
+            self._measured[event.question] = event
+
+    def moves(self) -> list[Move]:
+        """Return the price moves after the collected questions, in order of time.
 
         Questions are skipped so that the moves of one instrument do not overlap.
         """
-        return _in_order([move for each in self.requests.values() for move in self._moves(each, horizon_ns)])
+        return _in_order([move for each in self.requests.values() for move in self._moves(each)])
 
-    def _moves(self, requests: Sequence[VerdictRequested], horizon_ns: int) -> Iterator[Move]:
-        times = [each.observed_at for each in requests]
-        first = 0
-        while (last := bisect_left(times, times[first] + horizon_ns)) < len(times):
-            if times[last] - times[first] <= 2 * max(horizon_ns, self._every):  # or a gap in the data lies between
-                yield _move(requests[first], requests[last])
-            first = last
+    def _moves(self, requests: Sequence[VerdictRequested]) -> Iterator[Move]:
+        free_from = 0
+        for request in requests:
+            move = self._measured.get(request.question)
+            if move and move.started_at >= free_from:
+                free_from = move.ended_at - round(MAX_OVERLAP * (move.ended_at - move.started_at))
+                yield Move(request, move.ended_at, move.return_pct / 100)
 
     def days(self) -> list[Move]:
         """Return the moves from each UTC day's first question to the next day's, in order of time."""
@@ -124,8 +132,9 @@ def read_history(book: Book, span: ArchiveSpan, on_progress: Callable[[Progress]
         risk=replace(book.risk, code=None),
     )
     source = open_archive(span.archive, asks, span.start_ns, span.end_ns)
-    history = QuestionCollector(book)
-    run = Backtest(asks, Data.streamed(asks, source, Past(span.archive, asks, span.start_ns)), history)
+    history = QuestionCollector()
+    data = Data.streamed(asks, source, Past(span.archive, asks, span.start_ns))
+    run = Backtest(asks, data, history, sink=NoLog(history.follow))
     for _ in run:
         on_progress(Progress(*source.span, run.now, run.seq))
     return history
@@ -149,7 +158,6 @@ class Design(NamedTuple):
 
     questions: int
     days: int
-    horizon_min: int
 
 
 class RecallCase(NamedTuple):
@@ -195,7 +203,7 @@ def plan_of(book: Book, history: QuestionCollector, model: str, cutoff_ns: int, 
 
     Price moves that span the cut-off are left out. A period with too few moves gets no questions.
     """
-    moves = history.moves(design.horizon_min * NS_PER_MIN)
+    moves = history.moves()
     days = history.days()
     if not book.models[model].reads_prompt or book.models[model].kind == "python":
         days = []  # a closed-book question has only words

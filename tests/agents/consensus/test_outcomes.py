@@ -13,7 +13,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.accounting import MoveMeasured, OutcomeMeasured, PredictionsScored
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import ASKED_LATER, VerdictRequested
 from tests.support.agents.answers import no_verdict, verdict
 from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, quote, trade
 from tests.support.agents.scene import Scene, all_of, only
@@ -54,6 +54,17 @@ def test_a_call_is_right_if_the_price_moved_its_way_over_the_named_horizon(actio
     assert (outcome.started_at, outcome.ended_at, outcome.timeframe) == (at(11), at(16), "5m")
     assert (move.question, move.return_pct) == (request.question, outcome.return_pct)
     assert all_of(OutcomeMeasured, scene.send(bar(17, 100.0))) == [], "once"
+
+
+def test_answers_that_were_asked_later_leave_no_trace_in_the_book() -> None:
+    breakers = {"max_failed_verdicts_pct": 10}
+    scene = Scene(make_book([BTC], 2, analysts={"every_min": 10}, consensus={"weights": "accuracy"}, breakers=breakers))
+    request = all_of(VerdictRequested, scene.record(clock(0), bar(10, 100.0), clock(10)))[0]
+    later = replace(request, question=ASKED_LATER + request.question)
+    scene.send(clock(11))
+    before = scene.desk.snapshot()
+    assert scene.record(verdict(later, "BUY", 11), *(no_verdict(later, minutes=11) for _ in range(50))) == []
+    assert scene.desk.snapshot() == before
 
 
 @pytest.mark.parametrize(

@@ -100,7 +100,8 @@ def test_a_decision_log_matches_the_decisions_of_a_full_log(tmp_path: Path) -> N
     assert {path.stem for path in log.root.glob("*.jsonl")} == set(DECISION_TOPICS)
     for topic in DECISION_TOPICS:
         of_topic = [line for line in full if TOPIC_OF[type(decode_own(line))] == topic]
-        decisions = [line for line in of_topic if not line.startswith(b'{"type":"OutcomeMeasured"')]
+        scores = b'{"type":"OutcomeMeasured"', b'{"type":"MoveMeasured"'
+        decisions = [line for line in of_topic if not line.startswith(scores)]
         assert (log.root / f"{topic}.jsonl").read_bytes() == b"".join(decisions)
     assert log.started_at == EVENTS[0][1].observed_at
 

@@ -238,7 +238,7 @@ def _earnings(
 
 def _print_earnings(found: VoterEarnings | VoterShares, kept_in: Path | None) -> None:
     """Print each voter's share, bill and net, and where to find the orders behind them."""
-    from quorum.cli.models.league import print_shares
+    from quorum.cli.league_tables import print_shares
     from quorum.reports.league.shares import VoterShares
     from quorum.reports.pages.voter_earnings import HEADINGS
     from quorum.storage.rundir import EARNINGS, REPORT

@@ -86,7 +86,8 @@ def arena(
     """
     cap = amount("--budget-usd", budget_usd, may_be_zero=True) if budget_usd else None
     if book.is_dir():
-        from quorum.cli.models.arena_folder import Newcomers, show_folder
+        from quorum.cli.models.arena_folder import show_folder
+        from quorum.cli.models.newcomers import Newcomers
 
         if protocol or overrides or archive or start or end or out or cassette:
             raise BookError(f"{book}: a folder takes only --model, --prompt, --cutoff, --budget-usd and --estimate")

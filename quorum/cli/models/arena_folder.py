@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from decimal import Decimal
 from pathlib import Path
-from typing import NamedTuple
 
-from quorum.cli.models.league import print_league
+from quorum.cli.league_tables import print_league
+from quorum.cli.models.newcomers import Newcomers
 from quorum.cli.printing import fail, print_json
 from quorum.reports.league.calls import Calls
 from quorum.reports.league.entrants import entrants_of
@@ -15,16 +14,6 @@ from quorum.reports.league.stored import stored_league
 from quorum.reports.league.table import league_of
 from quorum.schemas.errors import BookError
 from quorum.storage.rundir import REPLAYED, open_run
-
-
-class Newcomers(NamedTuple):
-    """The options of `quorum arena` that say who catches up, and for how much."""
-
-    models: Sequence[str]
-    prompts: Sequence[str]
-    cutoffs: Sequence[str]
-    cap: Decimal | None
-    only_estimates: bool
 
 
 def show_folder(folder: Path, newcomers: Newcomers, *, as_json: bool) -> None:

@@ -16,8 +16,8 @@ import typer
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.archive.backfill.ticker import parse_ticker
 from quorum.archive.reader.archive import NoMarketDataError
+from quorum.cli.league_tables import print_league
 from quorum.cli.models.ask_book import CASSETTE, AskFolder, for_desk, positions_in
-from quorum.cli.models.league import print_league
 from quorum.cli.printing import FAILED, confirm, emphasize, fail, print_json, say, tell
 from quorum.connectors.models.prices import likely_reply_tokens, price_of, worst_calls
 from quorum.connectors.sources.service import ns_on

@@ -6,13 +6,14 @@ import threading
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.cli.model_spending import print_estimate
 from quorum.cli.models.ask_book import CASSETTE, AskFolder
+from quorum.cli.models.newcomers import Newcomers
 from quorum.cli.options import pairs
 from quorum.cli.printing import interruptible, print_json, say, tell
 from quorum.display.choices import one_of
@@ -34,9 +35,6 @@ from quorum.streams.asking.corrections import catch_up
 from quorum.streams.asking.inputs import ArchiveInputs
 from quorum.streams.asking.session import AskSession, ask_session
 from quorum.streams.asking.stored_questions import journal_answers, open_requests
-
-if TYPE_CHECKING:
-    from quorum.cli.models.arena_folder import Newcomers
 
 
 def catch_up_in(path: Path, newcomers: Newcomers, *, as_json: bool) -> tuple[League | None, list[str]]:

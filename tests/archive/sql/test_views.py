@@ -80,9 +80,11 @@ def normalized(value: object) -> object:
 
 
 def fields(event: Event) -> dict[str, object]:
-    return {
-        name: normalized(msgspec.to_builtins(getattr(event, name), builtin_types=(bytes,))) for name in columns(event)
-    }
+    values = {name: msgspec.to_builtins(getattr(event, name), builtin_types=(bytes,)) for name in columns(event)}
+    for value in values.values():
+        if isinstance(value, dict):
+            value.pop("part", None)  # a column for one kind of a prompt's parts needs no tag
+    return {name: normalized(value) for name, value in values.items()}
 
 
 def columns(event: Event) -> list[str]:

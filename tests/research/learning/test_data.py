@@ -165,7 +165,8 @@ def test_a_daily_run_learns_each_session_from_its_open(tmp_path: Path, monkeypat
     Path("ACME.csv").write_text("\n".join(["date,open,high,low,close,volume", *rows]))
     Path("book.yaml").write_text(
         "{name: daily, archive: archive, instruments: [{id: ACME@file, calendar: XNYS}], features: {bar_s: 86400},"
-        " strategy: {rule: none}, models: {one: {kind: coin}}, analysts: {models: [one]}, consensus: {agree: 1}}"
+        " strategy: {rule: none, bias_ttl_min: 1440}, models: {one: {kind: coin}}, analysts: {models: [one]},"
+        " consensus: {agree: 1}}"
     )
     for line in ("import ACME.csv", "replay book.yaml --out run --no-report", "models train data run --out examples"):
         assert (done := quorum(*line.split())).code == 0, done
@@ -175,3 +176,7 @@ def test_a_daily_run_learns_each_session_from_its_open(tmp_path: Path, monkeypat
     assert {day.weekday() for day in returns} == {0, 1, 2, 3, 4}
     assert returns == pytest.approx({day: -100 / opens[day] for day in returns})
     assert "--horizon-min" in refusal("models", "train", "data", "run", "--out", "other", "--horizon-min", "60")
+
+    for line in ("replay book.yaml --out two --set strategy.bias_ttl_min=2880", "models train data two --out longer"):
+        assert (done := quorum(*line.split())).code == 0, done
+    assert read_manifest(Path("longer")).horizon_ms == 2 * 86_400_000, "the horizon over which it will be scored"

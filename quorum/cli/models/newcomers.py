@@ -1,0 +1,17 @@
+"""The models that `quorum arena FOLDER` lets catch up."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+from typing import NamedTuple
+
+
+class Newcomers(NamedTuple):
+    """The options of `quorum arena` that say who catches up, and for how much."""
+
+    models: Sequence[str]
+    prompts: Sequence[str]
+    cutoffs: Sequence[str]
+    cap: Decimal | None
+    only_estimates: bool

@@ -15,7 +15,7 @@ from rich.console import Console
 from rich.progress import track
 from rich.table import Table
 
-from quorum.reports.measures.confidence_intervals import wilson
+from quorum.reports.confidence_intervals import wilson
 from tests.support.reports.luck_worlds import HOLDERS, TRIALS, WORLDS, YEAR, claims, finds_skill_in
 
 STRENGTHS = (1.0, 2.0, 3.0, 4.0)

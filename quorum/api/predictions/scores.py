@@ -20,8 +20,9 @@ from quorum.display.formats import iso
 from quorum.ledger.money import plain
 from quorum.reports.league.calls import CALL, KINDS, Calls, Rows
 from quorum.reports.league.entrants import Entrant, entrants_of
+from quorum.reports.league.hit_rate import HitRate, hit_rate
 from quorum.reports.measures.calibration import Calibration
-from quorum.reports.measures.scorecard import HitRate, calibrated, hit_rate, predicting
+from quorum.reports.measures.scorecard import calibrated, predicting
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.events.accounting import VOTE_NAME, Timeframe
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached

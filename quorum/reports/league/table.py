@@ -19,8 +19,8 @@ from quorum.market.frame import Floats
 from quorum.reports.league.calls import COST_UNITS, Rows
 from quorum.reports.league.entrants import Entrant, Kind
 from quorum.reports.league.finding import Evidence, finding_of
+from quorum.reports.league.hit_rate import hit_rate
 from quorum.reports.league.skill import LEVEL, Gains, gains_of
-from quorum.reports.measures.scorecard import hit_rate
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import DAY_MIN

@@ -16,8 +16,7 @@ import numpy as np
 
 from quorum.agents.state.accuracy import BINS
 from quorum.market.frame import Floats
-
-DIGITS = 6
+from quorum.reports.league.hit_rate import DIGITS
 
 
 class Bin(msgspec.Struct, kw_only=True):

@@ -13,7 +13,7 @@ from quorum.agents.memory.search import TradeCase
 from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
 from quorum.agents.state.memory import Lesson
 from quorum.display.formats import day, percent
-from quorum.reports.measures.confidence_intervals import wilson
+from quorum.reports.confidence_intervals import wilson
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import known_conditions, name_of
 from quorum.schemas.events.lessons import LessonProposed, Sample

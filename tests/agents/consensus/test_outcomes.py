@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.settings import continued
+from quorum.agents.state.snapshot import pack
 from quorum.agents.step import step
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.accounting import MoveMeasured, OutcomeMeasured, PredictionsScored
@@ -62,9 +63,9 @@ def test_answers_that_were_asked_later_leave_no_trace_in_the_book() -> None:
     request = all_of(VerdictRequested, scene.record(clock(0), bar(10, 100.0), clock(10)))[0]
     later = replace(request, question=ASKED_LATER + request.question)
     scene.send(clock(11))
-    before = scene.desk.snapshot()
+    before = pack(scene.desk.voting)
     assert scene.record(verdict(later, "BUY", 11), *(no_verdict(later, minutes=11) for _ in range(50))) == []
-    assert scene.desk.snapshot() == before
+    assert pack(scene.desk.voting) == before
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.api.predictions.scores import ModelScores, ScoreFilter, columns_of, score_models, scores_csv
-from quorum.reports.measures.confidence_intervals import effective_size, wilson
+from quorum.reports.confidence_intervals import effective_size, wilson
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven

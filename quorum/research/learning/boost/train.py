@@ -15,7 +15,7 @@ import numpy as np
 
 from quorum.archive.reader.archive import Archive
 from quorum.market.frame import Floats
-from quorum.reports.measures.confidence_intervals import effective_size, wilson
+from quorum.reports.confidence_intervals import effective_size, wilson
 from quorum.research.feature_table import FEATURES, FeatureRows
 from quorum.research.learning.card import Measurement
 from quorum.schemas.errors import ArchiveError

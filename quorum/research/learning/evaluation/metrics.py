@@ -12,8 +12,8 @@ from numpy.typing import NDArray
 
 from quorum.agents.state.accuracy import BINS
 from quorum.market.frame import Floats, Ints
+from quorum.reports.confidence_intervals import effective_size, wilson
 from quorum.reports.measures.bootstrap import Resamples, interval_of
-from quorum.reports.measures.confidence_intervals import effective_size, wilson
 from quorum.research.learning.card import Measurement
 
 SIDES = (1, 0, -1)

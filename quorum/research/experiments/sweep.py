@@ -321,31 +321,34 @@ class _Days:
         """`times` are those of the equity curve, and `prices` include dividends."""
         self._days = days
         self._times = times
-        self._held = buy_and_hold(times, prices, book)
+        held = buy_and_hold(times, prices, book)
+        market = tuple(days.returns(times, held).tolist())
 
         @lru_cache(REMEMBERED_STARTS)
-        def within(own: OwnTime) -> tuple[TradingDays, Ints, Floats]:
+        def within(own: OwnTime) -> tuple[TradingDays, Ints, Floats, tuple[float, ...]]:
             if own == OwnTime():
-                return days, times, self._held
+                return days, times, held, market
             own_prices = own.prices(book, prices)
             own_times = own.times(times)
-            return TradingDays.of(book, own_prices), own_times, buy_and_hold(own_times, own_prices, book)
+            own_days = TradingDays.of(book, own_prices)
+            own_held = buy_and_hold(own_times, own_prices, book)
+            before = market[: len(days.counted) - len(own_days.counted)]
+            return own_days, own_times, own_held, (*before, *own_days.returns(own_times, own_held).tolist())
 
         self._within = within
-        """Returns the days, the times of the marks, and buy and hold in a strategy's own time."""
+        """Returns the days, marks and buy and hold of a strategy's own time, and the market's return on every day."""
         utc_days = (days.closes[days.first :] - 1) // NS_PER_DAY
         cash = days.cash_returns(times, book)
         self._blank = SweepOutcome(
             setting={},
             days=tuple(days.counted.tolist()),
             utc_days=() if np.array_equal(utc_days, days.counted) else tuple(utc_days.tolist()),
-            market=tuple(days.returns(times, self._held).tolist()),
             cash=tuple(cash.tolist()) if cash.any() else (),
         )
 
     def outcome(self, book: Book, own: OwnTime, equity: Floats, fills: int, stopped_at: int | None) -> SweepOutcome:
         """Return an outcome with all that follows from an equity curve."""
-        days, times, held = self._within(own)
+        days, times, held, market = self._within(own)
         own_equity = own.values(self._times, equity)
         end_equity = float(own_equity[-1])
         return replace(
@@ -353,6 +356,7 @@ class _Days:
             fills=fills,
             end_equity=end_equity,
             metrics=measure(CURVE_METRICS, curve_of(book, days, times, own_equity, held, stopped_at)),
+            market=market,
             idle_days=len(self._days.counted) - len(days.counted),
             returns=array("d", self._days.returns(self._times, equity).tobytes()),
             trial=trial_of(book, int(times[0]), int(times[-1]), fills, end_equity),

@@ -33,7 +33,9 @@ LOSES = [100.0, 104.0, 100.0, 100.0]
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     root = tmp_path_factory.mktemp("learn")
     closes = (2 * WINS + LOSES + 3 * WINS) * 66
-    bars = [bar(BTC, 60 * n, b, open=a, high=max(a, b)) for n, (a, b) in enumerate(pairwise([100.0, *closes]))]
+    bars = [
+        bar(BTC, 60 * n, b, open=a, high=max(a, b), volume=1e6) for n, (a, b) in enumerate(pairwise([100.0, *closes]))
+    ]
     archive(root / "archive", bars=bars)
     (root / "plain.yaml").write_text(BOOK)
     return root

@@ -63,6 +63,7 @@ def test_nothing_is_paid_without_consent_or_a_cap(
     assert (quorum(*words).code, stub.calls) == (0, QUESTIONS)  # nothing is left to pay
 
 
+@pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 def test_python_pays_only_with_a_cap(tmp_path: Path, stub: StubModel) -> None:
     book = write_book(tmp_path, stub, budget={})
     with pytest.raises(QuorumError, match="per_run_usd"):

@@ -256,7 +256,7 @@ def test_keys_choose_the_sources(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("text", "meant"),
     [
-        ("brk-b", "BRK-B alpaca USD"),
+        ("brk-b", "BRK.B alpaca USD"),
         ("7203.T", "7203.T yahoo USD"),
         ("BTC", "BTC coinbase USD"),
         ("BTC@yahoo", "BTC yahoo USD"),

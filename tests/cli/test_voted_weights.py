@@ -27,7 +27,7 @@ def out_of(*args: str | Path) -> str:
 def test_it_is_recorded_once_and_can_be_explained_and_audited(tmp_path: Path) -> None:
     archive(
         tmp_path / "archive",
-        bars=[bar(x, n, 100 + n * way / 100) for n in range(70) for x, way in ((BTC, 1), (ETH, -1))],
+        bars=[bar(x, n, 100 + n * way / 100, volume=1e6) for n in range(70) for x, way in ((BTC, 1), (ETH, -1))],
     )
     book = tmp_path / "book.yaml"
     run = tmp_path / "run"
@@ -47,7 +47,7 @@ def test_it_is_recorded_once_and_can_be_explained_and_audited(tmp_path: Path) ->
         }
         data["features"] |= {"ema_fast": 2, "ema_slow": 4}
         book.write_text(yaml.safe_dump(data))
-        out_of("replay", book, *cassette, "--out", run, "--log", "full")
+        out_of("replay", book, *cassette, "--out", run, "--log", "full", "--yes")
         calls = len(server.requests)
         out_of(
             "sweep", book, *cassette, "--vary", "risk.max_position_pct=10,50", "--workers", "1", "--out", tmp_path / "s"

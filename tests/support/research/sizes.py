@@ -41,6 +41,7 @@ def replayed(strategy: Any, *prices: Sequence[Row], lot: float = 1, step: str = 
         "instruments": [{"id": f"{symbol}/USD@x", **terms} for symbol in symbols],
         "features": {"bar_s": 86_400 if step == "D" else 60},
         "venue": FREE,
+        "replay": {"allow": ["split"]},  # prices double, so that the sizes are round
     }
     bars = pa.concat_tables(bars_of(rows, symbol, step) for rows, symbol in zip(prices, symbols, strict=True))
     return quorum.backtest(book | settings, bars=bars, rule=strategy, report=False)

@@ -16,7 +16,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from quorum.agents.breakers import losses, markets
-from quorum.agents.breakers.windows import SLOTS
 from quorum.agents.consensus import scoring
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, date_of
@@ -25,7 +24,7 @@ from quorum.agents.state.consensus import Predictions
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import review_price, stopped
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
 from quorum.series.dates import bars_of, candle_of
 from quorum.series.define import Bar
@@ -68,28 +67,12 @@ def quiet_of(desk: Desk, instrument: InstrumentState) -> Quiet:
     if predictions := _scored_by_ticks(desk, instrument):
         since = max(since, predictions.last_start)
         until = min(until, predictions.next_end)
-    quiet = Quiet(instrument.quiet_from, instrument.quiet_to, since, until)
-    return _within_move(desk, instrument, quiet, percent) if (percent := desk.book.breakers.max_move_pct) else quiet
+    return Quiet(instrument.quiet_from, instrument.quiet_to, since, until)
 
 
 def _scored_by_ticks(desk: Desk, instrument: InstrumentState) -> Predictions | None:
     """Return an instrument's open calls, unless they are scored on daily bars."""
     return desk.voting.outcomes.of.get(instrument.name) if desk.bar_s < DAY_S else None
-
-
-def _within_move(desk: Desk, instrument: InstrumentState, quiet: Quiet, percent: float) -> Quiet:
-    """Narrow it to the window's present slot, and to prices between which no move is fast."""
-    market = instrument.market
-    slot_ns = desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS
-    if not instrument.highs or market.priced_at > market.seen_at:
-        return Quiet()
-    top = instrument.highs[0][1]
-    bottom = -instrument.lows[0][1]
-    slack = (bottom * (1.0 + percent / 100) - top) / (3.0 + percent / 100)
-    if slack <= 0.0:
-        return Quiet()
-    until = min(quiet.until, (market.priced_at // slot_ns + 1) * slot_ns)
-    return Quiet(max(quiet.low, bottom - slack), min(quiet.high, top + slack), quiet.since, until)
 
 
 def horizon(desk: Desk, frame: Frame, lo: int, until: int) -> int:
@@ -134,7 +117,7 @@ def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
 
 
 def _loud_ticks(desk: Desk, ticks: Frame, prices: Floats, rows_of: dict[InstrumentState, Ints]) -> NDArray[np.bool_]:
-    """Return for each row whether it is outside its instrument's quiet range, is a bar, or has too wide a spread."""
+    """Return for each row whether it is outside its instrument's quiet range, is a bar, or may trip a breaker."""
     is_loud: NDArray[np.bool_] = ticks.kind == BAR
     if most_bps := desk.book.breakers.max_spread_bps:
         spreads = ticks.values[:, 1] - ticks.values[:, 0]
@@ -147,6 +130,8 @@ def _loud_ticks(desk: Desk, ticks: Frame, prices: Floats, rows_of: dict[Instrume
         is_loud[rows] |= (own < quiet.low) | (own > quiet.high) | (times < quiet.since) | (times >= quiet.until)
         if instrument.market.source == FROM_QUOTES:  # trades take over
             is_loud[rows] |= ticks.kind[rows] == TRADE
+        if most_pct := desk.book.breakers.max_move_pct:
+            is_loud[rows] |= markets.may_be_fast(instrument, own, most_pct)
     return is_loud
 
 
@@ -167,7 +152,7 @@ def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: In
     if predictions := _scored_by_ticks(desk, instrument):
         scoring.follow_range(predictions, float(prices.max()), float(prices.min()))
     if desk.book.breakers.max_move_pct:
-        markets.follow_ticks(instrument, float(prices.max()), float(prices.min()))
+        markets.follow_ticks(desk, instrument, prices, np.minimum(ticks.occurred_at, ticks.observed_at)[rows])
 
 
 # Bars

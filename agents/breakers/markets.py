@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import numpy as np
+from numpy.typing import NDArray
+
 from quorum.agents.breakers import board
 from quorum.agents.breakers.windows import SLOTS, fall_pct, highest, remember
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
-from quorum.market.frame import BAR, QUOTE, Row
+from quorum.market.frame import BAR, QUOTE, Floats, Ints, Row
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 
 
@@ -35,7 +38,7 @@ def _move_pct(desk: Desk, instrument: InstrumentState, row: Row) -> float:
     """
     kind, _, _, occurred_at, observed_at, values, _ = row
     first, high, low, close = values[:4] if kind == BAR else [instrument.market.price] * 4
-    slot_ns = desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS
+    slot_ns = _slot_ns(desk)
     ended_at = min(occurred_at, observed_at)
     slot = ended_at // slot_ns
 
@@ -58,10 +61,32 @@ def _move_pct(desk: Desk, instrument: InstrumentState, row: Row) -> float:
     return max(fall, rise, rebound)
 
 
-def follow_ticks(instrument: InstrumentState, high: float, low: float) -> None:
-    """Add the range of many ticks to the present slot of the fast-move breaker. None of them may be a fast move."""
-    remember(instrument.highs, instrument.highs[-1][0], high)
-    remember(instrument.lows, instrument.lows[-1][0], -low)
+def may_be_fast(instrument: InstrumentState, prices: Floats, most_pct: float) -> NDArray[np.bool_]:
+    """Return for each of an instrument's next ticks whether it may end a move of more than `most_pct`.
+
+    No price leaves the window here, so a move may be overstated, but is never missed.
+    """
+    tops = np.maximum.accumulate(prices)
+    bottoms = np.minimum.accumulate(prices)
+    if instrument.highs:
+        tops = np.maximum(tops, instrument.highs[0][1])  # a window's first value is its highest
+        bottoms = np.minimum(bottoms, -instrument.lows[0][1])
+    most = 0.999 * most_pct / 100  # with a margin for rounding
+    return (tops - prices >= most * tops) | (prices - bottoms >= most * bottoms)
+
+
+def follow_ticks(desk: Desk, instrument: InstrumentState, prices: Floats, times: Ints) -> None:
+    """Add many ticks to the window as `_move_pct` would, one slot at a time. None of them may be a fast move."""
+    slots = times // _slot_ns(desk)
+    firsts = np.append(0, (slots[1:] != slots[:-1]).nonzero()[0] + 1)
+    for peaks, values in (instrument.highs, prices), (instrument.lows, -prices):
+        for slot, peak in zip(slots[firsts].tolist(), np.maximum.reduceat(values, firsts).tolist(), strict=True):
+            highest(peaks, slot)  # drops what has left the window
+            remember(peaks, slot, peak)
+
+
+def _slot_ns(desk: Desk) -> int:
+    return desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS
 
 
 def forget_moves(instrument: InstrumentState) -> None:

@@ -13,7 +13,7 @@ import msgspec
 import pyarrow as pa
 
 from quorum.archive.importers.report import ImportReport
-from quorum.archive.layout import TOPIC_FOLDERS, source_digest, write
+from quorum.archive.layout import TOPIC_FOLDERS, encoded_rows, source_digest, write
 from quorum.archive.yearly_files import read_rows, shared_file, write_shared
 from quorum.connectors.external_data import printable
 from quorum.connectors.files import lazy_compute as pc
@@ -34,8 +34,9 @@ Source = tuple[ImportReport, pa.Table, pa.Table]
 class PreviousImports:
     """Tracks the reports and files that earlier imports left in an archive, and writes new imports in their place."""
 
-    def __init__(self, root: Path) -> None:
-        """Reads nothing until it is needed."""
+    def __init__(self, root: Path, *, is_final: bool = False) -> None:
+        """Reads nothing until it is needed. With `is_final`, a source's rows go into one file, whatever their dates."""
+        self._is_final = is_final
         self._root = root
         self._store = FolderStore(root)
         self._reports: dict[str, dict[str, dict[Path, ImportReport]]] = {}
@@ -91,18 +92,28 @@ class PreviousImports:
         same = [self._reports_of(report.kind)[report.path].get(self._path(report)) for report, _ in kept]
         gone = {_digest(each) for each in chain(same, *older) if each and each.interval_ns >= NS_PER_DAY}
         shared = {_digest(report): table for report, table in kept if report.interval_ns >= NS_PER_DAY}
+        shared = {} if self._is_final else shared
         years = write_shared(self._root, "bars", shared, gone) if shared or gone else Counter()
         told = {_digest(report): actions for report, _, actions in sources if actions.num_rows}
         if (gone := {_digest(each) for each in chain(same, *older) if each and each.actions}) or told:
             years += write_shared(self._root, "actions", told, gone)
         for (report, table), versions in zip(kept, older, strict=True):
-            keys = [] if _is_shared(report) else write(self._root, report.kind, table, name_of(report))
+            keys = self._write_own_files(report, table)
             for version in versions:
                 self._remove(version)
                 report.notes.append(f"replaces an earlier import of this file ({version.rows_kept:,} rows)")
             report.files = len(keys) or years[_digest(report)]
             self._save(report, keys)
         return [report for report, *_ in sources]
+
+    def _write_own_files(self, report: ImportReport, table: pa.Table) -> list[str]:
+        """Write a source's rows, unless they are in the shared files, and return the keys of the new files."""
+        if self._is_final:
+            name = shared_file(report.kind) if _is_shared(report) else f"{_stem(report)}.parquet"
+            key = f"{TOPIC_FOLDERS[report.kind]}/{name}"  # readers tell daily bars by the name
+            self._store.put_all([(key, encoded_rows(report.kind, table))])
+            return [key]
+        return [] if _is_shared(report) else write(self._root, report.kind, table, name_of(report))
 
     def _save(self, report: ImportReport, files: Sequence[str]) -> None:
         """Write a source's report, and delete those of its own files that are not in `files`."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from hashlib import sha256
 from pathlib import Path
@@ -101,13 +101,35 @@ def import_files(
         if not path.is_file():
             what = "is a folder; name the files in it" if path.is_dir() else "there is no such file"
             raise ArchiveError(f"{path}: {what}")
-    previous = PreviousImports(root)
+    parsed = _with_skews(paths, root, settings, progress)
+    yield from _import(paths, parsed, root, settings, PreviousImports(root), dry=dry)
+
+
+def import_alone(path: Path, batch: ImportBatch, root: Path) -> ImportReport:
+    """Make a new archive of the one batch that `read_batches` has returned for a file of bars. Raises ArchiveError.
+
+    Nothing may be added to it later, because its rows are in a single file, which is faster to write and to open.
+    """
+    (report,) = _import([path], [(path, [batch], 0)], root, batch.settings, PreviousImports(root, is_final=True))
+    return report
+
+
+def _import(
+    paths: Sequence[Path],
+    parsed: Iterable[tuple[Path, list[ImportBatch], int]],
+    root: Path,
+    settings: ImportSettings,
+    previous: PreviousImports,
+    *,
+    dry: bool = False,
+) -> Iterator[ImportReport]:
+    """Check and store each file's batches. `parsed` has them with the file's clock skew, in ms."""
     vetting = Vetting(settings, previous)
     evidence = ImportEvidence(settings.define)
     room = HELD_BYTES
     held: dict[Path, list[Source]] = {}
     skews_ms: dict[Path, int] = {}
-    for path, batches, skew_ms in _with_skews(paths, root, settings, progress):
+    for path, batches, skew_ms in parsed:
         found = _examined(batches, skew_ms)
         skews_ms[path] = skew_ms
         for batch in batches:

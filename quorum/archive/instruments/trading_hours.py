@@ -14,7 +14,7 @@ from quorum.archive.instruments.definition import NONE
 from quorum.archive.instruments.exchanges import BY_NAME, STOCK_EXCHANGES
 from quorum.archive.instruments.sample import DataSample
 from quorum.connectors.files.calendars import ALWAYS, names, stored
-from quorum.market.calendar import SATURDAY, calendar_of, local_sessions, weekday_of
+from quorum.market.calendar import DAYS, SATURDAY, calendar_of, local_sessions, weekday_of
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.zones import zone_of
@@ -103,6 +103,8 @@ def with_same_holidays(sample: DataSample, exchanges: Iterable[str]) -> str:
     best = ""
     fewest = min(len(sample.days) / 100, missing / 2)
     for exchange in filter(calendar_at, exchanges):
+        if np.count_nonzero(_is_holiday(calendar_at(exchange))[sample.days]) >= fewest:
+            continue  # a list of holidays loads several times as fast as its calendar
         if (differing := _differing_days(exchange, sample.days)) < fewest:
             best = exchange
             fewest = differing
@@ -150,3 +152,10 @@ def _hours(calendar: str) -> TradingHours:
 def _is_open(calendar: str) -> Mask:
     """Return whether each day from 1970 on has a session. This needs no time zone, whose rules are slow to read."""
     return np.bincount(local_sessions(_hours(calendar))[0] // NS_PER_DAY) > 0
+
+
+@cache
+def _is_holiday(calendar: str) -> Mask:
+    """Return whether a calendar lists each day from 1970 on as a holiday."""
+    holidays = np.array(stored(names()[calendar]).get("holidays", []), "datetime64[D]").astype(np.int64)
+    return np.bincount(holidays[holidays > 0], minlength=DAYS) > 0

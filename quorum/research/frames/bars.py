@@ -8,24 +8,21 @@ from contextlib import contextmanager
 from functools import cached_property
 from hashlib import sha256
 from pathlib import Path
-from shutil import rmtree
 from tempfile import TemporaryDirectory
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 from pyarrow import feather
 
 from quorum.archive.importers.column_mapping import CLOCK
 from quorum.archive.importers.dates import as_iso
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import findings_in_words
-from quorum.archive.importers.run import import_files, read_batches
-from quorum.archive.importers.settings import ImportSettings
+from quorum.archive.importers.run import import_alone, read_batches
+from quorum.archive.importers.settings import ImportSettings, check_options
 from quorum.archive.instruments import catalog
-from quorum.archive.layout import encoded_rows
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.market.calendar import SUNDAY, weekday_of
@@ -96,8 +93,10 @@ class ImportedBars:
             path = root.with_name("bars.arrow")
             feather.write_feather(table.cast(schema), path, compression="uncompressed")
             try:
-                (report,) = import_files([path], root, settings)
+                check_options(settings)
                 (batch,) = read_batches(path, root, settings)
+                self._rows = batch.table.select([ROW, "key", "number"])  # before the import drops any
+                report = import_alone(path, batch, root)
             except ArchiveError as error:
                 problem = (
                     str(error)
@@ -116,7 +115,6 @@ class ImportedBars:
             findings = findings_in_words("bars", report.losses, report.widened)
             if not report.rows_kept:
                 raise ArchiveError("; ".join(["bars has no valid row", *findings]))
-            _join_files(root / "bars")
             self.folder = folder_for(*map(Path.read_bytes, [*sorted(root.rglob("*.parquet")), root / catalog.KEY]))
             if not self.folder.exists():
                 root.rename(self.folder)
@@ -135,7 +133,6 @@ class ImportedBars:
                 )
             )
         self.interval_ns = report.interval_ns
-        self._rows = batch.table.select([ROW, "key", "number"])
         self._seen: dict[tuple[object, ...], tuple[np.ndarray, ...]] = {}
 
     @cached_property
@@ -169,12 +166,3 @@ def _are_sundays(labels: Labels) -> bool:
     """Return whether these are weeks as `resample("W")` labels them. Files use a Sunday for the week after it."""
     days = labels.local // NS_PER_DAY
     return labels.are_dates and bool((weekday_of(days) == SUNDAY).all() and np.diff(days).any())
-
-
-def _join_files(folder: Path) -> None:
-    """Replace the files of all months or years by one, which opens faster. Nothing is ever added to this archive."""
-    files = sorted(folder.rglob("*.parquet"))
-    joined = encoded_rows("bars", pa.concat_tables(pq.ParquetFile(each).read() for each in files))
-    rmtree(folder)
-    folder.mkdir()
-    (folder / files[0].name).write_bytes(joined)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
+from functools import lru_cache
 from pathlib import Path
 from textwrap import dedent
 from typing import Any
@@ -305,5 +306,10 @@ def _flow(value: object) -> str:
         return f"[{', '.join(map(_flow, value))}]"
     if isinstance(value, Decimal):
         return f"{value:f}"
+    return _scalar(value)
+
+
+@lru_cache(256, typed=True)  # each of thousands of instruments has the same names
+def _scalar(value: object) -> str:
     listed: str = yaml.safe_dump([value], default_flow_style=True, width=1_000_000, allow_unicode=True)
     return listed.strip()[1:-1]

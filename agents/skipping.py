@@ -1,12 +1,14 @@
 """Applies market data that can cause no decision, cheaply. The state is the same as if `step` had processed each row.
 
 An instrument is quiet within the prices and until the time that its last decision and its orders have stated.
-`skip_ticks` finds the first tick outside those bounds, and adds up the others with numpy. A strategy must see every
-bar, so `RegularBars` prepares bars in bulk and then takes them one by one, in few steps.
+`skip_ticks` finds the first tick outside those bounds, and adds up the others with numpy. A rule must see every bar, so
+`RegularBars` prepares bars in bulk and then takes them one by one, in few steps. `skip_bars` applies those for which a
+strategy's answer is known in advance.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import repeat
 from math import inf
@@ -19,11 +21,12 @@ from quorum.agents.breakers import losses, markets
 from quorum.agents.consensus import scoring
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, date_of
-from quorum.agents.ingestion.prices import record_regular_bar, record_ticks
+from quorum.agents.ingestion.prices import record_bars, record_regular_bar, record_ticks
 from quorum.agents.state.consensus import Predictions
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import review_price, stopped
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
+from quorum.market.stretch import Stretch
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
 from quorum.series.dates import bars_of, candle_of
@@ -31,6 +34,8 @@ from quorum.series.define import Bar
 from quorum.series.streaming import Bars
 
 MOST_ROWS = 16_384
+MOST_WATCHED_ROWS = 2_048
+"""Number of bars that are prepared at once while a breaker may stop at any of them."""
 
 
 class Quiet(NamedTuple):
@@ -257,6 +262,21 @@ class RegularBars:
         while first > lo and not self._rows[first - 1 - self._lo][-1]:
             first -= 1
         return self.taken_since(first)
+
+
+def skip_bars(desk: Desk, stretch: Stretch, limits: Sequence[tuple[int, int, float, float]]) -> Stretch:
+    """Apply regular bars that are quiet and within `limits`, until a breaker asks for a decision. Return those."""
+    if desk.watches_prices or desk.watches_losses or desk.has_voters or desk.dirty:
+        width = len(stretch.indexes)
+        bars = RegularBars(desk, stretch.frame, stretch.lo, stretch.first(MOST_WATCHED_ROWS // width + 2).hi)
+        deque(bars.take(stretch.lo, NEVER, limits), 0)
+        return stretch.first((bars.next_row - stretch.lo) // width)
+
+    record_bars(desk, stretch)
+    desk.now = stretch.times.item(-1)
+    desk.seq += stretch.hi - stretch.lo
+    desk.priced_seq = desk.seq
+    return stretch
 
 
 def starts_of(desk: Desk, bars: Frame) -> Ints:

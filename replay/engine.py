@@ -20,7 +20,7 @@ from quorum.agents.accounts.agent import next_mark_at
 from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.orders.reconciliation import awaits_own_exit
 from quorum.agents.risk.decisions import awaits_exits
-from quorum.agents.skipping import RegularBars, are_regular_bars, horizon, skip_ticks
+from quorum.agents.skipping import RegularBars, are_regular_bars, horizon, skip_bars, skip_ticks
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import on_market_data, step, stopped
 from quorum.archive.reader.event_reader import RANKS
@@ -43,7 +43,17 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.zones import DAY_S
 from quorum.storage.log import Log
 from quorum.strategies.host.host import CodeHost
-from quorum.strategies.host.moments import closed_of
+from quorum.strategies.host.moments import closed_of, last_closed
+from quorum.strategies.host.strategy import StrategyHost
+from quorum.strategies.host.stretches import (
+    FEWEST_ROWS,
+    MOST_ROWS_BETWEEN_STRETCHES,
+    ROWS_BETWEEN_STRETCHES,
+    end_of_moment,
+    last_moment,
+    repeating,
+    while_quiet,
+)
 
 ROWS_AT_ONCE = 1_024
 """Number of rows that become Python objects together. So many still fit into the processor's cache."""
@@ -178,11 +188,53 @@ class Engine:
 
     def _run_frame(self, frame: Frame) -> None:
         """Replay a frame in batches, each of which ends with a whole moment."""
+        host = self.strategy.strategy if type(self.strategy) is CodeHost else None
+        if host and host.is_predictable and not self.desk.has_voters:
+            self._run_between_signals(frame, host)
+            return
+
         lo = 0
         while lo < len(frame) and not self.stop:
-            last_at = frame.observed_at.item(min(lo + ROWS_AT_ONCE, len(frame)) - 1)
-            hi = max(int(frame.observed_at.searchsorted(last_at, "right")), lo + 1)
-            lo = self._run_batch(frame, lo, hi)
+            lo = self._run_batch(frame, lo, end_of_moment(frame, lo + ROWS_AT_ONCE))
+
+    def _run_between_signals(self, frame: Frame, host: StrategyHost) -> None:
+        """Replay a frame for a strategy whose signals are known ahead, and pass over the bars between them."""
+        lo = 0
+        rows = ROWS_BETWEEN_STRETCHES
+        while lo < len(frame) and not self.stop:
+            hi = end_of_moment(frame, lo + rows)
+            if hi - lo < FEWEST_ROWS:
+                self._run_rows(frame, lo, hi)
+            else:
+                hi = self._run_batch(frame, lo, hi)
+            lo = self._skip_idle_bars(frame, hi, host)
+            rows = ROWS_BETWEEN_STRETCHES if lo > hi else min(2 * rows, MOST_ROWS_BETWEEN_STRETCHES)
+
+    def _skip_idle_bars(self, frame: Frame, lo: int, host: StrategyHost) -> int:
+        """Pass over the moments that concern neither the strategy, the desk nor the venue, and return the next row."""
+        desk = self.desk
+        if self.stop or self._rows_ahead or lo == len(frame):
+            return lo
+        if frame.kind.item(lo) != BAR or frame.observed_at.item(lo) <= desk.now:
+            return lo
+        if self._closed:
+            self._answer(desk.now)
+
+        limits = self.exchange.watch.limits
+        indexes = last_moment(frame, lo)
+        until = min(self._due, desk.due + 1, host.idle_until(indexes)) if indexes else 0
+        stretch = repeating(desk, frame, lo, indexes, until) if until else None
+        stretch = stretch and while_quiet(desk, stretch, limits)
+        if not stretch:
+            return lo
+
+        # The strategy answers only the last moment, like any other.
+        stretch = skip_bars(desk, stretch, limits)
+        host.inputs.pass_over(stretch)
+        self._closed = last_closed(desk, stretch)
+        self.exchange.absorb(frame, lo, stretch.hi)
+        self.rows += stretch.hi - lo
+        return stretch.hi
 
     def _run_batch(self, frame: Frame, lo: int, hi: int) -> int:
         """Take turns between the quiet path and the rows that it leaves. Return the next row, `hi` or later."""
@@ -193,7 +245,7 @@ class Engine:
         rows_between_skips = 1
         while lo < hi and not self.stop:
             if bars:
-                reached = self._skip_bars(frame, bars, lo, hi)
+                reached = self._take_bars(frame, bars, lo, hi)
             else:
                 # A search for quiet ticks takes time, so the less it finds, the less often it is tried.
                 reached = self._skip_ticks(frame, lo)
@@ -220,7 +272,7 @@ class Engine:
             self.rows += hi - lo
         return hi
 
-    def _skip_bars(self, frame: Frame, bars: RegularBars, lo: int, hi: int) -> int:
+    def _take_bars(self, frame: Frame, bars: RegularBars, lo: int, hi: int) -> int:
         """Take the bars that do not concern the venue, with the events between them, and return the next row."""
         desk = self.desk
         host = cast("CodeHost", self.strategy)

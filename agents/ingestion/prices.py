@@ -21,6 +21,7 @@ from quorum.agents.policy.rejections import MAX_LAG_NS
 from quorum.agents.state.ingestion import LiveBar, MarketState
 from quorum.market.bars import Candle
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, Row
+from quorum.market.stretch import Stretch
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
 from quorum.series.define import Bar
@@ -105,7 +106,9 @@ def is_late_tick(desk: Desk, instrument: InstrumentState, occurred_at: int) -> b
     return 0 < end <= market.forming.start
 
 
-def record_regular_bar(desk: Desk, market: MarketState, row: Row, bar: Bar, start: int, closed_at: int) -> None:
+def record_regular_bar(
+    desk: Desk, market: MarketState, row: Row, bar: Bar | Candle, start: int, closed_at: int
+) -> None:
     """Do what `on_market_data` does, in fewer steps, for a bar of the book's length that arrives exactly at its end.
 
     `start` is the bar's start in s, and `closed_at` is the time of its close in ns.
@@ -120,6 +123,26 @@ def record_regular_bar(desk: Desk, market: MarketState, row: Row, bar: Bar, star
     market.closed_until = start + desk.bar_s
     market.closed_at = closed_at
     count_bar(desk, market, bar)
+
+
+def record_bars(desk: Desk, stretch: Stretch) -> None:
+    """Do what `record_regular_bar` does for each bar of two or more moments."""
+    # Without the book's own indicators, a bar leaves no trace once it is older than the last two swings.
+    unseen = 0 if desk.measures_bars else max(len(stretch.starts) - 2 * desk.bars_per_day - 1, 0)
+    starts = stretch.starts[unseen:].tolist()
+    ends = [start + desk.bar_s for start in starts]
+    columns = stretch.prices[unseen:].transpose(1, 2, 0).tolist()
+    rows = stretch.frame.rows(stretch.hi - len(stretch.indexes), stretch.hi)
+    now = stretch.times.item(-1)
+
+    for index, prices, row in zip(stretch.indexes, columns, rows, strict=True):
+        market = desk.listed[index].market
+        market.bars += unseen
+        *earlier, last = map(Candle, starts, ends, *prices)
+        for bar in earlier:
+            count_bar(desk, market, bar)
+        market.price = market.close
+        record_regular_bar(desk, market, row, last, last.start, min(now, last.end * NS_PER_S))
 
 
 def record_ticks(market: MarketState, frame: Frame, rows: Ints, prices: Floats) -> None:

@@ -113,6 +113,7 @@ def weights_of(returned: Any, table: StoredBars, shown: Sequence[str]) -> Answer
     given = {}
     flags = []
     of_times = time_columns(returned)
+    returned = _as_arrays(returned)
     for name in [x for x in getattr(returned, "columns", returned) if x not in of_times]:
         if name not in table.symbols:
             raise ColumnsError(f"its column {name!r} names no instrument; use names like {', '.join(shown[:5])}")
@@ -128,6 +129,14 @@ def weights_of(returned: Any, table: StoredBars, shown: Sequence[str]) -> Answer
     default = np.where(np.isnan([*given.values()]).all(axis=0), np.nan, 0.0)
     filled = {name: np.where(np.isnan(values), default, values) for name, values in given.items()}
     return {name: aligned(filled.get(name, default), rows, table) for name in table.symbols}
+
+
+def _as_arrays(returned: Any) -> Any:
+    """Return a pandas frame of floats as arrays by name, since its series are slow to make. Return others as is."""
+    is_pandas = hasattr(returned, "index") and hasattr(returned, "columns")
+    if is_pandas and returned.columns.is_unique and set(returned.dtypes) == {np.dtype(float)}:
+        return dict(zip(returned.columns, returned.to_numpy().T, strict=True))
+    return returned
 
 
 def looks_like_signals(weights: Answer) -> bool:

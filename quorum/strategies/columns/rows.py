@@ -118,6 +118,20 @@ class BarStore:
                 if kept:
                     del numbers[:-kept]
 
+    def extend(self, indexes: list[int], starts: Ints, prices: Floats, series: Sequence[Floats]) -> None:
+        """Do what `append` does for many moments with a bar of each of these instruments.
+
+        `prices` is float64[moments, instruments, 5], and each of `series` is float64[moments, instruments].
+        """
+        times = np.broadcast_to(starts[:, None], prices.shape[:2])
+        rows = np.dstack((prices, times, *series))
+        kept = (self.most or 0) * len(self._keys)
+        for n, k in enumerate(indexes):
+            if (numbers := self._numbers[k]) or self._indicators.is_member[k]:
+                numbers.frombytes(rows[:, n].tobytes())
+                if kept:
+                    del numbers[:-kept]
+
     def note_dividend(self, k: int, time: int, factor: float) -> None:
         """Note that an instrument's prices before the bar that opens at `time` are to be multiplied by `factor`."""
         self._dividends[k].extend((time, factor))

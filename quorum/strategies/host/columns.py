@@ -17,12 +17,14 @@ from typing import NamedTuple, cast
 from warnings import catch_warnings
 
 import numpy as np
+from numpy.typing import NDArray
 
 from quorum.agents.desk import InstrumentState
 from quorum.agents.state.snapshot import NEVER, pack, unpack
 from quorum.connectors.files.code import copy_verified
 from quorum.connectors.files.trust import trusted_copy
 from quorum.market.frame import Frame, Ints
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.targets import Target
@@ -52,6 +54,7 @@ from quorum.strategies.host.rules import ENDS_OF_A_TRADE, RuleCaller
 
 ALL = -1
 """Stands for an instrument's index where a function returns weights."""
+_FLAT = Want(FLAT)
 SCALES_TRIED = 4
 """Number of days, evenly spread, at whose real prices a function is tried to see whether their scale matters."""
 
@@ -66,6 +69,8 @@ class Foreseen(NamedTuple):
     """Each bar's row in `table`, by the time at which the bar opened."""
     counts: list[tuple[int, np.ndarray]]
     """Each instrument in the table, and how many bars it has had by each row."""
+    news: Ints
+    """When the bars opened whose rows say something new: weights, or other values than in the row before."""
 
 
 class ColumnsCaller:
@@ -118,7 +123,8 @@ class ColumnsCaller:
                 shown = range(len(listed)) if is_wide else [index]
                 counts = [(each, rows.times(each).searchsorted(table.times, "right")) for each in shown]
                 row_at = {time: row for row, time in enumerate(table.times.tolist())}
-                self.foreseen[index] = Foreseen(table, answer, rows, row_at, counts)
+                news = table.times[_is_new(answer, is_wide=is_wide)]
+                self.foreseen[index] = Foreseen(table, answer, rows, row_at, counts, news)
                 if is_wide and looks_like_signals(answer):
                     self.doubted.add(unmeant_leverage(np.column_stack([*answer.values()])) or "weights")
         except ColumnsError as error:
@@ -187,7 +193,7 @@ class ColumnsCaller:
 
         rows = cast("BarStore", playback.inputs.rows)
         rows.most = None  # no limit on the number of bars
-        deque(playback.play(frames, actions), 0)  # runs the generator to its end
+        playback.run(frames, actions)
         if (due := playback.inputs.moments.due) < NEVER:
             deque(playback.wait_until(due + 1), 0)
         return rows
@@ -261,6 +267,14 @@ class ColumnsCaller:
         except ColumnsError as error:
             raise StrategyAnswerError(str(error)) from None
 
+    def unchanged_until(self, index: int, time: int) -> int:
+        """Return the time in ns before which no bar after the one that opened at `time` brings a new signal."""
+        known = self.foreseen.get(index)
+        if known is None:
+            return 0
+        later = known.news.searchsorted(time, "right")
+        return known.news.item(later) * NS_PER_S + 1 if later < len(known.news) else NEVER  # it closes after its start
+
     def _table(self, rows: BarStore, index: int) -> StoredBars:
         """Return the function's bars. Those of one instrument begin when its features have values, as in training."""
         if index == ALL:
@@ -311,6 +325,14 @@ def _first_true(flags: np.ndarray | np.bool_) -> int:
     return int(np.append(flags, True).argmax())
 
 
+def _is_new(answer: Answer, *, is_wide: bool) -> NDArray[np.bool_]:
+    """Return for each row whether it has weights or, in a signal, whether it differs from the row before."""
+    if is_wide:
+        return ~np.isnan(next(iter(answer.values())))
+    bits = np.array([*answer.values()]).view(np.int64)  # so that NaN equals NaN
+    return np.append(True, (bits[:, 1:] != bits[:, :-1]).any(axis=0))
+
+
 def _standing(answer: Answer) -> Answer:
     """Fill each gap in the `position` column with the position before, so a book that starts later takes it too."""
     return answer | {"position": carried(answer["position"])} if "position" in answer else answer
@@ -334,6 +356,11 @@ class SignalRule(RuleCaller):
         self._has_used_close = has_stopped and self._desk.book.execution.at == "same_close"
         return super().answer(bar, now)
 
+    def idle_until(self) -> int:
+        """Return the time in ns before which more bars change nothing, if the last one has changed nothing."""
+        index = self._instrument.lead.index
+        return 0 if self._has_used_close else self._columns.unchanged_until(index, self._inputs.last_start(index))
+
     def _wanted(self, bar: Bar, last: float, *_inputs: object) -> Want | float | None:
         """Return the signal in this bar's row as a rule would: a position, a `Want`, or None for no change."""
         answer, _, row = self._columns.answer(bar.instrument, int(bar.time))
@@ -342,7 +369,7 @@ class SignalRule(RuleCaller):
             self.began_at = self._desk.now
 
         trail = values.pop("trail_price", None)
-        standing = next((each.want for each in self.memory.standing), Want(FLAT))
+        standing = self.memory.standing[0].want if self.memory.standing else _FLAT
 
         # The signal is either a position, or flags that say when to enter and to exit.
         if "position" in answer:

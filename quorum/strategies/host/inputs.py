@@ -6,13 +6,15 @@ lowers the earlier prices, so that a change in price is a total return while the
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from copy import copy
 from decimal import localcontext
-from functools import cache
+from functools import cache, cached_property
 from typing import NamedTuple
 
+import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -23,6 +25,7 @@ from quorum.agents.ingestion.text_window import tone
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import CONTEXT
 from quorum.market.bars import Candle
+from quorum.market.stretch import Stretch
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
@@ -113,6 +116,7 @@ class StrategyInputs:
             raise TypeError("only a @rule can read `position`")
 
         columns = self._columns(parameters.columns) if parameters.columns else {}
+        self._column_nodes = [graph.nodes[each.node] for each in columns.values()]
         is_portfolio = parameters.role == "portfolio"
         compared = [each for each in self.read if not is_portfolio or graph.nodes[each.node].kind == "window"]
         compared += [each for node in graph.nodes for each in node.inputs]
@@ -310,6 +314,47 @@ class StrategyInputs:
             self._last[index] = last
         if len(bars) > 1:
             self.moments.note_whole_period(last.start)
+
+    @cached_property
+    def are_plain_columns(self) -> bool:
+        """Whether this is a vectorized strategy that reads only its bars and their series, and so keeps only rows."""
+        has_indicators = any(node.kind != "published" for node in self.graph.nodes)
+        return bool(self.rows) and not (has_indicators or self.is_aligned or len(self.graph.timeframes) > 1)
+
+    def passable_until(self, indexes: list[int]) -> int:
+        """Return the time in ns before which `pass_over` may take further bars of the last moment's instruments."""
+        if self._pending_dividends or self._queued_dividends or not self.moments.passes_at_once(len(indexes)):
+            return 0
+        if self.rows and not self.published.are_tabular:
+            return 0
+        listed = self.desk.listed
+        if not all((last := self._last[k]) and last.end == listed[k].market.closed_until for k in indexes):
+            return 0
+        later = bisect_right(self._member_times, self.last_start(indexes[0]))
+        return self._member_times[later] * NS_PER_S if later < len(self._member_times) else NEVER
+
+    @cached_property
+    def _member_times(self) -> list[int]:
+        """When an instrument joins or leaves the universe, in s."""
+        return sorted({time for each in self.desk.listed for time in each.spec.member_times})
+
+    def last_start(self, index: int) -> int:
+        """Return when an instrument's newest bar opened, in s; 0 before its first."""
+        last = self._last[index]
+        return last.start if last else 0
+
+    def pass_over(self, stretch: Stretch) -> None:
+        """Take all but the last moment of a stretch at once, for a strategy whose only memory of bars is its rows.
+
+        The last moment must then take the usual way, which brings everything else up to date.
+        """
+        if not self.rows or len(stretch.starts) == 1:
+            return
+        earlier = stretch.first(-1)
+        shares = np.array([self.shares[index] for index in stretch.indexes])[:, None]
+        prices = np.concatenate((earlier.prices[..., :4] * shares, earlier.prices[..., 4:] / shares), axis=2)
+        series = [self.published.table(node.name, earlier.times, stretch.indexes) for node in self._column_nodes]
+        self.rows.extend(stretch.indexes, earlier.starts, prices, series)
 
     def _of_universe(self, closed: Closed) -> Closed:
         """Update which instruments are members of the universe, and return a period's bars with any gaps filled in.

@@ -11,6 +11,7 @@ from quorum.agents.desk import Desk, InstrumentState
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import Candle
 from quorum.market.calendar import Calendar
+from quorum.market.stretch import Stretch
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.zones import DAY_S
 from quorum.series.dates import candle_of
@@ -29,6 +30,13 @@ Closed = list[tuple[InstrumentState, Candle]]
 def closed_of(desk: Desk, bars: Bars) -> Closed:
     """Return bars of the book's own length in the form in which the desk reports them."""
     return [(desk.listed[index], candle_of(bar, desk.bar_s)) for _, index, bar in bars]
+
+
+def last_closed(desk: Desk, stretch: Stretch) -> Closed:
+    """Return the bars of a stretch's last moment, in the form in which the desk reports them."""
+    start = stretch.starts.item(-1)
+    bars = (Candle(start, start + desk.bar_s, *prices) for prices in stretch.prices[-1].tolist())
+    return [(desk.listed[index], bar) for index, bar in zip(stretch.indexes, bars, strict=True)]
 
 
 class Waiting(Struct):
@@ -61,6 +69,9 @@ class Moments:
         """Start of the period that is being collected, or else of the last one, in s."""
         self.due = NEVER
         """When the bars that have been collected are handed on without the missing ones, in ns."""
+        self._has_missed = False
+        """Whether a bar of the last period was awaited in vain."""
+        self._has_one_calendar = len({each.calendar for each in desk.listed}) == 1
 
     def complete(self, closed: Closed, now: int) -> Iterator[Closed]:
         """Add newly closed bars, and yield the bars of each period that is complete for all instruments, or overdue."""
@@ -94,6 +105,11 @@ class Moments:
         """Record that the bars of all instruments for a period have come at once. `start` is in s."""
         self._missed = dict.fromkeys(self._missed, 0)
         self._start = start
+        self._has_missed = False
+
+    def passes_at_once(self, count: int) -> bool:
+        """Return whether further periods with the bars of the last one, `count` in number, would wait for nothing."""
+        return self.due == NEVER and (count == len(self._missed) or (self._has_one_calendar and not self._has_missed))
 
     def _is_later(self, instrument: InstrumentState, bar: Candle) -> bool:
         """Return whether a bar belongs to a later period than the one that is being collected."""
@@ -187,6 +203,7 @@ class Moments:
         """Return the collected bars and start over. Each instrument that is still awaited has missed this period."""
         for instrument in self._awaited:
             self._missed[instrument] += 1
+        self._has_missed = bool(self._awaited)
         closed = list(self.bars.items())
         self.bars = {}
         self._awaited = {}

@@ -5,12 +5,14 @@ Warm-ups, charts and training tables get their values here, so these are the val
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Iterator
 from decimal import localcontext
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import on_corporate_action
-from quorum.agents.ingestion.prices import on_market_data
+from quorum.agents.ingestion.prices import on_market_data, record_bars
+from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import CONTEXT
 from quorum.market.frame import Frame
 from quorum.schemas.book.book import Book
@@ -18,7 +20,14 @@ from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.series.define import Bar
 from quorum.series.streaming import frozen
 from quorum.strategies.host.inputs import Parameters, StrategyInputs
-from quorum.strategies.host.moments import Closed
+from quorum.strategies.host.moments import Closed, last_closed
+from quorum.strategies.host.stretches import (
+    MOST_ROWS_BETWEEN_STRETCHES,
+    ROWS_BETWEEN_STRETCHES,
+    end_of_moment,
+    last_moment,
+    repeating,
+)
 
 
 class Playback:
@@ -40,17 +49,58 @@ class Playback:
 
         Raises whatever an indicator raises.
         """
-        desk = self.desk
-        self._actions = sorted(actions, key=lambda each: each.observed_at)[::-1]
+        self._expect(actions)
         for frame in frames:
-            desk.series = frame.series
-            for row in frame.rows():
-                observed_at = row[4]
-                if observed_at > desk.now:
-                    yield from self.wait_until(observed_at)
-                instrument = desk.listed[row[1]]
-                self._closed += [(instrument, bar) for bar in on_market_data(desk, instrument, row)]
-        yield from self.wait_until(desk.now)
+            yield from self._play_rows(frame, 0, len(frame))
+        yield from self.wait_until(self.desk.now)
+
+    def run(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken] = ()) -> None:
+        """Do what `play` does without yielding. A vectorized strategy's bars are then stored in bulk."""
+        if not self.inputs.are_plain_columns:
+            deque(self.play(frames, actions), 0)
+            return
+
+        self._expect(actions)
+        for frame in frames:
+            lo = 0
+            rows = ROWS_BETWEEN_STRETCHES
+            while lo < len(frame):
+                hi = end_of_moment(frame, lo + rows)
+                deque(self._play_rows(frame, lo, hi), 0)
+                lo = self._pass_over(frame, hi)
+                rows = ROWS_BETWEEN_STRETCHES if lo > hi else min(2 * rows, MOST_ROWS_BETWEEN_STRETCHES)
+        deque(self.wait_until(self.desk.now), 0)
+
+    def _expect(self, actions: Iterable[CorporateActionTaken]) -> None:
+        self._actions = sorted(actions, key=lambda each: each.observed_at)[::-1]
+
+    def _play_rows(self, frame: Frame, lo: int, hi: int) -> Iterator[Bar]:
+        desk = self.desk
+        desk.series = frame.series
+        for row in frame.rows(lo, hi):
+            observed_at = row[4]
+            if observed_at > desk.now:
+                yield from self.wait_until(observed_at)
+            instrument = desk.listed[row[1]]
+            self._closed += [(instrument, bar) for bar in on_market_data(desk, instrument, row)]
+
+    def _pass_over(self, frame: Frame, lo: int) -> int:
+        """Store the bars from row `lo` on that repeat the last moment, up to the next action. Return the next row."""
+        desk = self.desk
+        indexes = last_moment(frame, lo)
+        if lo == len(frame) or not indexes or len(indexes) != len(self._closed):
+            return lo
+        deque(self._take(desk.now), 0)
+
+        until = min(self.inputs.passable_until(indexes), self._actions[-1].observed_at + 1 if self._actions else NEVER)
+        stretch = repeating(desk, frame, lo, indexes, until)
+        if not stretch:
+            return lo
+        record_bars(desk, stretch)
+        desk.now = stretch.times.item(-1)
+        self.inputs.pass_over(stretch)
+        self._closed = last_closed(desk, stretch)
+        return stretch.hi
 
     def wait_until(self, time: int) -> Iterator[Bar]:
         """Advance to a time, yielding the pending bars and applying the corporate actions before it."""

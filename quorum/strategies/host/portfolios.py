@@ -6,6 +6,7 @@ from collections import Counter
 from copy import deepcopy
 from datetime import UTC, datetime
 from decimal import localcontext
+from itertools import chain
 from math import fsum, inf, isfinite
 from typing import Any
 
@@ -14,6 +15,7 @@ from msgspec import Struct
 from quorum.agents.desk import InstrumentState
 from quorum.agents.ingestion.bars import period_of
 from quorum.agents.ingestion.corporate_actions import is_delisted
+from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import CONTEXT
 from quorum.market.periods import MONTH_S, WEEK_S
 from quorum.schemas.base import NS_PER_S, base_of
@@ -59,6 +61,7 @@ class PortfolioCaller:
         self._wanted: dict[InstrumentState, Want] = {}
         self._carried: dict[InstrumentState, Want] = {}
         """The weights from a backtest's lead-in, until they are stated."""
+        self._max_price_age_ns = 2 * max(WEEK_S, desk.bar_s) * NS_PER_S
         self._order = sorted(desk.listed, key=lambda each: inputs.symbols[each.index])
 
         # A weight may name an instrument by its base, its pair or its whole id, if no other has that name.
@@ -134,13 +137,25 @@ class PortfolioCaller:
         desk = self._desk
         inputs = self._inputs
         ready = inputs.indicators.ready_among(inputs.read, [each.index for each in self._order])
-        oldest = desk.now - 2 * max(WEEK_S, desk.bar_s) * NS_PER_S
+        oldest = desk.now - self._max_price_age_ns
         return [
             each
             for each in map(desk.listed.__getitem__, ready)
             if inputs.priced_at(each) >= oldest and each.spec.is_member(desk.now)
             if not (each.spec.kept_flat or is_delisted(each) or 0 < each.spec.closes_at <= desk.now)
         ]
+
+    def same_members_until(self) -> int:
+        """Return when an instrument next leaves `_members` by its expiry or an old price, in ns; 0 if a call is owed.
+
+        Those with a bar in the present moment are taken to get more.
+        """
+        if self.schedule.periods_left <= 0:
+            return 0
+        now = self._desk.now
+        priced = (at for at in map(self._inputs.priced_at, self._order) if at < now)
+        ends = chain((at + self._max_price_age_ns + 1 for at in priced), (each.spec.closes_at for each in self._order))
+        return min((end for end in ends if end > now), default=NEVER)
 
     def _arguments(self, members: list[InstrumentState]) -> list[object]:
         """Return the present values of the function's parameters after `day`."""

@@ -8,13 +8,16 @@ from math import nan
 import numpy as np
 
 from quorum.agents.desk import Desk, InstrumentState
-from quorum.market.frame import EVERY_INSTRUMENT, Frame
+from quorum.agents.state.snapshot import NEVER
+from quorum.market.frame import EVERY_INSTRUMENT, Floats, Frame, Ints, Published
 from quorum.schemas.base import MARKET
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.series.graph import ALL, OWN, Graph, NodeInput
 from quorum.series.quoted import QUOTED, of_quote
 from quorum.strategies.host.errors import printable
+
+_NO_ROWS = Published(*np.empty((3, 0), np.int64), np.empty(0))  # type: ignore[call-arg]
 
 
 class LatestReadings:
@@ -29,6 +32,8 @@ class LatestReadings:
         """How many rows of each archived series were read. Reading them again is harmless, so this is not saved."""
         self.missed: dict[str, int] = {}
         """For each series of an archive, the first rebalance that one of its numbers has just missed, in ns."""
+        self._in_order: dict[str, bool] = {}
+        """Whether each series is known to come only from the archive, and to have no revisions there."""
 
     def value(self, name: str, instrument: InstrumentState) -> float:
         """Return the latest value of an external series for an instrument, or else its default, or else NaN."""
@@ -46,6 +51,7 @@ class LatestReadings:
         """Store a published value, if the strategy reads its series."""
         instrument = self._desk.instruments.get(event.key)
         if event.name in self._defaults and (instrument or event.key == MARKET):
+            self._in_order[event.name] = False
             value = event.rate if isinstance(event, FundingSettled) else event.reading
             self.publish(event.name, instrument.index if instrument else EVERY_INSTRUMENT, event.occurred_at, value)
 
@@ -58,6 +64,33 @@ class LatestReadings:
                 self._rows_read[name] = end
                 for row in range(first, end):
                     self.publish(name, rows.instrument.item(row), rows.occurred_at.item(row), rows.value.item(row))
+
+    @property
+    def next_at(self) -> int:
+        """When the archive's next value becomes known, in ns, or `NEVER`."""
+        unread = (self._unread(name, NEVER).observed_at for name in self._rows_read)
+        return min((times.item(0) for times in unread if len(times)), default=NEVER)
+
+    @property
+    def are_tabular(self) -> bool:
+        """Whether `table` may be called: each series comes from the archive, where its newest value always counts."""
+        for name in self._defaults.keys() - self._in_order.keys():
+            rows = self._desk.series.get(name)
+            self._in_order[name] = name not in QUOTED and rows is not None and not has_revisions(rows)
+        return all(self._in_order.values())
+
+    def table(self, name: str, times: Ints, indexes: list[int]) -> Floats:
+        """Return what `value` will be at these later times, as float64[times, indexes]. Nothing counts as read."""
+        present = [self.value(name, self._desk.listed[index]) for index in indexes]
+        rows = self._unread(name, times.item(-1))
+        newest = newest_at(rows, times, len(self.known))[:, indexes]
+        return np.where(newest > 0, np.append(nan, rows.value)[newest], present)
+
+    def _unread(self, name: str, until: int) -> Published:
+        """Return the values of an archive's series that have not been read, and are known by the time `until`."""
+        rows = self._desk.series.get(name, _NO_ROWS)
+        unread = slice(self._rows_read[name], rows.observed_at.searchsorted(until, "right"))
+        return Published._make(column[unread] for column in rows)
 
     def note_missed(self, now: int) -> None:
         """Record in `missed` the series whose next value just misses a rebalance at `now`.
@@ -79,6 +112,18 @@ class LatestReadings:
         for known in self.known if index == EVERY_INSTRUMENT else (self.known[index],):
             if name not in known or about >= known[name][0]:  # the date of the known value
                 known[name] = about, value
+
+
+def has_revisions(rows: Published) -> bool:
+    """Return whether a series has a value that is about an earlier date than one which was published before it."""
+    return bool((np.diff(rows.occurred_at) < 0).any())
+
+
+def newest_at(rows: Published, times: Ints, instruments: int) -> Ints:
+    """Return the number of the newest of `rows` for each time and instrument, counted from 1; 0 before the first."""
+    newest = np.zeros((len(times) + 1, instruments + 1), np.int64)  # the extra column is that of `EVERY_INSTRUMENT`
+    newest[times.searchsorted(rows.observed_at), rows.instrument] = np.arange(1, len(rows.value) + 1)
+    return np.maximum.accumulate(np.maximum(newest[:-1, :-1], newest[:-1, [EVERY_INSTRUMENT]]))
 
 
 def require_series(graph: Graph, read: Iterable[NodeInput], frame: Frame) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property
 
 from msgspec import Struct
 
@@ -25,7 +26,7 @@ from quorum.series.define import Definition
 from quorum.series.portfolio import PortfolioDefinition
 from quorum.series.streaming import Bars
 from quorum.strategies.host import declared_state
-from quorum.strategies.host.columns import ColumnsCaller, SignalRule, WeightsPortfolio
+from quorum.strategies.host.columns import ALL, ColumnsCaller, SignalRule, WeightsPortfolio
 from quorum.strategies.host.errors import locate
 from quorum.strategies.host.inputs import Parameters, SavedInputs, StrategyInputs
 from quorum.strategies.host.moments import Closed, closed_of
@@ -81,6 +82,8 @@ class StrategyHost:
         self._markets = list({each.calendar: each for each in desk.listed if each.spec.traded}.values())
         """One traded instrument for each calendar."""
         self._rebalanced_at = 0
+        self._answered_seq = 0
+        """The newest journal record that the strategy has seen."""
         self._warnings: list[str] = []
         self._checks_series = bool(desk.began_at and inputs.graph.series)
         """Whether a live book has yet to name the series that it lacks. A misspelled one would go unnoticed."""
@@ -142,6 +145,37 @@ class StrategyHost:
                 break
         inputs.note_last(newest)
 
+    @cached_property
+    def is_predictable(self) -> bool:
+        """Whether `idle_until` can tell anything: the strategy follows given signals, or has computed them ahead."""
+        return self._follows or self.inputs.are_plain_columns
+
+    @cached_property
+    def _follows(self) -> bool:
+        code = self._desk.book.strategy.code
+        return code is not None and built_in_name(code) in FOLLOWERS.values()
+
+    def idle_until(self, indexes: list[int]) -> int:
+        """Return the time in ns before which further bars of the last moment's instruments would lead to no target.
+
+        A strategy that has stated nothing does so again for as long as its signal and the desk stay as they are.
+        """
+        inputs = self.inputs
+        if self._answered_seq != self._desk.seq:
+            return 0
+
+        if not self.columns:
+            until = inputs.published.next_at
+        elif self._portfolio:
+            until = self.columns.unchanged_until(ALL, self._portfolio.schedule.newest)
+        else:
+            asked = (self._asked[index] for index in indexes if inputs.indicators.is_member[index])
+            until = min((each.idle_until() for each in asked if isinstance(each, SignalRule)), default=NEVER)
+
+        if self._portfolio:
+            until = min(until, self._portfolio.same_members_until())
+        return min(until, inputs.passable_until(indexes))
+
     def _one_of_each_market(self, bars: Bars) -> Closed:
         """Return one bar for each calendar, which is all that a portfolio's schedule needs of a whole period.
 
@@ -156,6 +190,7 @@ class StrategyHost:
     ) -> None:
         """Update the inputs with bars that close together, and let each rule answer its own. `start` is in s."""
         inputs = self.inputs
+        self._answered_seq = self._desk.seq
         try:
             inputs.update(bars, now)
         except (Exception, SystemExit) as error:
@@ -258,9 +293,7 @@ class StrategyHost:
     @property
     def remembers(self) -> bool:
         """Whether what the strategy wants can depend on its earlier answers, and not only on its inputs."""
-        code = self._desk.book.strategy.code
-        follows = code is not None and built_in_name(code) in FOLLOWERS.values()
-        return not (follows or isinstance(self._portfolio, WeightsPortfolio))
+        return not (self._follows or isinstance(self._portfolio, WeightsPortfolio))
 
     @property
     def has_long_memory(self) -> bool:

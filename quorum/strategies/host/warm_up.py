@@ -33,7 +33,7 @@ def learned(
     if inputs.rows and past.inputs.rows:
         past.inputs.rows.most = inputs.rows.most
     try:
-        deque(past.play(frames, [*in_latest_shares(actions)][::-1]), 0)
+        past.run(frames, [*in_latest_shares(actions)][::-1])
         deque(past.wait_until(now), 0)
     except QuorumError:
         raise

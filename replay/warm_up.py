@@ -120,6 +120,15 @@ class Past:
     def warm(self, desk: Desk, strategy: Strategy) -> bool:
         """Warm the indicators of a new desk and its strategy. Return whether the data sufficed. Raises QuorumError."""
         book = desk.book
+        self.warm_desk(desk)
+        needed = max(bars_needed(book), book.features.ema_slow if book.asked else 0)
+        is_warm = (
+            self.warm_inputs(strategy.strategy.inputs) if isinstance(strategy, CodeHost) and strategy.strategy else True
+        )
+        return is_warm and all(each.market.bars >= needed for each in compress(desk.listed, self._members))
+
+    def warm_desk(self, desk: Desk) -> None:
+        """Warm a new desk's own indicators, and the charts of its prompts."""
         periods = desk.book.features
         # This must not depend on the rule: books with the same features share their questions to models.
         longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)
@@ -137,11 +146,6 @@ class Past:
                 chart.learn(desk, instrument, _candles(shown, periods.bar_s))
                 own = (each for each in self._actions if each.key == instrument.name)
                 chart.note_past_split(desk, instrument.name, last_split_at(own))
-        needed = max(bars_needed(book), periods.ema_slow if book.asked else 0)
-        is_warm = (
-            self.warm_inputs(strategy.strategy.inputs) if isinstance(strategy, CodeHost) and strategy.strategy else True
-        )
-        return is_warm and all(each.market.bars >= needed for each in compress(desk.listed, self._members))
 
     def _less_dividends(self, bars: Floats, instrument: str, bar_s: int) -> Floats:
         return less_dividends(bars, [each for each in self._actions if each.key == instrument], bar_s * NS_PER_S)

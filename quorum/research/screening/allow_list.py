@@ -18,7 +18,8 @@ ALLOWED = {
     "": "name instruments calendars archive follow currency cash periods_per_year mark_every_min replay features text"
     " analysts consensus models budget on_unrecorded operators strategy exits risk breakers execution venue",
     "instruments": "id name currency lot_size tick_size min_notional multiplier volume shortable calendar assumed",
-    "strategy": "mode rule settings bias_ttl_min override_confidence hold_exits limit_expiry_s",
+    "strategy": "mode rule settings bias_ttl_min override_confidence hold_exits limit_expiry_s"
+    " stop_atr take_profit_atr",
     "exits": "stop_pct take_profit_pct",
     "risk": "order_pct order_quantity max_position_pct max_exposure_pct max_price_age_s max_order_delay_s log_checks",
     "breakers": "cooldown_min",
@@ -59,9 +60,14 @@ def _check_strategy(book: Book) -> None:
     if not trades_as_portfolio(book):
         return
 
-    if book.exits.stop_pct or book.exits.take_profit_pct:
-        setting = "stop_pct" if book.exits.stop_pct else "take_profit_pct"
-        raise NeedsEngineError(f"exits.{setting} is set for a portfolio")
+    levels = {
+        "exits.stop_pct": book.exits.stop_pct,
+        "exits.take_profit_pct": book.exits.take_profit_pct,
+        "strategy.stop_atr": book.strategy.stop_atr,
+        "strategy.take_profit_atr": book.strategy.take_profit_atr,
+    }
+    for setting in filter(levels.get, levels):
+        raise NeedsEngineError(f"{setting} is set for a portfolio")
     if not (code and ("columns" in code.source or built_in_name(code).startswith("follow_"))):
         raise NeedsEngineError("strategy.rule trades a portfolio bar by bar, and not from columns")
 

@@ -6,15 +6,18 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from decimal import localcontext
 from functools import cached_property
+from math import nan
 from typing import NamedTuple
 
 import numpy as np
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import on_corporate_action
+from quorum.agents.ingestion.indicators import count_bar, scale
 from quorum.agents.skipping import are_regular_bars, starts_of
 from quorum.ledger.money import CONTEXT
-from quorum.market.frame import EVERY_INSTRUMENT, Floats, Frame, Ints
+from quorum.market.bars import Candle
+from quorum.market.frame import Floats, Frame, Ints
 from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
@@ -23,6 +26,7 @@ from quorum.schemas.events.corporate_actions import CorporateActionApplied, Corp
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.series.dates import bars_of
 from quorum.series.define import Bar
+from quorum.strategies.host.published import has_revisions, newest_at
 
 BARS_AT_ONCE = 16_384
 """Number of a rule's `Bar` objects that are in memory. Each takes about 400 bytes."""
@@ -195,15 +199,9 @@ class ScreenedBars:
     def series(self, name: str, before: float = 0.0) -> Floats:
         """Return a published series as it is known at each close, with `before` until its first value."""
         rows = self._series.get(name)
-        if rows is None or (np.diff(rows.occurred_at) < 0).any():
+        if rows is None or has_revisions(rows):
             raise NeedsEngineError(f"the series {name} is missing, or has revisions")
-
-        # Each cell gets the number of its newest value, counted from 1.
-        newest = np.zeros((len(self) + 1, self.has_bar.shape[1] + 1), np.int64)
-        known_from = self.times.searchsorted(rows.observed_at)
-        newest[known_from, rows.instrument] = np.arange(1, len(rows.value) + 1)
-        newest = np.maximum(newest[:-1, :-1], newest[:-1, [EVERY_INSTRUMENT]])
-        values: Floats = np.append(before, rows.value)[np.maximum.accumulate(newest)]
+        values: Floats = np.append(before, rows.value)[newest_at(rows, self.times, self.has_bar.shape[1])]
         return values
 
     # The only instrument
@@ -212,6 +210,18 @@ class ScreenedBars:
     def lists(self) -> list[list[float]]:
         """Open, high, low, close and `can_fill` as lists, which a Python loop reads faster than arrays."""
         return [each[:, 0].tolist() for each in (self.open, self.high, self.low, self._close, self.can_fill)]
+
+    def average_ranges(self, desk: Desk) -> list[float]:
+        """Let a warmed-up desk count all bars, and return its ATR at each close; NaN until the period is full."""
+        market = desk.listed[0].market
+        opens, highs, lows, closes, _ = self.lists
+        atrs = []
+        for row, prices in enumerate(zip(opens, highs, lows, closes, strict=True)):
+            for action in (*self.actions_at_close.get(row - 1, ()), *self.actions_before.get(row, ())):
+                scale(market, action.applied.factor)
+            count_bar(desk, market, Candle(0, 0, *prices, 0.0))
+            atrs.append(market.atr if market.bars >= desk.book.features.atr else nan)
+        return atrs
 
     def bars_around(self, row: int) -> tuple[int, list[Bar]]:
         """Return some of the bars that a rule receives, among them that of `row`, and the row of the first."""

@@ -6,12 +6,15 @@ possible.
 
 from __future__ import annotations
 
-from math import ceil, floor, inf, isfinite
+from collections.abc import Sequence
+from math import ceil, floor, inf, isfinite, isnan
+from typing import NamedTuple
 
 import numpy as np
 
 from quorum.agents.goals.adoption import SAME
 from quorum.agents.policy.rejections import retry_bars
+from quorum.agents.policy.suggested_levels import MIN_DISTANCE
 from quorum.ledger.money import PRICE_DIGITS
 from quorum.ledger.position import sign
 from quorum.market.frame import Floats, Ints
@@ -25,22 +28,31 @@ from quorum.research.screening.market import Action, ScreenedBars
 from quorum.schemas.book.book import Book
 from quorum.series.define import Want
 
-Level = tuple[float | None, float | None]
-"""A stop or a take-profit, as a price or else in percent of the entry's price."""
-NO_LEVEL: Level = None, None
+
+class Level(NamedTuple):
+    """A stop or a take-profit: a price, or a percentage of the entry's price, or a distance from that price."""
+
+    price: float | None = None
+    percent: float | None = None
+    distance: float | None = None
+
+
+NO_LEVEL = Level()
 
 
 class OneInstrument(ScreenedAccount):
     """Trades one instrument by a strategy's answers."""
 
-    def __init__(self, book: Book, market: ScreenedBars, answers: ScreenedAnswers) -> None:
-        """Start flat."""
+    def __init__(self, book: Book, market: ScreenedBars, answers: ScreenedAnswers, atrs: Sequence[float]) -> None:
+        """Start flat. `atrs` are those of `average_ranges`, or empty if no level counts in them."""
         super().__init__(book, market)
         self._answers = answers
         self._terms = TradingTerms.of(book, book.instruments[0])
         self._beyond_volume = 0
         self._opens, self._highs, self._lows, self._closes, self._can_fill = market.lists
         self._max_share = min(book.risk.max_position_pct or inf, book.risk.max_exposure_pct or inf) / 100
+        self._atrs = atrs
+        self._atr = 0.0
         self._price = 0.0
         self._is_delisted = False
 
@@ -58,11 +70,17 @@ class OneInstrument(ScreenedAccount):
         self._parts: list[float] = []
         """What is left of each entry, oldest first. Each has its own order at the position's stop and take-profit."""
         self._entry_price = 0.0
+        self._first_levels = NO_LEVEL, NO_LEVEL
+        """The stop and the take-profit that were placed with the first entry."""
+        self._orders_at_entry = 0
         self._below = -inf
         self._above = inf
         self._moved_at = -1
         self._exit = 0.0
         self._entry = 0.0
+        self._books_stop = NO_LEVEL
+        self._books_take_profit = NO_LEVEL
+        """The levels that the book's settings gave when the last entry was ordered."""
         self._max_notional = inf
         self._booked_at = -1
         self._history = [(0, self.cash, 0.0)]
@@ -147,6 +165,8 @@ class OneInstrument(ScreenedAccount):
                 self._fill_exit(row)
             if self._entry:
                 self._fill_entry(row)
+        elif self._entry and self._atrs:
+            raise NeedsEngineError("the ATR changed while an entry waited for trading to resume")
         elif self._entry and self._max_share < inf and self._closes[row] != self._price:
             raise NeedsEngineError("the price changed while an entry under a limit waited for trading to resume")
 
@@ -156,6 +176,8 @@ class OneInstrument(ScreenedAccount):
     def _fill_exit(self, row: int) -> None:
         if self._gaps_past_take_profit(row) and not self.market.may_gap(row) and self.book.venue.latency_ms:
             raise NeedsEngineError("an exit and a take-profit met at one open")
+        if self._exit != -self._held and not self._below < self._opens[row] < self._above:
+            raise NeedsEngineError("a partial exit met a stop or a take-profit at one open")
         self._fill(row, self._exit, self._fill_price(self._opens[row], self._exit))
         self._exit = 0.0
         while self._parts and sum(self._parts[1:]) >= abs(self._held):
@@ -191,7 +213,9 @@ class OneInstrument(ScreenedAccount):
         self._parts = [lots] if is_new else [*self._parts, lots]
         if is_new:
             self._entry_price = price
-            self._place_levels(*self._levels())
+            self._first_levels = self._levels()
+            self._orders_at_entry = self.orders
+            self._place_levels(*self._first_levels)
 
     def _note_refusal(self, row: int) -> None:
         self._refusals += 1
@@ -271,6 +295,7 @@ class OneInstrument(ScreenedAccount):
         """Follow a new answer and the actions at a close, and place the entry that is missing."""
         self._pay_nights(self.market.times.item(row))
         self._price = self._closes[row]
+        self._atr = self._atrs[row] if self._atrs else 0.0
         if want:
             self._adopt(row, want)
         for action in self.market.actions_at_close.get(row, ()):
@@ -324,6 +349,11 @@ class OneInstrument(ScreenedAccount):
 
     def _enter(self, row: int, now: int) -> None:
         """Size and check the missing entry at a close, or at an action after it."""
+        if isnan(self._atr):
+            self.refused_from = self.refused_from or now
+            self._retry_row = row + 1
+            return
+
         terms = self._terms
         held = max(self._held * self._side, 0.0)
         full = self._full_lots()
@@ -350,6 +380,7 @@ class OneInstrument(ScreenedAccount):
         self._entry = self._side * lots
         self._must_enter = False
         self.refused_from = 0
+        self._measure_books_levels()
         self.orders += 1 + sum(level != NO_LEVEL for level in self._levels())
 
     def _give_up(self) -> None:
@@ -377,11 +408,12 @@ class OneInstrument(ScreenedAccount):
         """Note the levels of an answer, and move those of an open position. One that is left out keeps its value."""
         before = self._stop, self._take_profit
         if want.stop or want.stop_pct:
-            self._stop = self._on_tick(want.stop, -self._side), want.stop_pct
+            self._stop = Level(self._on_tick(want.stop, -self._side), want.stop_pct)
         if want.take_profit or want.take_profit_pct:
-            self._take_profit = self._on_tick(want.take_profit, self._side), want.take_profit_pct
-        if self.book.exits.stop_pct and self._stop != NO_LEVEL:
-            raise NeedsEngineError("exits.stop_pct is set beside a stop of the strategy")
+            self._take_profit = Level(self._on_tick(want.take_profit, self._side), want.take_profit_pct)
+        if self.book.sets_stop and self._stop != NO_LEVEL:
+            setting = "exits.stop_pct" if self.book.exits.stop_pct else "strategy.stop_atr"
+            raise NeedsEngineError(f"{setting} is set beside a stop of the strategy")
         if self._entry and before != (self._stop, self._take_profit):
             raise NeedsEngineError("a stop moved while its entry waited for trading to resume")
 
@@ -396,26 +428,46 @@ class OneInstrument(ScreenedAccount):
 
     def _levels(self) -> tuple[Level, Level]:
         """Return the stop and the take-profit of an entry: the strategy's, or else the book's."""
+        stop = self._books_stop if self._stop == NO_LEVEL else self._stop
+        return stop, self._books_take_profit if self._take_profit == NO_LEVEL else self._take_profit
+
+    def _measure_books_levels(self) -> None:
         exits = self.book.exits
-        stop = self._stop if self._stop != NO_LEVEL else (None, exits.stop_pct)
+        strategy = self.book.strategy
         is_reachable = self._side > 0 or (exits.take_profit_pct or 0) < 100  # noqa: PLR2004 - no price falls by 100 %
-        books_take_profit = (None, exits.take_profit_pct if is_reachable else None)
-        return stop, self._take_profit if self._take_profit != NO_LEVEL else books_take_profit
+        self._books_stop = self._nearer(strategy.stop_atr, exits.stop_pct)
+        self._books_take_profit = self._nearer(
+            strategy.take_profit_atr, exits.take_profit_pct if is_reachable else None
+        )
+
+    def _nearer(self, atrs: float | None, percent: float | None) -> Level:
+        """Return the one of two levels that is nearer at the present price."""
+        if not atrs:
+            return Level(percent=percent)
+        distance = self._to_tick(max(atrs * self._atr, MIN_DISTANCE * self._price))
+        if percent and self._to_tick(self._price * percent / 100) < distance:
+            return Level(percent=percent)
+        return Level(distance=distance)
 
     def _place_levels(self, stop: Level, take_profit: Level) -> None:
-        ticks = self._terms.ticks
-        for way, (price, percent) in (-self._side, stop), (self._side, take_profit):
+        entry = self._entry_price
+        for way, (price, percent, distance) in (-self._side, stop), (self._side, take_profit):
             level = price
-            if percent and ticks:
-                entry = round(self._entry_price * ticks)
-                distance = max(round(round(entry * percent / 100, 6)), 1)
-                level = max(entry + way * distance, 1) / ticks
+            if percent and self._terms.ticks:
+                level = self._to_tick(self._to_tick(entry) + way * self._to_tick(self._to_tick(entry) * percent / 100))
             elif percent:
-                level = _decimal(self._entry_price * (1 + way * percent / 100))
+                level = _decimal(entry * (1 + way * percent / 100))
+            elif distance:
+                level = self._to_tick(entry + way * distance)
             if level and way < 0:
                 self._below = level
             elif level:
                 self._above = level
+
+    def _to_tick(self, price: float) -> float:
+        """Round a price or a distance to the nearest tick, at least one."""
+        ticks = self._terms.ticks
+        return max(round(round(price * ticks, 6)), 1) / ticks if ticks and isfinite(price) else _decimal(price)
 
     def _on_tick(self, price: float | None, way: int) -> float | None:
         """Turn a strategy's price into a level that lies above (`way` 1) or below the market, and is on a tick."""
@@ -429,8 +481,8 @@ class OneInstrument(ScreenedAccount):
 
     def _is_passed(self, market_price: float, price: float, *, at_fill: bool) -> bool:
         """Return whether an entry at `price` would already be beyond its own stop or take-profit."""
-        stop = self._stop[0]
-        take_profit = self._take_profit[0]
+        stop = self._stop.price
+        take_profit = self._take_profit.price
         if stop and self._side * (market_price - stop) <= 0:
             return True
         return bool(take_profit and (self._side * (take_profit - price) < 0 or (at_fill and take_profit == price)))
@@ -457,6 +509,7 @@ class OneInstrument(ScreenedAccount):
 
         self._answers.follow(action)
         self._price = price
+        self._atr *= applied.factor
         self._booked_at = row - 1
         if applied.action == "dividend":
             self.cash += value * action.taken.per_share
@@ -475,20 +528,27 @@ class OneInstrument(ScreenedAccount):
         self._history.append((row, self.cash, held))
 
         # The prices of orders move to the nearest tick.
-        def restated(price: float) -> float:
-            ticks = self._terms.ticks
-            return (
-                max(round(round(price * ticks / ratio, 6)), 1) / ticks
-                if ticks and isfinite(price)
-                else _decimal(price / ratio)
-            )
+        def restated(level: Level) -> Level:
+            price, percent, distance = level
+            return Level(price and self._to_tick(price / ratio), percent, distance and self._to_tick(distance / ratio))
 
         self._parts = [each * ratio for each in self._parts]
-        self._entry_price /= ratio
-        self._below = restated(self._below)
-        self._above = restated(self._above)
-        self._stop = self._stop[0] and restated(self._stop[0]), self._stop[1]
-        self._take_profit = self._take_profit[0] and restated(self._take_profit[0]), self._take_profit[1]
+        self._entry_price = self._to_tick(self._entry_price / ratio)
+        self._below = self._to_tick(self._below / ratio)
+        self._above = self._to_tick(self._above / ratio)
+        self._stop = restated(self._stop)
+        self._take_profit = restated(self._take_profit)
+        self._books_stop = restated(self._books_stop)
+        self._books_take_profit = restated(self._books_take_profit)
+
+        # The venue counts a level from the restated fill again, which may round to another tick than its price does.
+        if held:
+            prices = self._below, self._above
+            stop, take_profit = (NO_LEVEL if each.price else restated(each) for each in self._first_levels)
+            self._first_levels = stop, take_profit
+            self._place_levels(stop, take_profit)
+            if self.orders > self._orders_at_entry and not np.allclose(prices, (self._below, self._above), 1e-9, 0):
+                raise NeedsEngineError("a split came after a position's orders had changed")
 
 
 def _decimal(price: float) -> float:

@@ -44,6 +44,7 @@ class Screen:
         self._frames = cast("Sequence[Frame]", data.frames)
         self._market: tuple[bytes, ScreenedBars | str] = b"", ""
         self._tables: tuple[object, dict[int, StoredBars]] = None, {}
+        self._atrs: tuple[object, list[float]] = None, []
         self._earlier: dict[Archive, Screen] = {}
         """The screens of the lead-ins, by their data."""
 
@@ -68,11 +69,21 @@ class Screen:
             return _begun(ScreenedPortfolio(book, market, wanted).run(), market, wanted.first_row)
         if _follows(book, "signal"):
             signal = ColumnAnswers(book, market, {"position": _signal(book, market)[:, 0]}, reenters=True)
-            return _begun(OneInstrument(book, market, signal).run(), market, signal.first_row)
+            return _begun(self._account(book, market, signal).run(), market, signal.first_row)
         host = self._host(book)
         answers = self._answers(book, market, host)
         self._lead_in(book, host, answers)
-        return _begun(OneInstrument(book, market, answers).run(), market, answers.first_row)
+        return _begun(self._account(book, market, answers).run(), market, answers.first_row)
+
+    def _account(self, book: Book, market: ScreenedBars, answers: ScreenedAnswers) -> OneInstrument:
+        if not (book.strategy.stop_atr or book.strategy.take_profit_atr):
+            return OneInstrument(book, market, answers, ())
+        if self._atrs[0] != (market, book.features):
+            desk = Desk(book)
+            if self._data.past:
+                self._data.past.warm_desk(desk)
+            self._atrs = (market, book.features), market.average_ranges(desk)
+        return OneInstrument(book, market, answers, self._atrs[1])
 
     def _lead_in(self, book: Book, host: StrategyHost, answers: ScreenedAnswers) -> None:
         """Screen a book on the data before the start, and let `answers` go on from there."""
@@ -88,7 +99,7 @@ class Screen:
         """Screen a book with one instrument, and return its strategy and its account as they are at the end."""
         market = self.market_of(book)
         answers = self._answers(book, market, self._host(book, strategy))
-        account = OneInstrument(book, market, answers)
+        account = self._account(book, market, answers)
         account.run()
         return answers, account
 

@@ -139,7 +139,6 @@ def test_a_setting_outside_the_allow_list_is_named() -> None:
 @pytest.mark.parametrize(
     "setting",
     [
-        {"strategy.stop_atr": 2},
         {"breakers.max_losing_streak": 2},
         {"execution.style": "limit"},
         {"venue.min_fee": 1},

@@ -126,6 +126,9 @@ def random_books(seed: int, folder: Path) -> Iterator[tuple[SharedData, Book]]:
             changes["strategy.with.width"] = random.choice([0.5, 2, 6])
         elif kind == "signal":
             changes["exits.stop_pct"] = random.choice([None, 1, 4])
+        if len(symbols) == 1 and not (kind == "rule" and "stop" in source):
+            changes["strategy.stop_atr"] = random.choice([None, 0.5, 3])
+            changes["strategy.take_profit_atr"] = random.choice([None, None, 2])
         yield shared, build(frames.book, archive, rule, **changes)
 
 

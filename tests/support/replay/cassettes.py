@@ -35,7 +35,8 @@ MODELS = ("one", "two")
 def bars(folder: Path, minutes: int = 600) -> Path:
     """Write an archive of one-minute bars."""
     closes = 100 * np.cumprod(1 + np.random.default_rng(3).normal(0, 0.001, minutes))
-    return archive(folder, bars=[bar(BTC, minute, float(round(close, 2))) for minute, close in enumerate(closes)])
+    rows = [bar(BTC, minute, float(round(close, 2)), volume=1e4) for minute, close in enumerate(closes)]
+    return archive(folder, bars=rows)
 
 
 def model(stub: StubModel | None, **changes: object) -> ModelSettings:

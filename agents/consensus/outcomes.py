@@ -177,7 +177,10 @@ def _publish(desk: Desk, call: Prediction) -> None:
     high_ratio = call.high / call.price
     low_ratio = call.low / call.price
     is_buy = call.action == "BUY"
-    length_ns = max(call.horizon_ns, call.ended_at - call.running_since)
+
+    # A holiday does not make a call's timeframe longer, but a bar that is longer than its horizon does.
+    elapsed_ns = call.ended_at - call.running_since
+    length_ns = max(call.horizon_ns or elapsed_ns, min(elapsed_ns, desk.bar_s * NS_PER_S))
     measured = desk.emit(
         OutcomeMeasured,
         key,

@@ -23,7 +23,7 @@ from quorum.schemas.events.accounting import VOTE_NAME, MoveMeasured, OutcomeMea
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.parts import SIDES
-from quorum.schemas.events.verdicts import ANALYSIS, ASKED_LATER, VerdictFailed, VerdictGiven
+from quorum.schemas.events.verdicts import ANALYSIS, ASKED_LATER, PORTFOLIO, VerdictFailed, VerdictGiven
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.storage.rundir import RunDir
 from quorum.storage.spool import Column
@@ -112,17 +112,17 @@ class Calls:
         self._add_answer(self.answers, VOTE_NAME, event)
 
     def on_consensus_failed(self, event: ConsensusFailed) -> None:
-        if event.reason != "superseded":
+        if event.reason != "superseded" and event.instrument != PORTFOLIO:
             self.answers.add(*self._head(VOTE_NAME, event, event.instrument), 0.0, 0.0)
 
     def _add_answer(self, table: _Table, model: str, event: Answer) -> None:
-        if event.weights is None:
+        if event.instrument != PORTFOLIO:
             table.add(*self._head(model, event, event.instrument), SIDES[event.action], event.confidence)
             return
 
         # An instrument that the answer leaves out has a weight of 0.
         listed = [each.id for each in self.books[-1][1].instruments if each.traded] if self.books else ()
-        for instrument, weight in (dict.fromkeys(listed, 0.0) | event.weights).items():
+        for instrument, weight in (dict.fromkeys(listed, 0.0) | (event.weights or {})).items():
             table.add(*self._head(model, event, instrument), weight, event.confidence)
 
     def _head(self, model: str, event: Answer | ConsensusFailed, instrument: str) -> tuple[int, ...]:

@@ -140,7 +140,8 @@ class _Sorter:
         calls["best"] = np.nan
         calls["worst"] = np.nan
         calls["regime"] = REGIME_NAMES.index("unknown")
-        calls["timeframe"] = timeframe_index(int(np.max(calls["until"] - calls["began"], initial=1)) // NS_PER_MS)
+        lengths_ms = (calls["until"] - calls["began"]) // NS_PER_MS
+        calls["timeframe"] = timeframe_index(min(lengths_ms.tolist(), default=1))  # holidays lengthen the others
         taken: Rows = calls[calls["side"] != 0]
         return taken
 

@@ -106,7 +106,7 @@ def write_book(kind: str, file: str = "guest.py", **other_models: object) -> Non
         models = {"guest": {"kind": kind, "code": file}, **other_models}
         analysts = {"models": list(models), "deadline_s": PATIENCE_S}
         more = {"strategy": {}, "models": models, "analysts": analysts, "consensus": {"agree": 1}}
-    Path("book.yaml").write_text(json.dumps(book | more | {"replay": {"allow": ["volume"]}}))
+    Path("book.yaml").write_text(json.dumps(book | more))
 
 
 @pytest.mark.parametrize(
@@ -214,8 +214,7 @@ def test_own_work_and_the_library_need_no_answer(terminal: Type) -> None:
     terminal(b"n\n")
     write_book("rule")
     quorum(f"{REPLAY} --set strategy.rule=rsi_reversion")
-    replay = "replay mine.yaml --no-report --allow volume"
-    for line in ("new mine.yaml --rule guest.py", replay, "audit runs/mine --code guest.py"):
+    for line in ("new mine.yaml --rule guest.py", "replay mine.yaml --no-report", "audit runs/mine --code guest.py"):
         assert ADVICE not in quorum(line)
 
 

@@ -43,7 +43,6 @@ def write_book(folder: Path, stub: StubModel, **changes: object) -> Path:
         "analysts": {"models": ["one"]},
         "consensus": {"agree": 1},
         "budget": {"per_run_usd": 100},
-        "replay": {"allow": ["volume"]},
         "models": {"one": {"kind": "openai", "model_id": "gpt-4o-mini", "endpoint": stub.url}},
     }
     path = folder / "book.yaml"

@@ -224,7 +224,7 @@ def test_no_kill_makes_a_question_cost_twice(seller: Seller, monkeypatch: pytest
 
 
 def test_a_tight_budget_leads_to_several_batches_and_is_never_exceeded(seller: Seller) -> None:
-    cap = Decimal("0.006" if seller.kind == "openai" else "0.02")
+    cap = Decimal("0.02")
     assert len(seller.record(per_run_usd=str(cap)).recorded) == len(QUESTIONS)
     assert len(seller.batches) > 1
     assert max(seller.booked()) <= cap

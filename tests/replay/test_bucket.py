@@ -51,7 +51,7 @@ def folder(tmp_path: Path) -> Path:
     """Two days of bars and trades, and one tweet a day."""
     root = tmp_path / "archive"
     for day in range(2):
-        bars = [bar(key, minute, 100.0 + minute % 13, day) for minute in range(0, 1380, 10) for key in (BTC, ETH)]
+        bars = [bar(key, n, 100.0 + n % 13, day, volume=1e6) for n in range(0, 1380, 10) for key in (BTC, ETH)]
         write(root, "bars", table("bars", bars), f"bars-{day}")
         trades = [trade(day * 800 + n, DAY + day * NS_PER_DAY + n * 20 * NS_PER_S) for n in range(800)]
         write(root, "trades", table("trades", trades), f"trades-{day}")

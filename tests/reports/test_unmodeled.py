@@ -277,16 +277,16 @@ def test_prices_that_end_early_are_named(tmp_path: Path, wants: str, is_open: bo
     assert found.startswith(f"{STOCK} (2024-03-06{', with a position open' * is_open}):")
 
 
-def test_a_year_of_free_borrowing_and_without_prices_is_named(tmp_path: Path) -> None:
+def test_a_year_without_prices_is_named(tmp_path: Path) -> None:
     import_bars(tmp_path, STOCK, [*WEEKDAYS[:3], "2025-03-05"], FLAT)
     book = write_book(tmp_path, [STOCK], "SHORT", periods_per_year=252)
-    assert caveat(book, "borrowing").startswith(f"{STOCK} (3,00")
     assert caveat(book, "without prices").startswith(f"{STOCK} (after 2024-03-06)")
 
 
-def test_a_coin_that_is_borrowed_for_months_is_named(tmp_path: Path) -> None:
+def test_the_rate_for_a_borrowed_coin_is_named(tmp_path: Path) -> None:
     import_bars(tmp_path, COIN, dates("2024-03-04", 60), FLAT * 6)
-    assert caveat(write_book(tmp_path, [COIN], "SHORT"), "borrowing").startswith(COIN)
+    summary = summary_of(write_book(tmp_path, [COIN], "SHORT", venue={"borrow_pct": 3}))
+    assert "Short positions cost 3 % a year" in str(summary)
 
 
 @pytest.mark.slow

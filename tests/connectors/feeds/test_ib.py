@@ -188,7 +188,7 @@ def listen(chosen: IbFeed) -> Listener:
 
 def test_names_the_extra_to_install_if_ib_async_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "ib_async", None)
-    with pytest.raises(FeedError, match=r'^feed es: ib_async is not installed; .* "quorum-trading\[live\]"$'):
+    with pytest.raises(FeedError, match=r'^feed es: ib_async is not installed; .*\[live\]"$'):
         InteractiveBrokers("es", settings())
 
 

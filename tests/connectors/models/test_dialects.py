@@ -77,7 +77,7 @@ JSON_MODE = {"response_format": {"type": "json_object"}}
 MISTRAL = {"detail": [{"loc": ["body", "seed"], "msg": "Extra inputs are not permitted", "input": "temperature"}]}
 STRICT = {"type": "json_schema", "json_schema": {"name": "vote", "strict": True, "schema": strict_schema()}}
 REFUSALS: dict[str, tuple[Response, dict[str, Any]]] = {
-    "GPT-5's limit": (refuses(NO_MAX_TOKENS), {"max_tokens": None, "max_completion_tokens": 1024}),
+    "GPT-5's limit": (refuses(NO_MAX_TOKENS), {"max_tokens": None, "max_completion_tokens": 3000}),
     "GPT-5's temperature": (refuses("Unsupported value: 'temperature' does not support 0.2"), {"temperature": None}),
     "DeepSeek": (refuses(NO_SCHEMA), JSON_MODE),
     "DeepSeek in plain text": (Response(b"response_format.type `json_schema` is unavailable now", 422, {}), JSON_MODE),

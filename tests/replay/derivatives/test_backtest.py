@@ -86,7 +86,7 @@ def test_equity_and_funding_equal_those_of_an_account_that_settles_every_hour(fo
     assert summary["end_equity"] == float(balance - funding)
     assert summary["derivatives"]["funding_paid"] == float(funding) != 0
     assert summary["derivatives"]["liquidations"] == 1
-    assert summary["start"].startswith("2024-01-01T00:00")
+    assert summary["start"].startswith("2024-01-01T03:00")  # when the rule has warmed up
 
 
 def test_the_report_names_the_liquidation_and_the_missing_rate(folder: Path) -> None:

@@ -5,14 +5,17 @@ Needs Chromium, a JDK and real data.
 
 from __future__ import annotations
 
+import csv
 import os
 import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import date
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
+from zipfile import ZipFile
 
 from playwright.sync_api import Page, expect
 
@@ -26,14 +29,27 @@ from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.agents.builders import make_book
 from tests.support.api.serving import serving
-from tests.support.browser.browsing import DESKTOP, PHONE, chromium, new_page, press, tile, visit, wait_until_drawn
+from tests.support.browser.browsing import (
+    DESKTOP,
+    PHONE,
+    card,
+    chromium,
+    new_page,
+    press,
+    tile,
+    visit,
+    wait_until_drawn,
+)
 from tests.support.browser.live import BOOK, request_trade, tick, tweet
+from tests.support.cli.league_folder import Voter, league_folder
+from tests.support.cli.mornings import DailyBar
 from tests.support.cli.synthetic_run import synthetic_run
 from tests.support.embedded.rig import Rig, running
 from tests.support.integration.served import serving_live
 from tests.support.realdata import BARS, REAL_DATA
 
 FOLDER = Path(__file__).parents[1] / "docs/img/ui"
+LEAN = REAL_DATA / "lean/equity/usa"
 
 
 def _shoot(page: Page, name: str) -> None:
@@ -47,8 +63,6 @@ def _of_a_run(page: Page, run: RunDir) -> None:
     fill = fills[len(fills) // 2]
     visit(page, "book", seq=fill.seq, span="week")
     _shoot(page, "timeline")
-    visit(page, "models")
-    _shoot(page, "models")
     page.emulate_media(color_scheme="dark")
     visit(page, "book", seq=fill.seq, span="day", why=fill.id)
     _shoot(page, "why")
@@ -65,6 +79,33 @@ def _of_a_trade(page: Page, out: Path) -> None:
         page.mouse.move(0, 0)
         wait_until_drawn(page)
         page.locator(".workbench").screenshot(path=FOLDER / "trade.png")
+
+
+def _real_bars(ticker: str) -> list[DailyBar]:
+    """Return a stock's days from June 2019, without dividends. LEAN stores prices in units of 1/10,000 USD."""
+    with ZipFile(LEAN / "daily" / f"{ticker.lower()}.zip") as file:
+        rows = [*csv.reader(file.read(f"{ticker.lower()}.csv").decode().splitlines())]
+    return [
+        DailyBar._make((str(date.fromisoformat(at[:8])), *(int(each) / 10_000 for each in prices), int(volume)))
+        for at, *prices, volume in rows
+        if at >= "201906"
+    ]
+
+
+def _of_a_league(page: Page, folder: Path) -> None:
+    """Take the README's picture of 80 simulated mornings of `quorum ask`, and the same league with a row's calls."""
+    voters = {"right-in-65": Voter(0.65), "coin-flip": Voter(0.5), "mostly-buy": Voter(None)}
+    bars = {ticker: _real_bars(ticker) for ticker in ("AAPL", "BAC", "EEM", "IBM", "IWM", "QQQ", "SPY")}
+    days = [bar.day for bar in bars["SPY"] if bar.day >= "2020-10-01"][:80]
+    folder.mkdir()
+    with serving(league_folder(folder, voters, bars, days)) as server:
+        server.log_in(page)
+        page.set_viewport_size({"width": 1_100, "height": 900})
+        visit(page, "models")
+        card(page, "League").screenshot(path=FOLDER / "league.png")
+        page.set_viewport_size(DESKTOP)
+        visit(page, "models", entrant="right-in-65")
+        page.locator(".columns").screenshot(path=FOLDER / "calls.png")
 
 
 def _of_a_live_book(page: Page, kafka: Kafka) -> None:
@@ -145,9 +186,8 @@ def _of_real_data(page: Page, folder: Path) -> None:
             server.log_in(page)
             yield
 
-    lean = REAL_DATA / "lean/equity/usa"
     tickers = "aapl bac eem ibm iwm qqq spy uso".split()
-    stocks = [file for ticker in tickers for file in sorted(lean.glob(f"[dfm]*/{ticker}.*"))]
+    stocks = [file for ticker in tickers for file in sorted(LEAN.glob(f"[dfm]*/{ticker}.*"))]
     options = "--from=2012-01-01 --set=risk.max_exposure_pct=100"
     with served("turtle", stocks[:3], "{symbol}/USD@us", "turtle", "--from=2016-01-01"):
         for name, width, height in (("result", 1_440, 900), ("result-phone", 390, 844)):
@@ -175,6 +215,7 @@ def _main() -> None:
             _of_a_position(page, Path(folder))
             _of_three_books(page, Path(folder, "three"))
             _of_a_trade(page, Path(folder, "default"))
+            _of_a_league(page, Path(folder, "league"))
         run = synthetic_run(Path(folder, "demo"), Scenario(fake_news=True))
         with serving(run) as server, new_page(browser) as page:
             server.log_in(page)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from quorum.schemas.base import Event
 from quorum.schemas.errors import LogError
-from quorum.schemas.topics import FILLS, ORDERS
+from quorum.schemas.topics import FILLS, ORDERS, VERDICTS
 from quorum.streams.supervisor.restart_loop import why_failed
 
 if TYPE_CHECKING:
@@ -152,6 +152,10 @@ class EventLog(BookLog):
         """Return a reader that keeps each book's timeline up to date, with `history_s` seconds of market data and
         texts.
         """
+
+    def verdicts(self, book: str) -> Iterator[Event]:
+        """Yield the answers of a book's models in any order, without reading its prices. One may be repeated."""
+        return self.events(VERDICTS, book)
 
     def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
         """Return a book's orders followed by the real venue's answers, and the inconsistencies found among them."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
 from itertools import chain
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Concatenate, Generic, ParamSpec, TypeVar
 from weakref import WeakKeyDictionary
 
 from quorum.schemas.base import Event
@@ -13,25 +13,26 @@ from quorum.schemas.base import Event
 if TYPE_CHECKING:
     from quorum.reports.timeline.timeline import Timeline
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class Derived(Generic[T]):
+class Derived(Generic[P, T]):
     """Caches a result that is computed from a book's events, in a thread and once for all requests."""
 
-    def __init__(self, build: Callable[[Sequence[Event]], T], *types: type[Event]) -> None:
+    def __init__(self, build: Callable[Concatenate[Sequence[Event], P], T], *types: type[Event]) -> None:
         """`build` receives the events of these types: type by type, and each type in log order."""
         self._build = build
         self._types = types
         self._built: WeakKeyDictionary[Timeline, tuple[int, asyncio.Future[T]]] = WeakKeyDictionary()
 
-    async def of(self, timeline: Timeline) -> T:
-        """Return the result for the events that the timeline has now."""
+    async def of(self, timeline: Timeline, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Return the result for the events that the timeline has now. `build` gets the other arguments after them."""
         built_at, result = self._built.get(timeline, (0, None))
         changes = sum(timeline.changes[kind] for kind in self._types)
-        if result is None or changes != built_at:
+        if result is None or changes != built_at or (result.done() and result.exception()):
             events = list(chain.from_iterable(map(timeline.of, self._types)))
-            result = asyncio.ensure_future(asyncio.to_thread(self._build, events))
+            result = asyncio.ensure_future(asyncio.to_thread(self._build, events, *args, **kwargs))
             self._built[timeline] = changes, result
         return await asyncio.shield(result)
 

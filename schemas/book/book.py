@@ -623,6 +623,12 @@ def book_of(settings: str) -> Book:
         raise BookError(f"the book's settings cannot be read by this version: {error}") from None
 
 
+def with_past_instruments(versions: Sequence[Book]) -> Book:
+    """Return the last version of a book's settings, with every instrument that any of them has had."""
+    instruments = {each.id: each for version in versions for each in version.instruments}
+    return msgspec.structs.replace(versions[-1], instruments=tuple(instruments.values()))
+
+
 def settings_of(book: Book) -> str:
     """Return a book's settings as events contain them: JSON with every default written out."""
     return msgspec.json.encode(book).decode()

@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from tests.support.api.fixtures import book, client, run, server
+from tests.support.api.fixtures import ask_folder, book, client, run, server
 
-__all__ = ["book", "client", "run", "server"]
+__all__ = ["ask_folder", "book", "client", "run", "server"]

@@ -32,7 +32,7 @@ def server(run: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serv
 def test_generated_requests_get_documented_responses(server: Server, book: str, tmp_path: Path) -> None:
     event = server.client().get(f"/api/v1/books/{book}/events?group=orders").json()["entries"][-1]["event"]["id"]
     known = {"book": book, "a": book, "b": book, "symbol": INSTRUMENT, "event": event}  # or nearly all would be 404
-    known |= {"body.symbol": INSTRUMENT, "body.book": book, "body.base": book, "run": book}
+    known |= {"body.symbol": INSTRUMENT, "body.book": book, "body.base": book, "run": book, "entrant": "trend"}
     lines = [f'"{name}" = "{value}"' for name, value in known.items()]
     (tmp_path / "schemathesis.toml").write_text("\n".join(["[parameters]", *lines]))
     is_deep = os.environ.get("HYPOTHESIS_PROFILE") == "deep"

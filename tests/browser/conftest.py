@@ -5,7 +5,7 @@ Without `chromium` on the PATH they are skipped; with QUORUM_REQUIRE_BROWSER=1 t
 
 from __future__ import annotations
 
-from tests.support.api.fixtures import book, client, run, server
+from tests.support.api.fixtures import ask_folder, book, client, run, server
 from tests.support.browser.fixtures import browser, complaints, tab
 
-__all__ = ["book", "browser", "client", "complaints", "run", "server", "tab"]
+__all__ = ["ask_folder", "book", "browser", "client", "complaints", "run", "server", "tab"]

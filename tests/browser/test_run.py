@@ -162,24 +162,17 @@ def test_the_report_shows_the_figures_trades_and_reasons_of_the_page(page: Page,
     served = shown()
     page.goto((run / "report.html").as_uri())
     assert shown() == served
-    expect(card(page, "Calibration of vader")).to_contain_text("Brier score")
 
 
-def test_models_are_filtered_and_exported(page: Page, client: httpx2.Client, book: str) -> None:
-    options = client.get(f"/api/v1/books/{book}/models").json()["options"]
-    wanted = {"symbol": options["symbols"][0], "timeframe": options["timeframes"][-1]}
-    scores = client.get(f"/api/v1/books/{book}/models", params=wanted).json()
-    first = next(each for each in scores["models"] if each["accuracy"])
-    visit(page, "models")
-    for label, value in wanted.items():
-        page.get_by_role("combobox", name=label).select_option(value)
-    expect(card(page, "Accuracy")).to_contain_text(" ".join(scores["notes"]).replace("`", ""))
-    row = card(page, "Accuracy").get_by_role("row", name=first["model"])
-    expect(row.get_by_role("cell").nth(6)).to_have_text(f"{first['accuracy']['predictions']:,}")
-    row.get_by_role("link").click()
-    expect(card(page, f"Calibration of {first['model']}")).to_contain_text("Brier score")
+def test_a_calibration_is_filtered_and_exported(page: Page, client: httpx2.Client, book: str) -> None:
+    wanted = {"regime": client.get(f"/api/v1/books/{book}/models").json()["options"]["regimes"][0]}
+    first = client.get(f"/api/v1/books/{book}/models", params=wanted).json()["models"][0]
+    visit(page, "models", entrant=first["model"])
+    page.get_by_role("combobox", name="Regime").select_option(wanted["regime"])
+    record = f"Right in {first['accuracy']['hits']} of {first['accuracy']['predictions']} calls"
+    expect(card(page, f"Calibration of {first['model']}")).to_contain_text(record)
     with page.expect_download() as download:
-        page.get_by_role("link", name="Export CSV").click()
+        page.get_by_role("link", name="Export accuracy").click()
     assert download.value.path().read_bytes() == client.get(f"/api/v1/books/{book}/models.csv", params=wanted).content
     assert_accessible(page)
 

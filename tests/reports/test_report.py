@@ -206,8 +206,8 @@ def test_the_chart_agrees_with_the_summary(root: Path, page: Page) -> None:
     assert curve["equity"][-1] == pytest.approx(summary["end_equity"])
     assert max(curve["deepest_pct"]) == pytest.approx(summary["metrics"]["max_drawdown_pct"], abs=1e-4)
     assert "drawdown breaker tripped at 11.2 %" in data["halts"]["fake"][0]["sentence"]
-    assert data["calibrations"] == {name: each["calibration"] for name, each in summary["models"].items()}
-    assert f"{summary['models']['vader']['calibration']['brier']:.4f}" in words(page)
+    assert data["league"]["calibrations"] == {name: each["calibration"] for name, each in summary["models"].items()}
+    assert data["league"]["sheet"]["league"] == summary["league"]
 
 
 def test_a_partial_run_shows_a_banner(tmp_path: Path) -> None:

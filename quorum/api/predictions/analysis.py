@@ -17,7 +17,7 @@ from quorum.agents.text.lexicon import polarity, words
 from quorum.api.idempotent_commands import Commander
 from quorum.api.listing import ServedBook
 from quorum.api.predictions.questions import QUESTIONS, ModelAnswer, RecordedVote, answer_of, logged_answer
-from quorum.api.predictions.scores import COLUMNS
+from quorum.api.predictions.record import record_of
 from quorum.api.security.credentials import Credential
 from quorum.api.served_books import ServedBooks
 from quorum.connectors.voters import Opinion, offline_voters
@@ -93,7 +93,7 @@ async def find_subject(sources: ServedBooks, symbol: str, book: str | None) -> A
         timeline = await sources.open(source.id)
         instruments = {instrument.id for instrument in timeline.book.instruments}
         if book and not matching(symbol, instruments):  # it may have left the book
-            instruments.update((await COLUMNS.of(timeline)).symbols)
+            instruments.update((await record_of(sources, source, timeline)).columns.symbols)
         known |= instruments
         found += [AnalysisSubject(source, timeline, instrument) for instrument in matching(symbol, instruments)]
     if not found:

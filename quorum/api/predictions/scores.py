@@ -14,12 +14,11 @@ from msgspec.structs import asdict
 
 from quorum.agents.consensus.tally import ACTIONS
 from quorum.agents.state.scorecards import REGIMES, TIMEFRAMES
-from quorum.api.shared_results import Derived
 from quorum.connectors.files.csv_writer import write_rows
 from quorum.display.formats import iso
 from quorum.ledger.money import plain
-from quorum.reports.league.calls import CALL, KINDS, Calls, Rows
-from quorum.reports.league.entrants import Entrant, entrants_of
+from quorum.reports.league.calls import CALL, Rows
+from quorum.reports.league.entrants import Entrant
 from quorum.reports.league.hit_rate import HitRate, hit_rate
 from quorum.reports.measures.calibration import Calibration
 from quorum.reports.measures.scorecard import calibrated, predicting
@@ -54,14 +53,12 @@ class AnswerColumns(NamedTuple):
     """Actions and reasons of failure, by their code in the column `result`."""
     answers: dict[str, Table]
     outcomes: dict[str, Table]
-    entrants: list[Entrant]
 
 
-def columns_of(events: Sequence[Event]) -> AnswerColumns:
-    """Build the columns from verdicts, votes and outcomes."""
-    calls = Calls(events)
-    entrants = entrants_of(calls)
-    symbols = calls.symbols
+def columns_of(events: Sequence[Event], entrants: Sequence[Entrant]) -> AnswerColumns:
+    """Build the columns from verdicts and votes, and from the scored calls of the same log's entrants."""
+    symbols: dict[str, int] = defaultdict(lambda: len(symbols))
+    symbols |= {symbol: code for each in entrants for code, symbol in enumerate(each.symbols)}
     results: dict[str, int] = defaultdict(lambda: len(results))
     answers: dict[str, list[tuple[object, ...]]] = defaultdict(list)
     for event in events:
@@ -79,10 +76,7 @@ def columns_of(events: Sequence[Event]) -> AnswerColumns:
     names = sorted({*answers, *scored}, key=lambda name: (name.startswith(VOTE_NAME), name))
     answered = {name: _table(np.array(answers[name], [*_ANSWER.items()])) for name in names}
     outcomes = {name: _table(scored.get(name, np.zeros(0, [*CALL.items()]))) for name in names}
-    return AnswerColumns(list(symbols), list(results), answered, outcomes, entrants)
-
-
-COLUMNS = Derived(columns_of, *KINDS)
+    return AnswerColumns(list(symbols), list(results), answered, outcomes)
 
 
 def _table(rows: Rows) -> Table:
@@ -193,11 +187,11 @@ def score_models(book: str, kind: Literal["run", "live"], columns: AnswerColumns
             _score(name, _filtered(answers, columns, wanted), outcomes[name], columns.results, periods)
             for name, answers in columns.answers.items()
         ],
-        notes=_notes(kind, columns, wanted),
+        notes=_notes(columns, wanted, is_backtest=kind == "run"),
     )
 
 
-def _notes(kind: str, columns: AnswerColumns, wanted: ScoreFilter) -> list[str]:
+def _notes(columns: AnswerColumns, wanted: ScoreFilter, *, is_backtest: bool) -> list[str]:
     if not columns.answers:
         return ["The log has no answers of models: the book has asked none, or the run did not keep them."]
     notes = list(METHOD)
@@ -209,9 +203,7 @@ def _notes(kind: str, columns: AnswerColumns, wanted: ScoreFilter) -> list[str]:
         notes.insert(0, f"These rows mix horizons ({listed}) and cannot be compared; choose one timeframe.")
     partial = [name for name in ("timeframe", "regime") if getattr(wanted, name)]
     notes += [f"The {name} applies to accuracy and calibration, not to answers, latency and cost." for name in partial]
-    if kind == "live":
-        notes.append("A model's answers, latency and cost go back only as far as `quorum serve --history`.")
-    else:
+    if is_backtest:
         notes.append("In a backtest, the latency of a built-in voter is a setting, and cost includes recorded answers.")
     return notes
 

@@ -12,6 +12,7 @@ from fastapi import APIRouter, Depends, Path, Query, Response, WebSocket, WebSoc
 from pydantic import BaseModel, Field
 
 from quorum.api.predictions.analysis import (
+    NO_VOTES,
     ActiveSignal,
     Analysis,
     analyze,
@@ -22,12 +23,15 @@ from quorum.api.predictions.analysis import (
     signals_of,
 )
 from quorum.api.predictions.questions import QUESTIONS, RecordedVote
-from quorum.api.predictions.scores import COLUMNS, ModelScores, ScoreFilter, score_models, scores_csv
+from quorum.api.predictions.record import record_of
+from quorum.api.predictions.scores import ModelScores, ScoreFilter, score_models, scores_csv
 from quorum.api.route_helpers import Caller, Commands, Json, RetryKey, Served, Time, require, returns
 from quorum.api.served_books import ServedBooks
 from quorum.api.shared_results import Broadcast
+from quorum.reports.league.listing import ListedCall
+from quorum.reports.pages.league_sheet import LeagueSheet
 from quorum.reports.timeline.timeline import seq_of
-from quorum.schemas.errors import QuorumError
+from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events.accounting import Timeframe
 from quorum.schemas.fields import MAX_NAME_CHARS, MAX_NOTE_CHARS, Regime
 
@@ -98,9 +102,32 @@ async def scores_of(sources: ServedBooks, book: str, symbol: str | None, wanted:
     timeline = await sources.open(book)
     if symbol:
         wanted = msgspec.structs.replace(wanted, symbol=(await find_subject(sources, symbol, book)).instrument)
-    scores = score_models(source.id, source.kind, await COLUMNS.of(timeline), wanted)
+    record = await record_of(sources, source, timeline)
+    scores = score_models(source.id, source.kind, record.columns, wanted)
     scores.notes += cautions(source, timeline, sources.problem)
     return scores
+
+
+@router.get("/api/v1/books/{book}/league", **returns(LeagueSheet))
+async def league(sources: Served, book: str) -> Json:
+    """Return what following each model would have made, beside the vote and always-BUY, and who has shown skill."""
+    timeline = await sources.open(book)
+    record = await record_of(sources, sources.find(book), timeline)
+    if record.sheet is None:
+        raise NotFoundError("This book asks no model." if timeline.has_votes else NO_VOTES)
+    return Json(record.sheet)
+
+
+@router.get("/api/v1/books/{book}/league/calls", **returns(list[ListedCall]))
+async def league_calls(
+    sources: Served, book: str, entrant: Annotated[str, Query(description="A row's `name`.")]
+) -> Json:
+    """Return the latest 1,000 calls of a row of the league, newest first, each with its reason and outcome."""
+    timeline = await sources.open(book)
+    record = await record_of(sources, sources.find(book), timeline)
+    if entrant not in record.calls:
+        raise NotFoundError(f"the league of {book} has no row with the name {entrant[:80]!r}")
+    return Json(record.calls[entrant])
 
 
 @router.get("/api/v1/books/{book}/models", **returns(ModelScores))

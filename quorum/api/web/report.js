@@ -2,9 +2,10 @@
 
 import { h, patch } from "./lib/dom.js";
 import { current, startRouting } from "./lib/route.js";
-import { calibrationCard } from "./pages/models-charts.js";
 import { prose } from "./parts/basics.js";
+import { calibrationCard } from "./parts/calibration.js";
 import { embeddedChart } from "./parts/embedded-chart.js";
+import { callsCard, chosenRow, leagueCard } from "./parts/league.js";
 import { bookOf, resultCards, resultOverview } from "./parts/results.js";
 import { chosenOf, instrumentsTable, readTrades, tradeCard, tradesTable } from "./parts/trades.js";
 import { tradingChart, viewOf } from "./parts/trading-chart.js";
@@ -16,10 +17,19 @@ const book = { ...bookOf(run.sheet), bar_s };
 const fill = (id, ...content) => patch(document.getElementById(id), content);
 let [drawn, data] = [];
 
+function leagueCards({ sheet, calls, calibrations }) {
+  const row = chosenRow(sheet);
+  const calibration = row && new Map(Object.entries(calibrations)).get(row.name);
+  return [
+    leagueCard(sheet),
+    row && h(calibration ? "div.columns" : "div.stack", callsCard(row, calls[row.name]), calibration && calibrationCard(row, calibration)),
+  ];
+}
+
 fill("sheet", resultOverview(run.sheet));
 fill("results", resultCards(run.sheet.result));
-fill("calibrations", Object.entries(run.calibrations).map(([model, calibration]) => calibrationCard({ model, calibration })));
 startRouting(() => {
+  if (run.league) fill("league", leagueCards(run.league));
   const chart = run.charts.find(({ instrument }) => instrument === current().instrument) ?? run.charts[0];
   const [trade, view] = [chosenOf(trades), viewOf(current(), ...period, period[1]) ?? period];
   const wanted = String([chart.instrument, view]);

@@ -45,9 +45,15 @@ class Entrant:
     """The move after each of its answers, HOLD included, by its start."""
     move_days: Rows
     bills: Rows
-    open_calls: int
+    waiting: Rows
+    """Its BUYs and SELLs whose horizon has not ended."""
     members: list[str] = field(default_factory=list)
     """For a vote: the names of the entrants that voted in it."""
+
+    @property
+    def open_calls(self) -> int:
+        """The number of calls that are `waiting`."""
+        return len(self.waiting)
 
 
 @dataclass
@@ -124,7 +130,7 @@ class _Sorter:
             moves=moves,
             move_days=self._move_days[np.isin(self._move_days["number"], moves["number"])],
             bills=bills[~bills["is_later"]] if kind == "vote" else bills,
-            open_calls=self._count_open(book, answers, calls),
+            waiting=self._waiting(book, answers, calls),
         )
 
     def _scored_by_moves(self, answers: Rows) -> Rows:
@@ -145,17 +151,19 @@ class _Sorter:
         taken: Rows = calls[calls["side"] != 0]
         return taken
 
-    def _count_open(self, book: Book | None, answers: Rows, calls: Rows) -> int:
-        """Return the number of BUYs and SELLs whose horizon has not ended. Of several before one start, one counts."""
+    def _waiting(self, book: Book | None, answers: Rows, calls: Rows) -> Rows:
+        """Return the BUYs and SELLs whose horizon has not ended. Of several before one start, one counts."""
         is_measured = np.isin(answers["question"], self._moves["question"]) | np.isin(answers["id"], calls["id"])
         measured_until = np.zeros(len(self._symbols), np.int64)
         np.maximum.at(measured_until, answers["symbol"][is_measured], answers["at"][is_measured])
         waiting = answers[answers["at"] > measured_until[answers["symbol"]]]
 
-        sides = {}
-        for symbol, at, side in waiting[["symbol", "at", "side"]].tolist():
-            sides[symbol, _start_after(book, self._symbols[symbol], at)] = side
-        return sum(side != 0 for side in sides.values())
+        places = {}
+        for place, (symbol, at) in enumerate(waiting[["symbol", "at"]].tolist()):
+            places[symbol, _start_after(book, self._symbols[symbol], at)] = place
+        last = waiting[[*places.values()]]
+        taken: Rows = last[last["side"] != 0]
+        return taken
 
 
 _KINDS: dict[str, Kind] = {VOTE_NAME: "vote", ALWAYS_BUY: "baseline"}

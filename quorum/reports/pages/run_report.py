@@ -28,14 +28,16 @@ from quorum.display import formats
 from quorum.reports.candles import candle_of
 from quorum.reports.explain.describe import describe
 from quorum.reports.explain.evidence import EventTrail
+from quorum.reports.league.listing import list_calls
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
 from quorum.reports.measures.no_trade import why_silent
-from quorum.reports.measures.scorecard import CAUTION, HEADINGS, scorecard
+from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.trades import PositionChange
 from quorum.reports.pages.attribution import TITLES, Attribution, informative
 from quorum.reports.pages.chart import markers_of, sampled_charts, sampled_equity
 from quorum.reports.pages.figures import Chart
+from quorum.reports.pages.league_sheet import league_sheet_of
 from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.rollout import rollout_section
@@ -45,9 +47,10 @@ from quorum.reports.pages.weights import Rebalances, weights_section
 from quorum.reports.timeframes import Timeframe
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
-from quorum.schemas.events.decisions import BreakerTripped, TradeProposed
+from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, TradeProposed
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import TRIPS
 
@@ -56,6 +59,8 @@ SCRIPTS_PLACE = Markup("<scripts>")
 """Placeholder for megabytes of data until the page is bytes. Outside text is escaped, so it cannot contain this."""
 ORDERS_EXPLAINED = 4
 """Maximum number of entries, and of exits, that a report explains of one round trip."""
+MOST_CALLS = 200
+"""Maximum number of calls that a report lists for each row of the league."""
 MAX_POINTS = 10_000
 """Maximum number of points per curve: the hours of a year."""
 BLOCK_CHARS = 65_536
@@ -92,7 +97,7 @@ def write_report(
         "halts": {key: markers_of(events, Timeframe(charts[0].interval_s)) for key, events in halts.items()},
         "trades": run.root / TRIPS,
         "evidence": _evidence(results),
-        "calibrations": context["measured"],
+        "league": _league(results),
     }
     context["result"] = sheet.result
     _write("report", path, data, context, bundle("report.js").encode())
@@ -253,7 +258,7 @@ def _context(results: Results, rebalances: Rebalances, attribution: Attribution)
         "attribution_titles": TITLES,
         "alerts": read_alerts(run),
         "commands": read_commands(run),
-        **_models(results),
+        **_questions(results),
     }
 
 
@@ -264,22 +269,28 @@ def _without_folders(facts: dict[str, Any]) -> dict[str, Any]:
     return facts | {"archive": [each | {"path": Path(each["path"]).name} for each in facts["archive"]]}
 
 
-def _models(results: Results) -> dict[str, Any]:
-    """Summarize the questions and answers, if they were logged."""
-    summary = results.summary
-    if summary.models is None or summary.questions is None:
-        return {"measured": {}}
-    measured = {name: one.calibration for name, one in summary.models.items()} | {
-        "the vote": summary.questions.calibration
-    }
-    by = ("instrument", "timeframe", "regime")
-    rows = scorecard(results.entrants, by)
+def _league(results: Results) -> dict[str, object] | None:
+    """Return what the report draws of the league, if the run has one."""
+    league = results.summary.league
+    if league is msgspec.UNSET:
+        return None
+    run = results.run
+    answers = chain[VerdictGiven | ConsensusReached](
+        run.events(JOURNAL, VerdictGiven), run.events("signals", ConsensusReached)
+    )
     return {
-        "scorecard": {"headings": ("model", *by, *HEADINGS), "rows": rows, "note": CAUTION},
-        "silent": why_silent(results.book, summary.questions),
-        "unsettled": _in_words(summary.questions.none),
-        "measured": {name: one for name, one in measured.items() if one is not None},
+        "sheet": league_sheet_of(league, results.entrants, results.book),
+        "calls": list_calls(results.entrants, results.book, answers, MOST_CALLS),
+        "calibrations": calibrations(results.entrants),
     }
+
+
+def _questions(results: Results) -> dict[str, Any]:
+    """Summarize the questions, if they were logged."""
+    questions = results.summary.questions
+    if questions is None:
+        return {}
+    return {"silent": why_silent(results.book, questions), "unsettled": _in_words(questions.none)}
 
 
 def _in_words(ended: Mapping[str, int]) -> dict[str, int]:

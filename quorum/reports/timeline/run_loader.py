@@ -72,8 +72,8 @@ def read_timeline(folder: Path) -> Timeline:
         if not matches_sums(folder):
             timeline.caveats.append(CHANGED)
         add_events(timeline, events)
-        is_session = bool(timeline.market)
-        if is_session:  # a live session, which has a summary if it was read from a lake
+        timeline.is_session = bool(timeline.market)
+        if timeline.is_session:  # a live session, which has a summary if it was read from a lake
             with suppress(OSError, *UNREADABLE):
                 timeline.caveats += msgspec.json.decode((folder / SUMMARY).read_bytes(), type=_Summary).caveats
         elif why_not := _add_archived(timeline, run, entries):
@@ -81,7 +81,7 @@ def read_timeline(folder: Path) -> Timeline:
             _add_sampled(timeline, run, events)
         with suppress(ArchiveError):  # a run that failed has none
             timeline.buy_and_hold = run.curve("buy_and_hold")
-            if not is_session:
+            if not timeline.is_session:
                 timeline.add_derived_marks(run.curve("equity"))
         timeline.state_at(timeline.last_seq)  # builds the checkpoints
     return timeline

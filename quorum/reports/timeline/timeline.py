@@ -116,6 +116,8 @@ class Timeline:
         self._marks_version = 0
         self.has_votes = True
         """False if the log omits questions, votes and the answers of the book's rule."""
+        self.is_session = False
+        """True for a run that is the record of a live book or of `quorum ask`, and so no backtest."""
         self.is_sampled = False
         """True if `market` has only samples of the prices, or only estimates of their journal positions."""
         self.has_all_prices = True

@@ -28,6 +28,7 @@ from quorum.schemas.topics import (
     SNAPSHOTS,
     TARGETS,
     TOPIC_OF,
+    VERDICTS,
     topic_for,
 )
 from quorum.storage.log import DERIVED_TOPICS
@@ -153,6 +154,9 @@ class EmbeddedLog(EventLog):
         if is_first:  # only one follower at a time may use the cache's files
             return SavedFollower(self.store, history_s, self._following.release)
         return EmbeddedFollower(self.store, history_s)
+
+    def verdicts(self, book: str) -> Iterator[Event]:
+        return chain.from_iterable(self._events_in(rows, book) for rows in self.store.newest(VERDICTS, by_stream=True))
 
     def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
         answers = list(self.events(FILLS, book))  # first, so that none answers an order that is not read

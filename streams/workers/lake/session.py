@@ -24,7 +24,7 @@ from quorum.replay.audit.log import Audited
 from quorum.reports.measures.price_samples import BATCH_ROWS, PriceSampler
 from quorum.reports.pages.outputs import finish
 from quorum.schemas.base import NS_PER_MIN, Event
-from quorum.schemas.book.book import book_of
+from quorum.schemas.book.book import book_of, with_past_instruments
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError, LogError
 from quorum.schemas.events.lifecycle import BookChanged
@@ -131,8 +131,8 @@ def measure(folder: Path, exported: Exported, sentence: str) -> None:
     """
     run = RunDir(folder)
     versions = [book_of(change.settings) for change in run.events(BOOKS, BookChanged)]
-    instruments = {each.id: each for version in versions for each in version.instruments}
-    book = replace(run.book(), instruments=tuple(instruments.values()))
+    book = with_past_instruments([*versions, run.book()])
+    instruments = [each.id for each in book.instruments]
     prices = PriceSampler(book, report=True)
     rows = 0
     market = (event for event in run.events(JOURNAL, *MARKET_EVENTS) if event.key in instruments)

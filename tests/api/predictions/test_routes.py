@@ -14,10 +14,11 @@ import pytest
 from websockets.exceptions import ConnectionClosedError
 from websockets.sync.client import ClientConnection, connect
 
-from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.league.calls import Calls
+from quorum.reports.league.entrants import entrants_of
+from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.tally import Tally
 from quorum.schemas.base import NS_PER_MIN
-from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.storage.rundir import RunDir
 from tests.support.api.serving import Server, serving
@@ -43,7 +44,7 @@ def stream(server: Server, symbol: str) -> ClientConnection:
 
 def test_the_figures_equal_those_of_the_report(client: httpx2.Client, book: str, run: Path) -> None:
     *models, vote = get(client, f"/api/v1/books/{book}/models")["models"]
-    measured = Outcomes(RunDir(run).events("portfolio", OutcomeMeasured)).calibrations()
+    measured = calibrations(entrants_of(Calls.read(RunDir(run))))
     records = msgspec.to_builtins(Tally.read(RunDir(run)).decisions.complete(measured).models)
     assert [each["model"] for each in models] == list(records) == ["finance", "trend", "vader"]
     for each in models:
@@ -81,7 +82,7 @@ def test_the_pages_of_the_history_have_every_vote_once(client: httpx2.Client, ru
     logged: list[Any] = list(RunDir(run).events("signals", ConsensusReached, ConsensusFailed))
     assert [vote["event"] for vote in reversed(votes)] == [event.id for event in logged]
     hits = sum(vote["outcome"]["correct"] for vote in votes if vote["outcome"])
-    assert hits == Outcomes(RunDir(run).events("portfolio", OutcomeMeasured)).calibrations()["consensus"].hits
+    assert hits == calibrations(entrants_of(Calls.read(RunDir(run))))["consensus"].hits
     assert all(answer["reasoning"] for vote in votes[1:] for answer in vote["answers"])
 
 

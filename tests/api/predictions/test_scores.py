@@ -12,6 +12,8 @@ from msgspec.structs import replace
 
 from quorum.api.predictions.scores import ModelScores, ScoreFilter, columns_of, score_models, scores_csv
 from quorum.reports.confidence_intervals import effective_size, wilson
+from quorum.reports.league.calls import Calls
+from quorum.reports.league.entrants import entrants_of
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
@@ -28,7 +30,7 @@ def envelope(hour: int, instrument: str = "A", model: str = "m") -> dict[str, An
 def bought(hour: int, move: float = 1, hours: int = 1, instrument: str = "A", model: str = "m") -> OutcomeMeasured:
     return OutcomeMeasured(
         **envelope(hour + hours, instrument, model),
-        prediction="p",
+        prediction=f"{hour}",
         action="BUY",
         confidence=0.7,
         horizon_ms=hours * 3_600_000,
@@ -38,7 +40,7 @@ def bought(hour: int, move: float = 1, hours: int = 1, instrument: str = "A", mo
 
 
 def scored(*events: Event, **wanted: Any) -> ModelScores:
-    return score_models("run:a", "run", columns_of(events), ScoreFilter(**wanted))
+    return score_models("run:a", "run", columns_of(events, entrants_of(Calls(events))), ScoreFilter(**wanted))
 
 
 def test_the_interval_matches_a_published_example() -> None:

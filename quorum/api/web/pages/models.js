@@ -1,67 +1,60 @@
-// How often each model was right, how sure one can be of that, and what it cost.
+// Which model can be trusted with money: the league, the calls of one of its rows, and how reliably the models answer.
 
 import { apiUrl, bookPath, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { adjust, urlWith } from "../lib/route.js";
-import { badge, caption, card, caveats, heading, name, prose, select, table } from "../parts/basics.js";
+import { adjust } from "../lib/route.js";
+import { card, empty, heading, name, prose, select, table } from "../parts/basics.js";
+import { calibrationCard } from "../parts/calibration.js";
 import { server } from "../parts/frame.js";
 import { bookChoices, bookPicker } from "../parts/glance.js";
-import { accuracyCard, calibrationCard, interval, intervalBar } from "./models-charts.js";
+import { callsCard, chosenRow, leagueCard } from "../parts/league.js";
 
 const LIVE_MAX_AGE_MS = 5000;
-const VERDICTS = { better: ["better", "good"], worse: ["worse", "bad"], unclear: ["no clear difference"] };
 
-export async function modelsPage({ book, symbol, timeframe, regime, model }) {
+const read = (book, what, parameters) => recent(bookPath(book, what), parameters, isLive(book) ? LIVE_MAX_AGE_MS : undefined);
+const download = (label, book, what, parameters) =>
+  h("a.button", { href: apiUrl(bookPath(book, what), parameters), download: true }, label);
+
+export async function modelsPage({ book, symbol, timeframe, regime }) {
   if (!book) return heading("Models", "No book is running.");
-  const filter = { symbol, timeframe, regime };
-  const scores = await recent(bookPath(book, "models"), filter, isLive(book) ? LIVE_MAX_AGE_MS : undefined);
-  const { models, options, notes } = scores;
-  const measured = models.filter((each) => each.accuracy);
-  const chosen = measured.find((each) => each.model === model) ?? measured.at(-1);
-  const download = (label, what) =>
-    h("a.button", { href: apiUrl(bookPath(book, what), filter), download: true }, label);
+  const picker = bookPicker("Book", bookChoices([...server.live, ...server.runs]));
+  const { models, options, notes } = await read(book, "models");
+  if (!models.length) return [heading("Models", "", picker), empty(prose(notes[0]))];
+
+  const sheet = await read(book, "league");
+  const row = chosenRow(sheet);
+  const answering = models.filter(({ answers }) => answers);
   return [
     heading("Models", options.start && `${format.time(options.start)} to ${format.time(options.end)}`,
-      bookPicker("Book", bookChoices([...server.live, ...server.runs])),
-      select("Symbol", [["", "All"], ...options.symbols], symbol, (value) => adjust({ symbol: value })),
-      select("Timeframe", [["", "All"], ...options.timeframes], timeframe, (value) => adjust({ timeframe: value })),
-      select("Regime", [["", "All"], ...options.regimes], regime, (value) => adjust({ regime: value })),
-      download("Export CSV", "models.csv"),
-      download("Export JSON", "models"),
-    ),
-    chosen
-      ? [
-          card("Accuracy", accuracyTable(measured, chosen), caption(prose(notes.join(" ")))),
-          h("div.columns", accuracyCard(chosen, scores.period_ns), calibrationCard(chosen)),
-        ]
-      : caveats("No prediction has been measured.", notes),
-    models.length > 0 && card("Answers, latency and cost", costTable(models)),
+      picker, download("Export JSON", book, "league")),
+    leagueCard(sheet),
+    row && (await rowCards(book, row, { symbol, timeframe, regime })),
+    answering.length > 0 && card("Answers and latency", answersTable(answering)),
   ];
 }
 
-function accuracyTable(models, chosen) {
-  return table("Accuracy by model", models, {
-    Model: ({ model }) =>
-      h("a", { href: urlWith({ model }), "aria-current": String(model === chosen.model) }, name(model)),
-    Accuracy: ({ accuracy }) => h("b", format.share(accuracy.rate)),
-    "95 % interval": ({ accuracy }) => [intervalBar(accuracy), interval(accuracy)],
-    "Base rate": ({ accuracy }) => format.share(accuracy.base_rate),
-    "Against guessing": ({ accuracy }) => badge(...VERDICTS[accuracy.versus_base]),
-    "Profit factor": ({ accuracy }) => accuracy.profit_factor?.toFixed(2) ?? "–",
-    "Mean best / worst": ({ accuracy: { mean_best_pct: best, mean_worst_pct: worst } }) =>
-      best == null ? "–" : `${best.toFixed(2)} / ${worst.toFixed(2)} %`,
-    Predictions: ({ accuracy }) => format.count(accuracy.predictions),
-    "Effective size": ({ accuracy }) => format.count(accuracy.effective_predictions),
-  });
+async function rowCards(book, row, filter) {
+  const [calls, { models, options }] =
+    await Promise.all([read(book, "league/calls", { entrant: row.name }), read(book, "models", filter)]);
+  const choice = (key, values) => (values.length > 1 || filter[key] != null) &&
+    select(format.words(key), [["", "All"], ...values], filter[key], (value) => adjust({ [key]: value }));
+  const score = models.find(({ model }) => model === row.name);
+  const isRated = score && row.calls > 0 && calls.every(({ weight }) => weight == null);
+  return h(isRated ? "div.columns" : "div.stack",
+    callsCard(row, calls),
+    isRated && calibrationCard(row, score.calibration,
+      choice("symbol", options.symbols), choice("timeframe", options.timeframes), choice("regime", options.regimes),
+      download("Export accuracy", book, "models.csv", filter)),
+  );
 }
 
-function costTable(models) {
+function answersTable(models) {
   const ms = (value) => (value == null ? "–" : `${format.count(value)} ms`);
   const reasons = (errors) =>
     Object.entries(errors).map(([why, n]) => h("div", `${format.count(n)} ${why.replace("_", " ")}`));
   return table("Answers by model", models, {
-    Model: ({ model }) => name(model),
+    Model: ({ model }) => name(model === "consensus" ? "the vote" : model),
     Answers: ({ answers }) => format.count(answers),
     "Buy / hold / sell": ({ actions: { BUY = 0, HOLD = 0, SELL = 0 } }) =>
       [BUY, HOLD, SELL].map(format.count).join(" / "),
@@ -69,6 +62,5 @@ function costTable(models) {
     "Median latency": ({ latency }) => ms(latency?.p50_ms),
     p99: ({ latency }) => ms(latency?.p99_ms),
     Tokens: (each) => format.count(each.prompt_tokens + each.reply_tokens),
-    "Cost, USD": ({ cost_usd }) => format.price(cost_usd),
   });
 }

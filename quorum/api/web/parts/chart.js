@@ -20,7 +20,6 @@ const KINDS = {
   dashed: (color) => [charts.LineSeries, { color, lineWidth: 2, lineStyle: charts.LineStyle.Dashed }],
   dotted: (color) => [charts.LineSeries, { color, lineWidth: 2, lineStyle: charts.LineStyle.Dotted }],
   unseen: () => [charts.LineSeries, { lineVisible: false }],
-  dots: (color) => [charts.LineSeries, { color, lineWidth: 2, pointMarkersVisible: true, pointMarkersRadius: 3 }],
   ranges: (colour) => [charts.CandlestickSeries, { upColor: `${colour}28`, borderVisible: false, wickVisible: false }],
   depth: (colour) => [charts.BaselineSeries, {
     lineWidth: 1, topLineColor: colour, bottomLineColor: colour,

@@ -29,6 +29,7 @@ class Scripted(ThreadingHTTPServer):
         """Billed on top of a reply's limit."""
         self.before_reply: Callable[[], object] = lambda: None
         self.answer = VOTE
+        self.answer_to: Callable[[Json], str] = lambda _request: self.answer
         self.status = 200
         self.reports_usage = True
         self.ending = "stop"
@@ -64,7 +65,7 @@ class _Handler(BaseHTTPRequestHandler):
         server.tokens.append(sum(usage.values()))
         server.before_reply()
         last = request["messages"][-1]
-        message = Json(role="assistant", content=server.answer)
+        message = Json(role="assistant", content=server.answer_to(request))
         if request.get("tools") and last["role"] != "tool" and "Result of" not in str(last["content"]):
             message = {"role": "assistant", "tool_calls": [_call(each["function"]) for each in request["tools"]]}
         reply = {

@@ -1,0 +1,46 @@
+"""What the Models page and the report draw of a league. quorum/api/web/parts/league.js lays it out."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from quorum.reports.league.entrants import Entrant
+from quorum.reports.league.table import Follower, League
+from quorum.reports.pages.league import league_cells, league_notes
+from quorum.schemas.book.book import Book
+from quorum.schemas.zones import DAY_S
+
+
+class ProfitCurve(msgspec.Struct, kw_only=True):
+    """A row's `following` at the end of each day on which it changed."""
+
+    days_s: list[int]
+    """Start of each day in UTC, in seconds since 1970."""
+    profits: list[float]
+
+
+class LeagueSheet(msgspec.Struct, kw_only=True):
+    """A book's league, with the profit of its rows over time, and as a table for people."""
+
+    league: League
+    curves: list[ProfitCurve]
+    """One for each of the league's rows, like `cells`."""
+    headings: tuple[str, ...]
+    cells: list[tuple[str, ...]]
+    notes: list[str]
+
+
+def league_sheet_of(league: League, entrants: Sequence[Entrant], book: Book) -> LeagueSheet:
+    """Return the sheet of the league that was made from these entrants and this book."""
+    by_name = {each.name: each for each in entrants}
+    curves = (Follower(by_name[row.name], book).curve() for row in league.rows)
+    headings, *cells = league_cells(league)
+    return LeagueSheet(
+        league=league,
+        curves=[ProfitCurve(days_s=[day * DAY_S for day in each.days], profits=each.profits) for each in curves],
+        headings=headings,
+        cells=cells,
+        notes=list(league_notes(league)),
+    )

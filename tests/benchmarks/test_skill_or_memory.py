@@ -130,7 +130,7 @@ def test_python_voters_are_told_apart(tmp_path: Path, stub: StubModel) -> None:
     result = quorum(*args, "--json", *(f"--cutoff={name}={CUTOFF}" for name in sides))
     board = json.loads(result.out)
     assert [each["kind"] for each in board["memory"]] == list(sides)
-    assert {each["name"] for each in board["standings"] if each["finding"] == "memory"} == {"memory", "consensus"}
+    assert board["conclusion"].endswith("this period is known to memory.")
 
 
 @pytest.mark.slow

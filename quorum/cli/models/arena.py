@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
+from msgspec.structs import replace
 
 from quorum.cli.model_spending import print_estimate
 from quorum.cli.options import MODEL_FORMS, Archive, AsJson, End, Overrides, Start, amount, pairs
@@ -71,9 +72,10 @@ def arena(
 ) -> None:
     """Compare models, prompts and agents, and write a leaderboard.
 
-    The book is backtested once for each voter, with that voter as the only one. The leaderboard compares them with
-    their consensus, a coin toss, and buy and hold. The cost of the model calls is shown first, and nothing is spent
-    without --budget-usd. Repeat the command to resume. The exit code is 1 if answers or results are missing.
+    The book is backtested once for each voter, with that voter as the only one. The league compares their calls
+    with their vote, a coin toss and always-BUY, after costs and the bill. The cost of the model calls is shown first,
+    and nothing is spent without --budget-usd. Repeat the command to resume. The exit code is 1 if answers or results
+    are missing.
 
     For a folder, the command prints its league and pays nothing. In a folder of `quorum ask`, a --model or --prompt
     first answers the stored questions of earlier mornings. Those answers never count as live.
@@ -139,13 +141,14 @@ def _cutoffs(book: Book, options: list[str] | None) -> dict[str, int]:
 
 
 def _print(board: Leaderboard, page: Path) -> None:
-    from quorum.reports.pages.arena import HEADINGS, LEGEND, LIKENESS_HEADINGS, LIKENESS_LEGEND
+    from quorum.cli.models.league import print_league
+    from quorum.reports.pages.arena import HEADINGS, LEGEND, LIKENESS_HEADINGS, LIKENESS_LEGEND, SAMPLES_NOTE
 
-    emphasize(board.conclusion)
     say(f"{board.start} to {board.end}; days: {board.days:,}, samples: {board.samples}, trials: {board.trials:,}")
-    rows = [each.cells() for each in board.standings]
-    for part in (slice(1, 5), slice(5, None)):  # one table is too wide for a terminal
-        print_table(("", *HEADINGS[part]), ((row[0], *row[part]) for row in rows))
+    print_league(replace(board.league, finding=board.conclusion), board.name)
+    if board.samples > 1:
+        say(SAMPLES_NOTE)
+    print_table(HEADINGS, (each.cells() for each in board.standings))
     say(LEGEND)
     if board.likeness:
         print_table(LIKENESS_HEADINGS, (each.cells() for each in board.likeness))

@@ -16,8 +16,7 @@ from quorum.schemas.events.accounting import VOTE_NAME
 
 FEWEST_DAYS_FOR_PACE = 20
 """An edge that is measured on fewer days says nothing about the wait."""
-GOOD_VOTER_EDGE = 0.1
-"""`Gains.edge` of a voter that makes one call a day and is right in 60 %. It grows with the root of the calls."""
+GOOD_HIT_RATE = 0.6
 
 
 class Evidence(NamedTuple):
@@ -37,8 +36,8 @@ def shown_name(name: str) -> str:
     return f"the vote{name.removeprefix(VOTE_NAME)}" if name.partition(" ")[0] == VOTE_NAME else name
 
 
-def finding_of(rows: Sequence[Evidence], *, is_live: bool) -> str:
-    """Return one or two sentences on the rows of a league, without its baseline."""
+def finding_of(rows: Sequence[Evidence], tries: int, *, is_live: bool) -> str:
+    """Return one or two sentences on the rows of a league, without its baselines. `tries` is at least their number."""
     if not any(len(each.entrant.moves) for each in rows):
         return "No call has reached its horizon yet."
     judged = [each for each in rows if len(each.gains.days)]
@@ -47,13 +46,13 @@ def finding_of(rows: Sequence[Evidence], *, is_live: bool) -> str:
 
     skilled = [each for each in judged if each.has_skill]
     if not skilled:
-        return f"No one has shown skill{' yet' * is_live}. {_wait(judged, len(rows))}"
+        return f"No one has shown skill{' yet' * is_live}. {_wait(judged, tries)}"
     first = f"{_listed(skilled)} {'has' if len(skilled) == 1 else 'have'} shown skill"
     if losing := [each for each in skilled if each.following <= 0]:
         first += f", but following {_listed(losing)} has not paid after costs and the bill"
     if first.startswith("the vote"):
         first = f"T{first[1:]}"
-    return " ".join([f"{first}.", *_vote_against_best(judged, len(rows))])
+    return " ".join([f"{first}.", *_vote_against_best(judged, tries)])
 
 
 def _listed(rows: Sequence[Evidence]) -> str:
@@ -87,13 +86,24 @@ def _wait(rows: Sequence[Evidence], tries: int) -> str:
         name = shown_name(leader.entrant.name)
         return f"If {name} keeps up its pace, that will show in about {_rounded(needed - days)} more trading days."
 
-    moves = leader.entrant.moves
-    calls_a_day = len(moves) / len(np.unique(moves["began"] // NS_PER_DAY))
-    needed = days_to_show(GOOD_VOTER_EDGE * sqrt(min(calls_a_day, len(np.unique(moves["symbol"])) * 4)), tries)
-    if needed and needed > days:
-        wait = f"about {_rounded(needed - days)} more trading days"
-        return f"A model that is right in 60 % of such calls would need {wait}; more symbols shorten that."
-    return "A model that is right in 60 % of such calls would most likely have shown it by now."
+    needed = days_to_show(max(map(_good_edge, present)), tries)
+    good = f"A model that is right in {100 * GOOD_HIT_RATE:.0f} % of such calls"
+    if needed is None:
+        return f"{good} would need over ten years to show it; more BUYs and SELLs shorten that."
+    if needed > days:
+        return f"{good} would need about {_rounded(needed - days)} more trading days; more symbols shorten that."
+    return f"{good} would more likely than not have shown it by now."
+
+
+def _good_edge(row: Evidence) -> float:
+    """Return the `Gains.edge` that a row would have with a good hit rate.
+
+    It is measured against the row's own ups and downs, which grow if its calls overlap or are wrong together.
+    """
+    days, values = row.raw_gains
+    calls = row.entrant.calls[row.entrant.calls["began"] // NS_PER_DAY >= days[0]]
+    gain = (2 * GOOD_HIT_RATE - 1) * float(np.abs(calls["side"] * calls["move"]).sum()) / len(days)
+    return gain and gain / sqrt(gain**2 + float(np.mean(values**2)))
 
 
 def _rounded(days: int) -> str:

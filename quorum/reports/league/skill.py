@@ -3,14 +3,15 @@
 Skill is profit beyond that of one's own average position, so leaning long in a rising market is none. The day is the
 unit of evidence, because instruments move together and horizons overlap: each call's move is split into its days, and
 all parts of a day are added up. The test is the one-sided normal mixture of Robbins (1970) on those daily gains, scaled
-by their own squares. Its value reaches 1/p with a chance of at most p, however often it is looked at.
-`python -m benchmarks.league` measures the error rates.
+by their own squares. Its value reaches 1/p with a chance of at most p, however often it is looked at. That is exact
+only for a known variance, so `python -m benchmarks.league` measures the error rates.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from math import log, sqrt
+from operator import attrgetter
 from statistics import NormalDist
 from typing import NamedTuple
 
@@ -75,32 +76,68 @@ def days_to_show(edge: float, tries: int) -> int | None:
     return days if days < MOST_DAYS else None
 
 
+class Parts(NamedTuple):
+    """What an entrant gained on each day of each move before costs, in percent of one stake."""
+
+    days: Ints
+    until: Ints
+    """When the move ended, in ns."""
+    raw: Floats
+    beyond_average: Floats
+    beyond_past_average: Floats
+    """Beyond the average position of the moves that had ended when this one began."""
+
+
 def gains_of(entrant: Entrant, since: int = 0, *, beyond_average: bool = True) -> Gains:
     """Return an entrant's daily gains before costs, from the calls that began at `since` (ns) or later.
 
-    `beyond_average` subtracts what its average position until each call would have gained.
+    `beyond_average` subtracts what its average position would have gained. Of two averages, the stricter one counts.
     """
+    parts = parts_of(entrant, since)
+    if not beyond_average:
+        return Gains.summed(parts.days, parts.raw)
+
+    # The average of the whole time would flatter a voter that buys low, because any random walk returns to its own
+    # average (Stambaugh 1999). That of the past would flatter one that leans ever longer in a rising market.
+    both = (Gains.summed(parts.days, each) for each in (parts.beyond_past_average, parts.beyond_average))
+    return min(both, key=attrgetter("edge"))
+
+
+def parts_of(entrant: Entrant, since: int) -> Parts:
+    """Split the moves that began at `since` (ns) or later into their days, and return an entrant's gains on them."""
     moves = entrant.moves[entrant.moves["began"] >= since]
     calls = entrant.calls[entrant.calls["began"] >= since]
     has_move, places = _moves_of(calls, moves)
     calls = calls[has_move]
     sides = _sums(places, calls["side"], len(moves))
 
-    # A slow answer starts later than its question's move. What its own score differs by goes to its first day.
-    differences = _sums(places, calls["side"] * (calls["move"] - moves["move"][places]), len(moves))
-    if beyond_average:
-        known = moves["began"].searchsorted(moves["began"], "right")
-        sides = sides - np.cumsum(sides)[known - 1] / known
-
     by_number = np.argsort(moves["number"])
     is_own, found = matches(entrant.move_days["number"], moves["number"][by_number])
     later_days = entrant.move_days[is_own]
-    owners = by_number[found]
-    first_days = moves["move"] - _sums(owners, later_days["move"], len(moves))
-    return Gains.summed(
-        np.concatenate((moves["began"] // NS_PER_DAY, later_days["day"])),
-        np.concatenate((sides * first_days + differences, sides[owners] * later_days["move"])),
+    first_days = moves["move"] - _sums(by_number[found], later_days["move"], len(moves))
+    owners = np.concatenate((np.arange(len(moves)), by_number[found]))
+    changes = np.concatenate((first_days, later_days["move"]))
+
+    # A slow answer starts later than its question's move. What its own score differs by goes to its first day.
+    differences = _sums(places, calls["side"] * (calls["move"] - moves["move"][places]), len(owners))
+
+    average = sides.sum() / max(len(sides), 1)
+    return Parts(
+        days=np.concatenate((moves["began"] // NS_PER_DAY, later_days["day"])),
+        until=moves["until"][owners],
+        raw=sides[owners] * changes + differences,
+        beyond_average=(sides - average)[owners] * changes + differences,
+        beyond_past_average=(sides - _past_averages(moves, sides))[owners] * changes + differences,
     )
+
+
+def _past_averages(moves: Rows, sides: Floats) -> Floats:
+    """Return the average position before each move. That of the first few days is mostly noise, and so counts less."""
+    by_end = np.argsort(moves["until"], kind="stable")
+    ended = moves["until"][by_end].searchsorted(moves["began"], "right")
+    averages: Floats = np.append(0.0, np.cumsum(sides[by_end]))[ended] / np.maximum(ended, 1)
+    days_before = np.unique(moves["began"] // NS_PER_DAY, return_inverse=True)[1]
+    return averages * days_before / (days_before + PRIOR_DAYS)
 
 
 def _moves_of(calls: Rows, moves: Rows) -> tuple[Rows, Ints]:

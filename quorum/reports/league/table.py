@@ -17,7 +17,7 @@ import numpy as np
 from quorum.agents.policy.ways_of_asking import horizon_min
 from quorum.market.frame import Floats
 from quorum.reports.league.calls import COST_UNITS, Rows
-from quorum.reports.league.entrants import Entrant, Kind
+from quorum.reports.league.entrants import ALWAYS_BUY, Entrant, Kind
 from quorum.reports.league.finding import Evidence, finding_of
 from quorum.reports.league.hit_rate import hit_rate
 from quorum.reports.league.skill import LEVEL, Gains, gains_of
@@ -148,7 +148,7 @@ class Follower:
         self.stake = stake_of(book, entrant.book)
         is_portfolio = (entrant.book or book).votes_on_weights
         self._equal_weight = 1 / sum(each.traded for each in book.instruments) if is_portfolio else 1.0
-        if entrant.kind == "baseline":
+        if entrant.model == ALWAYS_BUY:
             self.stake *= self._equal_weight
             self._equal_weight = 1.0
 
@@ -201,14 +201,15 @@ def _lacks_moves(entrants: Sequence[Entrant]) -> bool:
 
 
 def league_of(
-    entrants: Sequence[Entrant], book: Book, *, is_live: bool, cutoffs: Mapping[str, int] | None = None
+    entrants: Sequence[Entrant], book: Book, *, is_live: bool, cutoffs: Mapping[str, int] | None = None, tries: int = 0
 ) -> League:
     """Return the league of some entrants, at the stake and the costs of a book.
 
-    `cutoffs` has last days of training since 1970, by model, in place of those in the settings.
+    `cutoffs` has last days of training since 1970, by model, in place of those in the settings. `tries` counts
+    all that was tried on these days, if that is more than the entrants.
     """
     entrants = shown(entrants)
-    tries = sum(each.kind != "baseline" for each in entrants)
+    tries = max(tries, sum(each.kind != "baseline" for each in entrants))
     rows = []
     evidence = []
     for entrant in entrants:
@@ -222,7 +223,7 @@ def league_of(
             evidence.append(Evidence(entrant, row.following, row.has_skill, gains, raw))
 
     rows.sort(key=lambda row: (row.is_retired, -row.following))
-    finding = _OLD_SCORES if _lacks_moves(entrants) else finding_of(evidence, is_live=is_live)
+    finding = _OLD_SCORES if _lacks_moves(entrants) else finding_of(evidence, tries, is_live=is_live)
     return League(currency=book.currency, is_live=is_live, finding=finding, rows=rows)
 
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
-from typing import Literal, NamedTuple
+from typing import Literal
 
 import msgspec
 import numpy as np
 
 from quorum.reports.handlers import handlers_of
+from quorum.reports.league.samples import Sample
 from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.pessimistic import pessimistic_caveat
 from quorum.reports.measures.trading_watch import Stop
@@ -25,45 +26,18 @@ Setting = dict[str, Scalar]
 """Changed values, by their path in the book, such as `risk.order_pct`."""
 
 
-class VoteDay(NamedTuple):
-    """One day's totals of votes and the price moves after them.
-
-    A stake is the vote as a position (1, -1, 0 or a weight), and a move is the return until the next question.
-    """
-
-    questions: float
-    stake: float
-    move: float
-    earned: float
-    staked: float
-    """Size of the stakes on prices that moved."""
-    right: float
-    moved: float
-    rose: float
-
-    @classmethod
-    def of(cls, stake: float, move: float) -> VoteDay:
-        """Return what one vote and the price move after it add to the day's totals."""
-        size = abs(stake)
-        earned = stake * move
-        return cls(1, stake, move, earned, size * (move != 0), size * (earned > 0), move != 0, move > 0)
-
-
 class VoteWatch(msgspec.Struct, frozen=True):
-    """A run's votes, their daily scores against price moves, the models' cost, and the share of failed answers."""
+    """A run's votes, their scores, the models' cost, and the share of failed answers."""
 
     failed_share: float = 0.0
     """Share of the answers that are missing, invalid or late."""
     cost_usd: Decimal = Decimal(0)
-    days: tuple[VoteDay, ...] = ()
-    dates: tuple[int, ...] = ()
-    """The UTC day since 1970 of each of `days`."""
+    samples: dict[str, Sample] = {}
+    """The scored calls of each model, of their vote and of always-BUY."""
     stakes: dict[str, float] = {}
     """The result of each vote that had one, by its instrument and the time of its question."""
     versions: tuple[str, ...] = ()
     """The model versions that providers have reported."""
-    closed_on: tuple[int, ...] = ()
-    """The UTC day on which each round trip ended."""
 
 
 class SweepOutcome(msgspec.Struct, frozen=True, kw_only=True):

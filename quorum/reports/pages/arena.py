@@ -5,88 +5,58 @@ docs/guides/arena.md defines the figures.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from quorum.display.formats import NOTHING, number
+from quorum.display.formats import number
 from quorum.display.output import json_text
+from quorum.reports.league.finding import shown_name
+from quorum.reports.league.table import League
 from quorum.reports.pages.figures import Line, ReturnsChart
+from quorum.reports.pages.league import league_cells, league_notes
 from quorum.reports.pages.run_report import write_page
 from quorum.storage.atomic_folder import NewFolder
 from quorum.storage.study import STUDY_FILES, Ending, Study, StudyRow, publish_study
 
 RESULT = "arena.json"
 PAGE = "arena.html"
-HEADINGS = (
-    "entrant",
-    "rank",
-    "return %",
-    "drawdown %",
-    "accuracy %",
-    "failed %",
-    "USD",
-    "p votes",
-    "p profit",
-    "finding",
-)
-LEGEND = (
-    "Figures are means over the samples, with 95 % intervals. The rank is the range that the data allow. Each p is how"
-    " often chance does as well in so many trials; skill takes 0.05 or less in both, on the days after a model's"
-    " training cut-off."
-)
+HEADINGS = "account of", "return %", "drawdown %", "failed %"
+LEGEND = "Each account trades by the book's rule and limits, before the bill. Buy and hold is fully invested."
+SAMPLES_NOTE = "Calls are counted over all samples. Money and returns are the mean of the samples."
 LIKENESS_HEADINGS = "voters", "questions", "same vote %", "by chance %", "kappa"
 LIKENESS_LEGEND = "Kappa is 0 for independent voters, and 1 for copies, whose agreement adds nothing."
 
 
 class Percentage(msgspec.Struct, frozen=True):
-    """A percentage and its 95 % interval, which is None if the days are too few."""
+    """A percentage, and its 95 % interval if it has one."""
 
     value: float
-    low: float | None
-    high: float | None
-
-    def __str__(self) -> str:
-        """Return the value, then any interval."""
-        return number(self.value, 1) + (
-            "" if self.low is None else f" ({number(self.low, 1)} to {number(self.high, 1)})"
-        )
+    low: float | None = None
+    high: float | None = None
 
 
-class LeaderboardRow(msgspec.Struct, frozen=True, kw_only=True):
-    """One entrant's results on the leaderboard of an arena, a contest between models on the same data."""
+class Standing(msgspec.Struct, frozen=True, kw_only=True):
+    """How a book did with one entrant as its only voter, on average over the samples."""
 
     name: str
     is_baseline: bool
-    ranks: tuple[int, int]
     return_pct: Percentage
     drawdown_pct: Percentage
     sample_returns_pct: list[float]
-    accuracy_pct: Percentage | None = None
-    failure_pct: float | None = None
-    cost_usd: Decimal | None = None
+    accuracy_pct: Percentage | None
+    """The hit rate of its row in the league; None without calls."""
+    failure_pct: float | None
+    cost_usd: Decimal | None
     """Cost of one sample's answers, whenever they were recorded."""
-    judged_days: int | None = None
-    """Number of days behind the p-values and the finding: those after its models' cut-offs."""
-    votes_p_value: float | None = None
-    profit_p_value: float | None = None
-    luck: str = ""
-    """The verdict on the sample with the median return."""
-    finding: str = ""
 
     def cells(self) -> list[str]:
         """Return the row under `HEADINGS`."""
-        figures = (str(each or NOTHING) for each in (self.return_pct, self.drawdown_pct, self.accuracy_pct))
-        chances = (number(p if p is None else max(p, 0.001), 3) for p in (self.votes_p_value, self.profit_p_value))
-        ranks = " to ".join(map(str, dict.fromkeys(self.ranks)))
-        return [self.name, ranks, *figures, number(self.failure_pct, 1), number(self.cost_usd), *chances, self.finding]
-
-    def row(self) -> StudyRow:
-        """Return the row for the web UI."""
-        metrics = {"total_return_pct": self.return_pct.value, "max_drawdown_pct": self.drawdown_pct.value}
-        return StudyRow({"entrant": self.name}, dict(metrics), cells=dict(zip(HEADINGS, self.cells(), strict=True)))
+        figures = self.return_pct.value, self.drawdown_pct.value, self.failure_pct
+        return [shown_name(self.name), *(number(each, 1) for each in figures)]
 
 
 class Likeness(msgspec.Struct, frozen=True):
@@ -131,7 +101,8 @@ class Leaderboard(msgspec.Struct, frozen=True, kw_only=True):
     caveats: list[str]
     spent_usd: Decimal
     """Cost of all calls since the arena first ran, failed ones included."""
-    standings: list[LeaderboardRow]
+    league: League
+    standings: list[Standing]
     """By return, the highest first."""
     excluded: dict[str, str]
     """Why an entrant has no standing, by its name."""
@@ -140,18 +111,34 @@ class Leaderboard(msgspec.Struct, frozen=True, kw_only=True):
     likeness: list[Likeness]
     second_round: SecondRound | None
 
+    def notes(self) -> list[str]:
+        """Return the sentences that explain the league's table."""
+        return [*league_notes(self.league), *[SAMPLES_NOTE] * (self.samples > 1)]
+
+    def _study_rows(self) -> Iterator[StudyRow]:
+        """Yield the league's rows for the web UI."""
+        headings, *rows = league_cells(self.league)
+        metrics: dict[str, dict[str, float | None]] = {
+            each.name: {"total_return_pct": each.return_pct.value, "max_drawdown_pct": each.drawdown_pct.value}
+            for each in self.standings
+        }
+        for row, cells in zip(self.league.rows, rows, strict=True):
+            by_heading = dict(zip(headings, cells, strict=True))
+            yield StudyRow({"entrant": row.name}, metrics.get(row.name, {}), cells=by_heading)
+
     def write(self, folder: Path, curves: list[Line], ending: Ending) -> None:
         """Write the leaderboard into a folder, as an HTML page and as JSON. `curves` are the entrants' returns."""
         context = {
             "board": self,
-            "headings": HEADINGS,
+            "league": league_cells(self.league),
+            "accounts": [HEADINGS, *(each.cells() for each in self.standings)],
             "legend": LEGEND,
-            "likeness_headings": LIKENESS_HEADINGS,
+            "likeness": [LIKENESS_HEADINGS, *(each.cells() for each in self.likeness)],
             "likeness_legend": LIKENESS_LEGEND,
         }
-        rows = [each.row() for each in self.standings]
+        study = Study("arena", self.conclusion, [*self.caveats, *self.notes()], [*self._study_rows()], ending=ending)
         with NewFolder(folder, STUDY_FILES["arena"]) as new:
             write_page("arena", new.path / PAGE, [ReturnsChart(curves)], context)
-            Study("arena", self.conclusion, [*self.caveats, LEGEND], rows, ending=ending).write(new.path)
+            study.write(new.path)
             (new.path / RESULT).write_text(json_text(self), "utf-8")
             publish_study(new)

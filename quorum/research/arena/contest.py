@@ -16,12 +16,13 @@ from quorum.display.formats import day
 from quorum.replay.cassette.find_questions import ArchiveSpan, Estimate, asked_outside, estimate, estimate_of
 from quorum.replay.cassette.gateway import load_asked
 from quorum.replay.process_pool import Pool
-from quorum.reports.measures.sweep_outcomes import sweep_caveats
+from quorum.reports.league.table import cutoff_of, league_of
+from quorum.reports.measures.sweep_outcomes import SweepOutcome, sweep_caveats
 from quorum.reports.pages.arena import Leaderboard
 from quorum.reports.pages.figures import LineKind
 from quorum.research.arena.entrants import COIN, HOLD, PANELS, SECOND, Field
 from quorum.research.arena.panel import likenesses, second_round_of
-from quorum.research.arena.standings import MEMORY, PREDICTS, SKILL, Results, conclusions, median_sample, standings_of
+from quorum.research.arena.standings import Results, league_entrants, median_sample, standings_of
 from quorum.research.experiments.experiment import Preview, check_periods
 from quorum.research.experiments.model_answers import Asker, left_to_ask
 from quorum.research.experiments.outputs import line_of
@@ -35,7 +36,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.web_search import searches_web
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import VOTE_NAME
-from quorum.schemas.zones import day_of
 from quorum.storage.study import ending_of
 from quorum.storage.trial_log import count_trials, record_trials
 
@@ -64,8 +64,7 @@ class Contest:
         self.memory_tests = _memory_tests(field.book, self._span.archive, cutoffs, questions) if cutoffs else []
         self.untested = [name for name in cutoffs if all(test.model != name for test in self.memory_tests)]
         """Models with too few questions before their cut-off."""
-        days = {name: at // NS_PER_DAY for name, at in cutoffs.items()}
-        self._cutoffs = {name: _cutoff(book, book.asked, days) for name, book in self._books.items()}
+        self._cutoffs = {name: at // NS_PER_DAY for name, at in cutoffs.items()}
         self.missing: dict[str, str] = {}
         """Why answers are missing, by entrant or memory test."""
         self._answered: set[str] = set()
@@ -151,23 +150,22 @@ class Contest:
         results = self._replayed(runner, self._rows)
         coin = results[COIN][0]
         excluded = dict(self._excluded(results))
-        if COIN in excluded or not (coin.votes.days and coin.days):
+        if COIN in excluded or not (coin.votes.samples[COIN].moves and coin.days):
             raise QuorumError(excluded.get(COIN, "the period is too short to score a vote; choose a longer one"))
         tried = [samples[0].trial for name, samples in results.items() if name != COIN and name not in excluded]
         record_trials(tried)
-        trials = max(count_trials(tried) + 1, len(results))  # the coin is tested too, but nobody would choose it
+        trials = max(count_trials(tried), len(results) - 1)  # nobody would choose the coin
         results = {name: samples for name, samples in results.items() if name not in excluded}
         caveats = [f"{name} is not ranked: {why}." for name, why in excluded.items()] + list(self._caveats(results))
-        results[HOLD] = [replace(coin, returns=coin.market)]
-        remembering = self._remembering(coin.days[0] * NS_PER_DAY)
-        standings = [
-            replace(each, finding=MEMORY)
-            if each.name in remembering and each.finding not in (SKILL, PREDICTS)
-            else each
-            for each in standings_of(results, trials, plan.periods_per_year, self._cutoffs)
-        ]
-        may_remember = [name for name, at in self._cutoffs.items() if at is None or at >= coin.days[0]]
+
         book = self.field.book
+        entered = league_entrants(results, self._books)
+        league = league_of(entered, book, is_live=False, cutoffs=self._cutoffs, tries=trials)
+        conclusion = league.finding
+        if remembering := self._remembering(coin.days[0] * NS_PER_DAY):
+            conclusion += f" The memory test finds that this period is known to {', '.join(remembering)}."
+
+        results[HOLD] = [replace(coin, returns=coin.market)]
         has_both = results.keys() >= set(PANELS)
         board = Leaderboard(
             name=plan.name,
@@ -176,14 +174,15 @@ class Contest:
             days=len(coin.days),
             samples=plan.matrix.samples,
             trials=trials,
-            conclusion=" ".join(conclusions(standings, may_remember)),
+            conclusion=conclusion,
             caveats=caveats,
             spent_usd=asker.spent(),
-            standings=standings,
+            league=league,
+            standings=standings_of(results, league),
             excluded=excluded,
             memory=self._memory,
             likeness=list(likenesses(results, book.asked)),
-            second_round=second_round_of(book, results[VOTE_NAME], results[SECOND]) if has_both else None,
+            second_round=second_round_of(book, results, entered) if has_both else None,
         )
         styles = dict(zip(results, cycle(LINES), strict=False))
         styles[COIN] = ("dotted", "hold")
@@ -207,10 +206,10 @@ class Contest:
                 yield name, f"{100 * shares[name]:.0f} % of a sample's answers are missing, invalid or late"
 
     def _remembering(self, start_ns: int) -> list[str]:
-        """Return the entrants with a model that remembers a part of the period, and sees it without a mask."""
+        """Return the models that remember a part of the period, and see it without a mask."""
         trained_on = {test.model for test in self.memory_tests if start_ns < test.cutoff_ns}
         models = trained_on & {each.finding.model for each in self._memory if each.kind in ("memory", "both")}
-        return [name for name, book in self._books.items() if models & set(book.asked) and not book.analysts.mask]
+        return [] if self.field.book.analysts.mask else sorted(models)
 
     def _caveats(self, results: Results) -> Iterator[str]:
         yield from (f"{name}: {why}." for name, why in self.missing.items())
@@ -223,9 +222,7 @@ class Contest:
             elif not any(each.fills for each in samples):
                 yield f"{name} never traded."
         outside = [name for name in results if name not in PANELS and self._books[name].asks_outside]
-        if alike := [
-            name for name in outside if len({each.votes.days for each in results[name]}) == 1 < len(results[name])
-        ]:
+        if alike := [name for name in outside if _are_alike(results[name])]:
             yield f"All samples voted alike for {', '.join(alike)}, as they do with a seed or a temperature of 0."
         yield from self._on_cutoffs(results)
         firsts = {name: samples[0] for name, samples in results.items()}
@@ -236,7 +233,7 @@ class Contest:
     def _on_cutoffs(self, results: Results) -> Iterator[str]:
         book = self.field.book
         for name in (name for name in asked_outside(book) if name in results):
-            cutoff = self._cutoffs[name]
+            cutoff = cutoff_of(book, [name], self._cutoffs)
             days = results[name][0].days
             versions = sorted({each for sample in results[name] for each in sample.votes.versions})
             if len(versions) > 1:
@@ -248,26 +245,12 @@ class Contest:
             elif not cutoff:
                 yield f"If {name} has learned from this period, add --cutoff {name}=DATE."
             elif (later := sum(each > cutoff for each in days)) < len(days):
-                yield (
-                    f"{name} is judged on the {later:,} of {len(days):,} days after its cut-off,"
-                    f" {day(cutoff * NS_PER_DAY)}. Returns and accuracy include the days that it may remember."
-                )
+                when = day(cutoff * NS_PER_DAY)
+                yield f"{name} is judged on the {later:,} of {len(days):,} days after its cut-off, {when}."
 
 
-def _cutoff(book: Book, voters: Sequence[str], stated: Mapping[str, int]) -> int | None:
-    """Return the last day since 1970 that any of some voters may know; None if a language model's is unknown."""
-    days: list[int | None] = []
-    for name in voters:
-        model = book.models[name]
-        if searches_web(book, name):
-            return None
-        if name in stated or model.cutoff:
-            days.append(stated.get(name, day_of(model.cutoff)))
-        elif model.uses:
-            days.append(_cutoff(book, model.uses, stated))
-        elif model.is_hosted or model.kind in ("local", "agent"):
-            return None
-    return None if None in days else max(filter(None, days), default=0)
+def _are_alike(samples: Sequence[SweepOutcome]) -> bool:
+    return len(samples) > 1 and all(each.votes.stakes == samples[0].votes.stakes for each in samples)
 
 
 def _memory_tests(panel: Book, archive: Place, cutoffs: Mapping[str, int], questions: int) -> list[RecallPlan]:

@@ -160,9 +160,10 @@ def _panels(book: Book, prompts: Sequence[str]) -> Iterator[tuple[str, dict[str,
         yield name, _panel([name])
         for each in map(Path, prompts) if book.models[name].is_outside else ():
             prompt = each.resolve() if each.is_file() else each
-            yield f"{name} + {each.stem}", _panel([name]) | {"analysts.prompt": str(prompt)}
+            place = f"models.{name}.prompt" if book.models[name].prompt else "analysts.prompt"
+            yield f"{name} + {each.stem}", _panel([name]) | {place: str(prompt)}
     if len(book.asked) > 1:
         yield VOTE_NAME, _panel(book.asked)
-    if book.consensus.second_round:
-        yield SECOND, _panel(book.asked, second_round=True)
+        if book.consensus.second_round:
+            yield SECOND, _panel(book.asked, second_round=True)
     yield COIN, _panel([COIN])

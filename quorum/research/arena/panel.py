@@ -8,13 +8,15 @@ from itertools import combinations
 import numpy as np
 
 from quorum.display.formats import number
-from quorum.reports.luck.significance import LEVEL
-from quorum.reports.measures.sweep_outcomes import SweepOutcome
+from quorum.reports.league.entrants import Entrant
+from quorum.reports.league.skill import LEVEL, Gains, gains_of
+from quorum.reports.league.table import Follower
 from quorum.reports.pages.arena import Likeness, SecondRound
-from quorum.research.arena import significance
+from quorum.research.arena.entrants import PANELS, SECOND
 from quorum.research.arena.standings import Results
 from quorum.schemas.book.book import Book
 from quorum.schemas.currencies import money_of
+from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.events.verdicts import NOTHING
 
 
@@ -33,17 +35,23 @@ def likenesses(results: Results, voters: Sequence[str]) -> Iterator[Likeness]:
             yield Likeness((one, other), len(sides), round(100 * same, 4), round(100 * chance, 4), kappa)
 
 
-def second_round_of(book: Book, once: Sequence[SweepOutcome], twice: Sequence[SweepOutcome]) -> SecondRound:
-    """Compare the vote's daily results with and without a second round of debate, net of that round's cost."""
-    pairs = list(zip(once, twice, strict=True))
+def second_round_of(book: Book, results: Results, entrants: Sequence[Entrant]) -> SecondRound:
+    """Compare following the vote with and without a second round of debate, net of that round's cost."""
+    pairs = list(zip(results[VOTE_NAME], results[SECOND], strict=True))
     stakes = [(x.votes.stakes, y.votes.stakes) for x, y in pairs]
     changed = sum(x.get(key, 0) != y.get(key, 0) for x, y in stakes for key in x | y) / len(pairs)
     cost = round(sum((y.votes.cost_usd - x.votes.cost_usd for x, y in pairs), NOTHING) / len(pairs), 6)
-    gain = sum(y.end_equity - x.end_equity for x, y in pairs) / len(pairs)
-    daily = np.mean([np.subtract(y.returns, x.returns) for x, y in pairs], axis=0)
-    net = daily - float(cost / book.cash) / len(daily)
+
+    once, twice = (each for each in entrants if each.name in PANELS)
+    follower = Follower(once, book)
+    gain = float(follower.profits(twice.calls).sum() - follower.profits(once.calls).sum())
+
+    # Trading costs and the bill are spread evenly over the days.
+    days, lead = gains_of(twice, beyond_average=False).minus(gains_of(once, beyond_average=False))
+    lead = lead * follower.stake / 100
+    net = lead + (gain - float(cost) - lead.sum()) / max(len(days), 1)
     has_paid = gain > float(cost)
-    chance = min(1.0, 2 * significance.chance_of(net if has_paid else -net))
+    chance = min(1.0, 2 * Gains(days, net if has_paid else -net).chance)
     if not changed:
         has_earned = False
         conclusion = "It did not earn its cost."

@@ -24,7 +24,7 @@ from quorum.replay.provenance import library_versions
 from quorum.replay.settings import Sources
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.research.experiments.sweep import SharedData, archive_settings
-from quorum.research.experiments.vote_scores import VoteLog
+from quorum.research.experiments.vote_log import VoteLog
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -72,7 +72,7 @@ def backtest(job: BacktestJob) -> SweepOutcome:
     """
 
     def replay(shared: SharedData) -> SweepOutcome:
-        log = VoteLog(job.book, shared.frames) if job.scores_votes else None
+        log = VoteLog(job.book) if job.scores_votes else None
         outcome = shared.outcome(job.book, {}, log)
         return replace(outcome, votes=log.votes()) if log else outcome
 

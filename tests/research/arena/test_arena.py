@@ -58,7 +58,7 @@ def book(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         "archive": "daily",
         "instruments": [{"id": BTC, "shortable": True}],
         "features": {"bar_s": 86_400, "ema_fast": 2, "ema_slow": 12},
-        "strategy": {"rule": "none"},
+        "strategy": {"rule": "none", "bias_ttl_min": 1440},
         "models": {"trend": {"kind": "trend"}},
         "analysts": {"models": ["trend"]},
         "consensus": {"agree": 1},
@@ -76,22 +76,31 @@ def arena(*args: str, book: str = "b.yaml", code: int = 0) -> tuple[dict[str, An
     result = quorum("arena", book, "--json", *args)
     assert result.code == code, result
     board = json.loads(result.out)
-    return board, {each["name"]: each for each in board["standings"]}
+    league = {each["name"]: each for each in board["league"]["rows"]}
+    league["buy and hold"] = league["always BUY"]
+    return board, {each["name"]: league[each["name"]] | each for each in board["standings"]}
 
 
 @pytest.mark.slow
 def test_only_the_voter_that_knows_tomorrow_has_skill() -> None:
     board, rows = arena("--samples=2", *voters(oracle="rises", bull="True"))
-    assert (rows["oracle"]["ranks"][0], rows["oracle"]["accuracy_pct"]["value"]) == (1, 100)
-    assert [rows[name]["finding"] for name in ("oracle", "bull", "coin")] == ["skill", "could be luck", "could be luck"]
+    assert board["league"]["rows"][0]["name"] == "oracle"
+    assert rows["oracle"]["accuracy_pct"]["value"] == pytest.approx(100 * 97 / 98)  # one day has no move
+    assert [rows[name]["has_skill"] for name in ("oracle", "bull", "coin")] == [True, False, False]
+    assert "The vote does worse than its best member, oracle." in board["conclusion"]
+    assert rows["bull"]["following"] == rows["bull"]["always_buy"] == rows["buy and hold"]["following"]
     assert rows["bull"]["accuracy_pct"] == rows["buy and hold"]["accuracy_pct"]
     assert len(set(rows["coin"]["sample_returns_pct"])) == 2
     assert any("All samples voted alike for oracle, bull" in each for each in board["caveats"])
     assert board["conclusion"] in Path("runs/b-arena/arena.html").read_text()
 
     alone = json.loads(quorum("replay", "b.yaml", "--json", "--no-report").out)
+    own = next(each for each in alone["league"]["rows"] if each["name"] == "trend")
+    assert (rows["trend"]["calls"], rows["trend"]["right"]) == (2 * own["calls"], 2 * own["right"])
+    for figure in "following", "always_buy", "interval", "judged_days":  # a second, equal sample changes nothing
+        assert rows["trend"][figure] == pytest.approx(own[figure])
     assert rows["trend"]["return_pct"]["value"] == pytest.approx(alone["metrics"]["total_return_pct"], abs=1e-3)
-    assert arena("--samples=1")[0]["trials"] == board["trials"] == 5  # leaving the others out forgets nothing
+    assert arena("--samples=1")[0]["trials"] == board["trials"] == 4  # leaving the others out forgets nothing
 
 
 @pytest.mark.slow
@@ -113,7 +122,7 @@ def test_each_sample_and_prompt_is_a_call_that_is_priced_and_paid_for_once() -> 
     billed = (0.15 * stub.prompt_tokens + 0.6 * stub.reply_tokens) / 1e6
     assert float(board["spent_usd"]) == pytest.approx(billed)
     assert 2 * sum(float(rows[each["model"]]["cost_usd"]) for each in costs) == pytest.approx(billed, abs=1e-5)
-    assert (rows["consensus"]["failure_pct"], rows["consensus"]["finding"]) == (0, "too few days")
+    assert (rows["consensus"]["failure_pct"], rows["consensus"]["has_skill"]) == (0, False)
 
 
 @pytest.mark.slow
@@ -122,6 +131,18 @@ def test_an_arena_with_missing_results_keeps_the_complete_one() -> None:
     failed, _ = arena("--samples=1", *voters(down="1 / 0"), code=1)
     assert json.loads(Path("runs/b-arena/arena.json").read_text()) == complete
     assert json.loads(Path("runs/b-arena/partial/arena.json").read_text()) == failed
+
+
+def test_a_call_is_scored_over_its_horizon_and_samples_share_the_stake() -> None:
+    entered = voters(seer="CLOSES[min(k + 5, 99)] > CLOSES[k]", guesser="__import__('random').random() < 0.5")
+    _, rows = arena("--samples=2", "--set=strategy.bias_ttl_min=7200", "--set=venue.taker_bps=10", *entered)
+    asked = rows["seer"]["calls"] // 2
+    moves = (np.divide(CLOSES[5:], CLOSES[:-5]) - 1)[-asked:]
+    cost = (rows["seer"]["holding"] - rows["seer"]["always_buy"]) / asked
+    assert (rows["seer"]["accuracy_pct"]["value"], rows["seer"]["stake"]) == (100, 2_000)
+    assert cost >= 2_000 * 0.002
+    assert rows["seer"]["following"] == pytest.approx(np.sum(2_000 * np.abs(moves) - cost), abs=0.02)
+    assert rows["guesser"]["holding"] == pytest.approx(2_000 * moves.sum(), abs=0.01)
 
 
 def test_failures_are_counted_and_nobody_wins_by_silence() -> None:
@@ -146,7 +167,7 @@ def test_stockbench(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
         100 * np.mean(closes[-1] / closes[0] - 1), abs=0.01
     )
     assert (next(iter(rows)), rows["oracle"]["accuracy_pct"]["value"]) == ("oracle", 100)
-    assert (rows["oracle"]["finding"], rows["coin"]["finding"]) == ("skill", "could be luck")
+    assert board["conclusion"].startswith("oracle has shown skill")
 
 
 @pytest.mark.parametrize(
@@ -227,15 +248,15 @@ def test_skill_rests_only_on_the_days_after_a_known_cutoff() -> None:
     with stub_model() as stub:
         stub.answer = lambda prompt: seer(prompt, until=78)
         enter(stub.url, m={})
-        for option, finding, days in (
-            ("--samples=1", "could be memory", 99),
-            ("--cutoff=m=2017-01-01", "skill", 99),
-            ("--set=models.m.cutoff=2017-09-30", "too few days", 21),
-            ("--set=models.m.cutoff=2030-01-01", "too few days", 0),
+        for option, has_skill, days in (
+            ("--samples=1", False, 0),
+            ("--cutoff=m=2017-01-01", True, 98),
+            ("--set=models.m.cutoff=2017-09-30", False, 21),
+            ("--set=models.m.cutoff=2030-01-01", False, 0),
         ):
             board, rows = arena("--samples=1", "--budget-usd=1", option)
-            assert (rows["m"]["finding"], rows["m"]["judged_days"]) == (finding, days)
-            assert ("more than" in board["conclusion"]) == (finding == "skill")
+            assert (rows["m"]["has_skill"], rows["m"]["judged_days"]) == (has_skill, days)
+            assert ("m has shown skill" in board["conclusion"]) == has_skill
 
 
 @pytest.mark.slow
@@ -249,7 +270,7 @@ def test_a_python_voter_that_sees_through_the_mask_is_tested_and_has_no_skill() 
         "--samples=1", "--model=m.py", "--cutoff=m=2017-09-30", "--questions=30", "--set=strategy.bias_ttl_min=1440"
     )
     assert board["memory"][0]["finding"]["before"]["arms"]["masked"]["low"] > 0
-    assert [rows[name]["finding"] for name in ("m", "consensus")] == ["too few days"] * 2
+    assert [(rows[name]["has_skill"], rows[name]["judged_days"]) for name in ("m", "consensus")] == [(False, 21)] * 2
 
 
 def persuaded(prompt: str) -> str:
@@ -275,6 +296,8 @@ def test_a_second_round_is_priced_paid_for_once_and_weighed_against_its_cost() -
     second = board["second_round"]
     assert (pair["same_pct"], pair["kappa"]) == (pytest.approx(100 - 100 * falls / asked), 0)
     assert (second["changed_votes"], second["has_earned_cost"]) == (falls, True)
+    lead = rows["consensus + second round"]["following"] - rows["consensus"]["following"]
+    assert second["gain"] - float(second["cost_usd"]) == pytest.approx(lead, abs=0.02)
     extra = float(board["spent_usd"]) - float(rows["consensus"]["cost_usd"])
     assert float(second["cost_usd"]) == pytest.approx(extra, abs=2e-6)
     assert second["sentence"] in Path("runs/b-arena/arena.html").read_text()

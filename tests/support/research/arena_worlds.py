@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
@@ -11,12 +9,7 @@ import pyarrow.parquet as pq
 import yaml
 
 from quorum.market.frame import Floats
-from quorum.reports.luck.significance import LEVEL
-from quorum.reports.measures.sweep_outcomes import VoteDay
-from quorum.research.arena import significance
 
-ENTRANTS = 5
-SAMPLES = 3
 VOTER = """\
 import random
 RISES = {rises}
@@ -53,48 +46,3 @@ def write_book(data: Path, folder: Path) -> Path:
     book = {"name": "dow", "archive": "archive", "instruments": [{"id": "*/USD@us"}], "models": models}
     (folder / "dow.yaml").write_text(yaml.safe_dump(book | {"analysts": {"models": list(models)}}))
     return folder / "dow.yaml"
-
-
-def scored(stakes: Floats, moves: Floats) -> dict[str, Floats]:
-    """Score stakes by sample, day and instrument, as a replay would."""
-    parts = np.broadcast_arrays(*VoteDay.of(stakes, moves))  # type: ignore[arg-type]
-    return significance.columns(np.stack([each.sum(axis=2) for each in parts], axis=2))
-
-
-def planted(moves: Floats, random: np.random.Generator) -> Iterator[tuple[str, Floats, Floats]]:
-    """Yield each kind of voter with its stakes, by entrant, sample, day and instrument, and with their market."""
-    shape = (ENTRANTS, SAMPLES, *moves.shape)
-    coins = random.choice((-1.0, 1.0), shape)
-    days = np.arange(len(moves))
-    yield "coin", coins, moves
-    yield "one coin for all stocks and samples", np.broadcast_to(coins[:, :1, :, :1], shape), moves
-    yield "the same, kept for ten days", np.broadcast_to(coins[:, :1, days // 10, :1], shape), moves
-    yield "buys 9 of 10 in a boom", np.sign(random.random(shape) - 0.1), moves + 0.005
-    walk = moves * random.choice((-1, 1), (len(moves), 1))
-    yield "buys low in a random walk", np.sign(0.01 * coins - (walk.cumsum(axis=0) - walk)), walk
-    for right in (0.55, 0.6):
-        knows = np.sign(moves) * np.sign(right - random.random(shape)[:, :1])
-        yield f"right {right:.0%} of the time", np.broadcast_to(knows, shape), moves
-
-
-def rates(moves: Floats, seeds: int) -> dict[tuple[str, str], float]:
-    """Return how often each thing happened, by the kind of voter."""
-    counts = Counter[tuple[str, str]]()
-    for seed in range(seeds):
-        for kind, stakes, market in planted(moves, np.random.default_rng(seed)):
-            votes = [scored(each, market) for each in stakes]
-            returns = (stakes * market).mean(axis=3)
-            passed = [(significance.votes_p_value(each, ENTRANTS) or 0.0) <= LEVEL for each in votes]
-            counts[kind, "the first predicts"] += passed[0]
-            counts[kind, "any predicts"] += any(passed)
-            counts[kind, "any beats another"] += set(significance.rank_ranges(list(returns))) != {(1, ENTRANTS)}
-            if "coin" in kind or "kept" in kind:
-                accuracy = significance.share(votes[0]["right"], votes[0]["staked"])
-                for name, one, truth in (
-                    ("accuracy", accuracy, 50),
-                    ("return", significance.total_return(returns[0]), 0),
-                ):
-                    counts[kind, f"interval of {name} holds"] += bool(
-                        one and (one.low or 0) <= truth <= (one.high or 0)
-                    )
-    return {key: count / seeds for key, count in counts.items()}

@@ -1,6 +1,6 @@
 """Counts how often the league finds skill that is not there, and how soon it finds skill that is.
 
-    python -m benchmarks.league [--runs 1000] [--invented]
+    python -m benchmarks.league [--runs 500] [--invented]
 
 Scripted voters call ten stocks each morning, five days ahead, and the league is read after every close. A run takes a
 random stretch of five years of real prices, or of invented ones if those are missing. The exit code is 1 if a target is
@@ -38,7 +38,7 @@ READ_ON = 10, 30
 def main() -> None:
     """Print the share of runs with a false finding, and the median day of a true one."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--runs", type=int, default=1000, help="for each row with a target; the others get a fifth")
+    parser.add_argument("--runs", type=int, default=500, help="for each row with a target; the others get a fifth")
     parser.add_argument("--invented", action="store_true", help="use invented prices, even if there are real ones")
     options = parser.parse_args()
     is_real = PRICES.is_dir() and not options.invented

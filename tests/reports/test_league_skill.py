@@ -92,7 +92,7 @@ def test_a_voter_without_calls_is_promised_no_finding() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["five voters and their vote", "ever more BUY, in a boom", "buys the dips, in a boom"])
 def test_voters_without_skill_are_rarely_found(name: str) -> None:
-    assert np.isfinite(first_findings(WITHOUT_SKILL[name], MARKET, 20)).sum() <= 1
+    assert np.isfinite(first_findings(WITHOUT_SKILL[name], MARKET, 20)).sum() <= 2  # as 5 % gives in 9 of 10
 
 
 @pytest.mark.slow

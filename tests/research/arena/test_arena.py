@@ -282,7 +282,7 @@ def persuaded(prompt: str) -> str:
 
 @pytest.mark.slow
 def test_a_second_round_is_priced_paid_for_once_and_weighed_against_its_cost() -> None:
-    args = "--samples=1", "--budget-usd=1", "--to=2017-10-18"
+    args = "--samples=1", "--budget-usd=1", "--to=2017-09-10", "--set=venue={taker_bps: 0, slippage_bps: 0}"
     with stub_model() as stub:
         stub.answer = persuaded
         enter(stub.url, second_round=True, seer={"role": "Seer", "inputs": ["chart"]}, bull={})

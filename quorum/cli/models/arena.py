@@ -141,7 +141,7 @@ def _cutoffs(book: Book, options: list[str] | None) -> dict[str, int]:
 
 
 def _print(board: Leaderboard, page: Path) -> None:
-    from quorum.cli.models.league import print_league
+    from quorum.cli.league_tables import print_league
     from quorum.reports.pages.arena import HEADINGS, LEGEND, LIKENESS_HEADINGS, LIKENESS_LEGEND, SAMPLES_NOTE
 
     say(f"{board.start} to {board.end}; days: {board.days:,}, samples: {board.samples}, trials: {board.trials:,}")

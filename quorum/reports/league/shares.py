@@ -48,7 +48,7 @@ def shares_of(run: RunDir) -> VoterShares:
     """Return the voters' shares in a run. Raises QuorumError."""
     book = run.book()
     if not book.analysts.models or book.votes_on_weights:
-        raise BookError(f"{run.folder}: a live book has voters' shares only if its models vote BUY or SELL")
+        raise BookError(f"{run.root}: a live book has voters' shares only if its models vote BUY or SELL")
     calls = Calls.read(run)
     agreeing = {
         key_of(each.id, each.instrument): [vote.model for vote in each.votes if vote.action == each.action]

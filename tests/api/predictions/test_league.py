@@ -114,7 +114,7 @@ def test_a_vote_on_the_portfolio_lists_a_weight_for_each_instrument(tmp_path: Pa
     archive(tmp_path / "archive", bars=[bar(x, n, 100 + n / 100) for n in range(200) for x in (BTC, ETH)])
     book = tmp_path / "book.yaml"
     assert quorum("new", book, "--rule", "portfolio_vote", "--archive", tmp_path / "archive").code == 0
-    answer = {"weights": {BTC: 0.2, ETH: 0.3}, "confidence": 1, "reasoning": "Spread it."}
+    answer = {"weights": {"BTC": 0.2, "ETH": 0.3}, "confidence": 1, "reasoning": "Spread it."}
     (tmp_path / "voter.py").write_text(f"def vote(question):\n    return {answer}\n")
     settings = yaml.safe_load(book.read_text())
     settings["features"] |= {"ema_fast": 2, "ema_slow": 4}

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import msgspec
 import numpy as np
 
-from quorum.reports.league.calls import BILL, CALL, MOVE, MOVE_DAY, Rows
+from quorum.reports.league.calls import ANSWER, BILL, CALL, MOVE, MOVE_DAY, Rows
 from quorum.reports.league.entrants import Entrant
 from quorum.schemas.book.book import Book
 
@@ -20,14 +20,13 @@ class Sample(msgspec.Struct, frozen=True):
     moves: bytes
     move_days: bytes
     bills: bytes
-    open_calls: int
+    waiting: bytes
 
     @classmethod
     def of(cls, entrant: Entrant) -> Sample:
         """Return the record of an entrant."""
-        tables = entrant.calls, entrant.moves, entrant.move_days, entrant.bills
-        calls, moves, move_days, bills = (each.tobytes() for each in tables)
-        return cls([*entrant.symbols], calls, moves, move_days, bills, entrant.open_calls)
+        tables = entrant.calls, entrant.moves, entrant.move_days, entrant.bills, entrant.waiting
+        return cls([*entrant.symbols], *(each.tobytes() for each in tables))
 
 
 def pooled(name: str, model: str, book: Book, samples: Sequence[Sample]) -> Entrant:
@@ -59,7 +58,7 @@ def pooled(name: str, model: str, book: Book, samples: Sequence[Sample]) -> Entr
         moves=renumbered(_rows(fullest.moves, MOVE), fullest),
         move_days=_rows(fullest.move_days, MOVE_DAY),
         bills=bills,
-        open_calls=sum(each.open_calls for each in samples),
+        waiting=np.concatenate([renumbered(_rows(each.waiting, ANSWER), each) for each in samples]),
     )
 
 

@@ -171,7 +171,7 @@ class Season:
             moves=self._moves,
             move_days=self._move_days,
             bills=np.zeros(0, [*BILL.items()]),
-            open_calls=0,
+            waiting=calls[:0],
         )
 
     def _entrants_on(self, day: int) -> list[Entrant]:

@@ -39,7 +39,7 @@ def book_with(
         rows = "".join(f"{day},{x},{x},{x},{x},1e9\n" for day, x in zip(days, own, strict=False) if x)
         import_text(folder, f"{name}/USD@x", f"date,open,high,low,close,volume\n{rows}")
     instruments = [{"id": f"{name}/USD@x", "lot_size": 1, "calendar": calendar} for name in prices]
-    usual: dict[str, Any] = {"instruments": instruments, "cash": 10_000}
+    usual: dict[str, Any] = {"instruments": instruments, "cash": 10_000, "replay": {"allow": ["split"]}}
     book = write_book(folder, [], **usual | changes)
     (folder / "rule.py").write_text(code.source)
     return book

@@ -34,6 +34,7 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.topics import DEAD_LETTERS, PARTITIONS, REQUESTS
 from quorum.schemas.wire import headers_of, key_of
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.gateway.gateway import KafkaGateway
@@ -125,6 +126,7 @@ def test_two_gateways_share_the_work_and_answer_each_request_once(kafka: Kafka) 
     assert {type(verdict) for verdict in found.values()} == {VerdictGiven}
     assert [gateway.answered for gateway in pair] == [len(questions) // 2] * 2
     assert len(verdicts(kafka)) == len(questions)
+    assert {each.id for each in KafkaLog(kafka).verdicts(questions[0].book)} == {each.id for each in found.values()}
 
 
 def test_a_hanging_model_times_out_without_delaying_others(kafka: Kafka) -> None:

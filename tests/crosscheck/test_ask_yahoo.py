@@ -125,6 +125,6 @@ def test_a_watchlist_mixes_spellings_and_currencies(yahoo: Yahoo) -> None:
     code, found = yahoo.ask("2026-02-05T13:00", "BRK-B", "600519.SH", "7203.T")
     assert code == 0, found["problems"]
     rows = [(x["symbol"], x["currency"], x["position"]["quantity"]) for x in found["symbols"]]
-    # Each gets a third of 50,000 USD, in whole lots.
-    assert rows == [("BRK-B", "USD", "41"), ("600519.SS", "CNY", "1600"), ("7203.T", "JPY", "800")]
+    # Each gets a third of 50,000 USD, in whole shares.
+    assert rows == [("BRK-B", "USD", "41"), ("600519.SS", "CNY", "1666"), ("7203.T", "JPY", "833")]
     assert quorum("audit", "ask").code == 0

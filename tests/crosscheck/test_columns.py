@@ -148,7 +148,8 @@ def test_a_function_sees_the_frame_that_was_passed(bars: Any) -> None:
         seen.append(df)
         return df.up & df.Event.notna()
 
-    assert fills(bars, rule=rule) == fills(bars, signal=rule(bars))
+    ticks = {"allow": ["volume"]}  # that is what the currency's volume counts
+    assert fills(bars, rule=rule, **ticks) == fills(bars, signal=rule(bars), **ticks)
     assert seen[0].to_dict().keys() == bars.to_dict().keys()
     assert [*map(str, seen[0].index)] == [*map(str, bars.index)]
     np.testing.assert_array_equal(seen[0].astype(float), bars.astype(float))

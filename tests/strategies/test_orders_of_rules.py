@@ -278,7 +278,8 @@ def test_a_pause_cancels_the_entries_of_a_ladder_and_leaves_its_exits() -> None:
 
 def test_the_kill_switch_leaves_nothing_of_a_ladder() -> None:
     body = once("0.5", "[Want(1, limit=90), Want(0.25, limit=110)]")
-    assert fills(replay(body, [100, 100, 100, 100, 85, 120], [kill(2.5)])) == "2:50@100 4:-50@100"
+    # The half that the limit exit could still sell follows when its cancel is answered.
+    assert fills(replay(body, [100, 100, 100, 100, 85, 120], [kill(2.5)])) == "2:50@100 4:-25@100 4:-25@100"
 
 
 def test_endless_resizing_does_not_pile_up_stops() -> None:

@@ -66,13 +66,14 @@ class Books(msgspec.Struct, frozen=True):
 
 
 @router.get("/books", **returns(Books))
-async def list_books(sources: Served, known: str = "", *, wait: bool = True) -> Json:
+async def list_books(sources: Served, known: str = "", *, wait: bool = True, scan: bool = True) -> Json:
     """List the live books with their current state, and the runs with their results.
 
     If `known` is the current `revision`, runs and studies are left out. With `wait=false`, the answer does not wait for
-    the logs of books that have just been found.
+    the logs of books that have just been found. With `scan=false`, the disk is not searched for runs.
     """
-    await asyncio.to_thread(sources.runs.scan)
+    if scan:
+        await asyncio.to_thread(sources.runs.scan)
     if wait:
         await sources.all_live()
     revision = sources.runs.revision  # first, since another thread may change the runs

@@ -14,7 +14,8 @@ import { dataTable } from "../parts/table.js";
 import { settingColumns } from "./books-settings.js";
 
 export async function booksPage(route) {
-  if (server.live.length) await checkServer();
+  const isFirstPage = !document.querySelector("main h1"); // for which the server has just been asked
+  if (server.live.length && !isFirstPage) await checkServer({ scan: false });
   const [{ live, runs }, studies] = [server, Object.entries(server.studies)];
   const chosen = runsIn(route).filter((id) => runs.some((run) => run.id === id));
   const controls = chosen.length

@@ -23,11 +23,14 @@ export function moneyOf(book) {
   return server.runs.find(({ id }) => id === book)?.summary === null ? RECORD : BACKTEST;
 }
 
-/** Ask the server for its books, and show or clear the banner. Return whether a lost server is back. */
-export async function checkServer() {
+/**
+ * Ask the server for its books, and show or clear the banner. Return whether a lost server is back.
+ * Without `scan`, the server does not search its disk for runs.
+ */
+export async function checkServer({ scan = true } = {}) {
   try {
     const { revision: known, runs, studies } = server;
-    const listing = get("/books", { known, wait: false }, PATIENCE_MS);
+    const listing = get("/books", { known, scan, wait: false }, PATIENCE_MS);
     const [me, books] = await Promise.all([server.me ?? get("/me", {}, PATIENCE_MS), listing]);
     if (books.revision !== known) {
       forget(); // a run may have been replaced

@@ -46,7 +46,6 @@ from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.moments import closed_of, last_closed
 from quorum.strategies.host.strategy import StrategyHost
 from quorum.strategies.host.stretches import (
-    FEWEST_ROWS,
     MOST_ROWS_BETWEEN_STRETCHES,
     ROWS_BETWEEN_STRETCHES,
     end_of_moment,
@@ -59,6 +58,8 @@ ROWS_AT_ONCE = 1_024
 """Number of rows that become Python objects together. So many still fit into the processor's cache."""
 FEWEST_SKIPPED = 16
 """Number of ticks from which it is cheaper to skip them together than to take each."""
+FEWEST_PREPARED = 24
+"""Number of bars from which it is cheaper to prepare them as `RegularBars` than to take each as a row."""
 RANK_OF = {kind: RANKS[topic] for kind, topic in TOPIC_OF.items() if topic in RANKS}
 """Order of events with equal `observed_at`, by type."""
 TARGETS_RANK = RANKS["bars"]
@@ -203,7 +204,7 @@ class Engine:
         rows = ROWS_BETWEEN_STRETCHES
         while lo < len(frame) and not self.stop:
             hi = end_of_moment(frame, lo + rows)
-            if hi - lo < FEWEST_ROWS:
+            if hi - lo < FEWEST_PREPARED:
                 self._run_rows(frame, lo, hi)
             else:
                 hi = self._run_batch(frame, lo, hi)

@@ -14,7 +14,7 @@ from quorum.market.frame import BAR, Frame
 from quorum.market.stretch import Stretch
 from quorum.schemas.base import NS_PER_S
 
-FEWEST_ROWS = 24
+FEWEST_ROWS = 8
 """Number of bars from which it is cheaper to pass over them together than to take each."""
 ROWS_BETWEEN_STRETCHES = 3
 """Number of rows after which the next stretch is sought: a new signal's bar, that of its fill, and a quiet one."""

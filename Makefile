@@ -89,7 +89,7 @@ format: .venv/.ready ## Format the code and apply ruff's automatic fixes
 	@.venv/bin/ruff format --quiet .
 
 .PHONY: bench
-bench: .venv/.ready .venv-peers/.ready .venv-crosscheck/.ready ## Time whole commands beside other engines; fails if a ratio has become worse
+bench: .venv/.ready .venv-peers/.ready .venv-crosscheck/.ready ## Time Quorum beside other engines; fails if they trade differently, or if it makes more calls
 	@$(PY) -m benchmarks.speed
 
 .PHONY: ports
@@ -165,7 +165,7 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) --group docs --output-file deploy/docs.lock
 	@$(COMPILE) --group infra --output-file tests/infra/requirements.lock
 	@$(COMPILE) --group ports --no-binary sdnotify --emit-build-options --output-file benchmarks/peers/ports.lock
-	@$(COMPILE) --group peers --no-binary peewee --emit-build-options --output-file benchmarks/peers/speed.lock
+	@$(COMPILE) --group peers --output-file benchmarks/peers/speed.lock
 
 # A lock leaves out what its environment does not use. pandas would hide an accidental import of it from the tests, and
 # the container image has only permissive licenses.

@@ -46,14 +46,11 @@ def weights(day, values=across({})):
     return equal({})
 """
 METER = """\
-import resource, signal, subprocess, sys
-resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-if limit := int(sys.argv[1]):
-    resource.setrlimit(resource.RLIMIT_CPU, (limit, limit + 5))
-status = subprocess.call(sys.argv[2:])
+import resource, subprocess, sys
+status = subprocess.call(sys.argv[1:])
 used = resource.getrusage(resource.RUSAGE_CHILDREN)
 print(used.ru_utime + used.ru_stime, used.ru_maxrss)
-sys.exit(0 if limit and status == -signal.SIGXCPU else status)
+sys.exit(status)
 """
 BOOK = {
     "name": "universe",
@@ -109,13 +106,13 @@ class Used(NamedTuple):
     printed: Sequence[str] = ()
 
 
-def measured(*command: object, limit_s: int = 0) -> Used:
-    """Run a command, for at most `limit_s` of processor time if that is set. Exit if it fails.
+def measured(*command: object) -> Used:
+    """Run a command, and exit if it fails.
 
     On Linux, a process inherits the peak of its parent, so a small one stands between.
     """
     words = [*map(str, command)]
-    metered = [sys.executable, "-c", METER, str(limit_s), *words]
+    metered = [sys.executable, "-c", METER, *words]
     done = subprocess.run(metered, check=False, capture_output=True, text=True)  # noqa: S603
     if done.returncode:
         sys.exit(f"`{' '.join(words)}` failed: {''.join(done.stderr.splitlines()[-1:])}")
@@ -132,15 +129,10 @@ def replayed(folder: Path, case: str) -> Used:
 def in_bt(folder: Path, case: str) -> Used:
     """Measure bt. Exit if its fills differ from the replay's."""
     used = measured(PEERS, HERE / "peers/ports_universe.py", folder, case)
-    check_fills(folder, case, "bt")
-    return used
-
-
-def check_fills(folder: Path, case: str, peer: str) -> None:
-    """Exit if the fills that a peer has written differ from the replay's."""
-    found = pq.read_table(folder / f"{peer}.parquet").to_pylist()
+    found = pq.read_table(folder / "bt.parquet").to_pylist()
     if other := fills_of(folder / case) ^ {(str(x["date"])[:10], x["symbol"], x["quantity"]) for x in found}:
-        sys.exit(f"{len(other):,} fills differ from {peer}'s")
+        sys.exit(f"{len(other):,} fills differ from bt's")
+    return used
 
 
 def fills_of(run: Path) -> set[tuple[str, str, float]]:

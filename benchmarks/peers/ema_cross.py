@@ -2,8 +2,7 @@
 
 The book holds one unit on the side of the fast average, trades at the next open and pays 10 bps. For each combination
 of the periods and the levels in bps, which are lists with commas, it prints the number of entries and the final equity.
-Several files, also with commas, are traded one after the other. Each engine computes its statistics, and imports only
-what it needs.
+Each engine imports only what it needs.
 """
 
 import sys
@@ -13,7 +12,7 @@ import numpy as np
 import pyarrow.parquet as pq
 
 CASH, FEE = 100_000_000, 0.001
-engine, paths, *periods = sys.argv[1:]
+engine, path, *periods = sys.argv[1:]
 
 
 def wanted(fast, slow):
@@ -54,28 +53,17 @@ def backtesting(settings):
         yield result["# Trades"] + len(result["_strategy"].trades), result["Equity Final [$]"]
 
 
-def vectorbt(pairs):
-    import vectorbt as vbt
-
-    held, terms = np.append(0, wanted(*pairs[0])[:-1]), {"fees": FEE, "init_cash": CASH, "freq": times[1] - times[0]}
-    result = vbt.Portfolio.from_orders(bars["close"], held, size_type="targetamount", price=bars["open"], **terms)
-    result.sharpe_ratio(), result.max_drawdown()
-    yield result.trades.count(), result.final_value()
-
-
 def nautilus(pairs):
     """It fills at the close of the deciding bar, so each bar that it gets closes at the next one's open."""
-    from decimal import Decimal
-
+    import nautilus_setup as setup
     import pandas as pd
-    from nautilus_trader import config
-    from nautilus_trader.backtest.engine import BacktestEngine
-    from nautilus_trader.model import BarType, InstrumentId, Money, Price, Quantity, currencies, enums, instruments
+    from nautilus_trader.model import BarType, Quantity, enums
     from nautilus_trader.persistence.wranglers import BarDataWrangler
     from nautilus_trader.trading.strategy import Strategy
 
-    name, usd, answers = InstrumentId.from_str("X.SIM"), currencies.USDT, iter(wanted(*pairs[0]).tolist())
-    kind, one = BarType.from_str("X.SIM-1-MINUTE-LAST-EXTERNAL"), Quantity(1, 0)
+    run, (instrument,) = setup.engine(["X"], CASH, FEE, 8)
+    answers = iter(wanted(*pairs[0]).tolist())
+    kind = BarType.from_str("X.SIM-1-MINUTE-LAST-EXTERNAL")
 
     class Cross(Strategy):
         side = entries = 0
@@ -87,27 +75,18 @@ def nautilus(pairs):
             if (side := next(answers)) != self.side:
                 way = enums.OrderSide.BUY if side > self.side else enums.OrderSide.SELL
                 for _ in range(int(abs(side - self.side))):
-                    self.submit_order(self.order_factory.market(name, way, one))
+                    self.submit_order(self.order_factory.market(instrument.id, way, Quantity(1, 0)))
                 self.side, self.entries = side, self.entries + bool(side)
 
-    terms = name, name.symbol, currencies.BTC, usd, usd, False, 8, 0, Price(1e-8, 8), one, 0, 0
-    instrument, strategy = instruments.CryptoPerpetual(*terms, taker_fee=Decimal(str(FEE))), Cross()
-    quiet = config.LoggingConfig(bypass_logging=True)
-    run = BacktestEngine(config.BacktestEngineConfig(logging=quiet, run_analysis=False))
-    run.add_venue(name.venue, enums.OmsType.NETTING, enums.AccountType.MARGIN, [Money(CASH, usd)], usd)
-    run.add_instrument(instrument)
     frame = pd.DataFrame(dict.fromkeys(bars, bars["open"][1:]) | {"volume": 1e6}, pd.to_datetime(times[1:], utc=True))
     run.add_data(BarDataWrangler(kind, instrument).process(frame))
-    run.portfolio.analyzer.record_trade = lambda *_: None  # it would copy all earlier trades at each one
-    run.add_strategy(strategy)
+    run.add_strategy(strategy := Cross())
     run.run()
-    gain = sum(each.unrealized_pnl(Price(bars["close"][-1], 8)).as_double() for each in run.cache.positions_open())
-    yield strategy.entries, run.portfolio.account(name.venue).balance_total(usd).as_double() + gain
+    yield strategy.entries, setup.equity(run, {"X": bars["close"][-1]})
 
 
-for path in paths.split(","):
-    table = pq.ParquetFile(path).read()
-    times = table["ts"].to_numpy().astype("datetime64[ns]")
-    bars = {name: table[name].to_numpy() for name in ("open", "high", "low", "close", "volume")}
-    for entries, equity in globals()[engine](list(product(*(map(int, each.split(",")) for each in periods)))):
-        print(entries, equity)
+table = pq.ParquetFile(path).read()
+times = table["ts"].to_numpy().astype("datetime64[ns]")
+bars = {name: table[name].to_numpy() for name in ("open", "high", "low", "close", "volume")}
+for entries, equity in globals()[engine](list(product(*(map(int, each.split(",")) for each in periods)))):
+    print(entries, equity)

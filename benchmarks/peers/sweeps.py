@@ -4,7 +4,7 @@
 momentum portfolios of 100 invented stocks over ten years, rebalanced monthly. Orders fill at the next open, and pay
 10 bps. Every engine computes each setting's signals with the same pandas function, and ranks by final equity.
 
-It prints the processor seconds until the ranking, those of the whole sweep, and each setting's final equity.
+It prints the processor seconds until the ranking, and each setting's final equity.
 """
 
 import os
@@ -34,8 +34,7 @@ def momentum(closes, days=100, count=10):
 
 
 if case == "signals":
-    names = ["Date", "Open", "High", "Low", "Close", "Volume"]
-    bars = pd.read_csv(data, names=names, index_col=0, parse_dates=True)["2001":"2020"] / [1e4, 1e4, 1e4, 1e4, 1]
+    bars = pd.read_parquet(data).set_index("ts").rename(columns=str.title)
     strategy = cross
     varied = {"fast": list(range(5, 25)), "slow": list(range(26, 126, 2))}
 else:
@@ -114,5 +113,5 @@ ranked_at = []
 began = process_time()
 equities = globals()[engine](varied, lambda: ranked_at.append(process_time()))
 ended = process_time()
-print(min([*ranked_at, ended]) - began, ended - began)
+print(min([*ranked_at, ended]) - began)
 print(*equities)

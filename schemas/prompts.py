@@ -15,6 +15,7 @@ from math import fsum
 from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from quorum.schemas.book.settings import Count
 from quorum.schemas.fields import MAX_NAME_CHARS, MIN_SIZE, UNPRINTABLE_IN_TEXT, Text, as_name
@@ -122,6 +123,13 @@ class Prompt(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def id(self) -> str:
         """Identifier of the prompt in questions to models: name, version and digest."""
         return f"{self.name}@{self.version}#{self.digest}"
+
+    def with_question_of(self, other: Prompt) -> Prompt:
+        """Return this prompt with another's question, unless it has its own or shows other data."""
+        question = parts_of(other.text)[1]
+        if parts_of(self.text)[1] or not question or self.shows != other.shows:
+            return self
+        return replace(self, text=f"{self.text}\n{SEPARATOR}\n{question}")
 
     def wrong(self) -> Iterator[str]:
         """Yield the errors in the prompt."""

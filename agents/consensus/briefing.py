@@ -28,16 +28,17 @@ def _brief(book: Book, model: str, prompt: Sequence[PromptPart]) -> Brief | None
     """Return how a prompt changes for a model, or None if it does not."""
     settings = book.models[model]
     has_opinions = type(prompt[-1]) is OpinionPart
-    own = settings.prompt or book.analysts.prompt
-    hides_texts = own is not None and "texts" not in own.shows and any(type(part) is TextPart for part in prompt)
-    if not (settings.role or settings.prompt or hides_texts or has_opinions) and settings.inputs == INPUTS:
+    own = book.own_prompt(model)
+    used = own or book.analysts.prompt
+    hides_texts = used is not None and "texts" not in used.shows and any(type(part) is TextPart for part in prompt)
+    if not (settings.role or own or hides_texts or has_opinions) and settings.inputs == INPUTS:
         return None
 
     brief = Brief(
         model=model,
         role=settings.role,
         inputs=tuple([each for each in INPUTS if each in settings.inputs]),
-        text=settings.prompt.text if settings.prompt else "",
+        text=own.text if own else "",
         hides_texts=hides_texts,
     )
     return replace(brief, prompt_sha256=digest_of(brief.applied_to(prompt)))

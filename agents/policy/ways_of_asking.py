@@ -15,7 +15,7 @@ _OPERATIONAL = frozenset(
 def way_of_asking(book: Book, name: str) -> tuple[object, ...]:
     """Return what a voter's calls depend on: the model with its settings, role and inputs, its prompt, the horizon."""
     model = book.models.get(name)
-    prompt = (model and model.prompt) or book.analysts.prompt
+    prompt = book.own_prompt(name) or book.analysts.prompt
     reads_prompt = model is None or model.reads_prompt
     wording = prompt.digest if prompt and reads_prompt else ""
     return _steering(book, name), wording, book.analysts.mask, book.features.bar_s, horizon_min(book)

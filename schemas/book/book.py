@@ -499,8 +499,13 @@ class Book(Section, frozen=True, kw_only=True):
     @property
     def prompts(self) -> tuple[Prompt | None, ...]:
         """The shared prompt, which is None if it is the default, and then the asked models' own."""
-        own = (self.models[name].prompt for name in self.asked if name in self.models)
-        return self.analysts.prompt, *filter(None, own)
+        return self.analysts.prompt, *filter(None, map(self.own_prompt, self.asked))
+
+    def own_prompt(self, name: str) -> Prompt | None:
+        """Return a model's own prompt, if any. One without a question has the shared one's, so the data is the same."""
+        own = self.models[name].prompt if name in self.models else None
+        shared = self.analysts.prompt
+        return own.with_question_of(shared) if own and shared else own
 
     @property
     def slots(self) -> tuple[Slot, ...]:

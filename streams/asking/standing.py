@@ -64,7 +64,8 @@ class Standing(NamedTuple):
         brief = next((x for x in briefs if x.model == verdict.model), Brief(model=verdict.model, inputs=INPUTS))
         parameters = parameters_in(book, verdict.model) if model.is_outside else ""
         then = verdict.parameters_sha256, brief.role, {*brief.inputs}, brief.text
-        return then == (parameters, model.role, {*model.inputs}, model.prompt.text if model.prompt else "")
+        own = book.own_prompt(verdict.model)
+        return then == (parameters, model.role, {*model.inputs}, own.text if own else "")
 
 
 def asked_since(session: AskSession, instrument: str, seq: int) -> Standing:

@@ -66,6 +66,9 @@ def test_two_wordings_run_side_by_side(user):
     user.ask(MONDAY, "NVDA", *user.option, "--prompt", "Bold one.txt")
     instructions = [each["messages"][0]["content"] for each in user.model.requests]
     assert sorted("Be bold" in each for each in instructions) == [False, True]
+    assert len({each["messages"][-1]["content"] for each in user.model.requests}) == 1
+    user.ask("2026-02-02T13:05")
+    assert len(user.model.requests) == 2
 
     rows = rows_of(user.ask(LATER)["league"])
     assert [(rows[name]["prompt"], rows[name]["calls"]) for name in ("reader", "reader-bold-one")] == [
@@ -98,6 +101,8 @@ def test_a_newcomer_answers_the_stored_questions_once_and_never_counts_as_live(u
     found = user.ask("2026-02-13T13:00")
     assert [vote["model"] for vote in found["symbols"][0]["votes"]] == ["reader"]
     assert rows_of(found["league"])["new"]["later"] == row["later"]
+    joined = user.ask("2026-02-13T13:05", *option(user.model, "new"))
+    assert joined["records"]["new"]["later"] == row["later"]
     assert quorum("audit", FOLDER).code == 0
 
 

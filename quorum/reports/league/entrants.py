@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 import numpy as np
+from msgspec.structs import replace
 
 from quorum.agents.policy.ways_of_asking import horizon_min, way_of_asking
 from quorum.agents.state.consensus import voting_setup
@@ -99,9 +100,18 @@ class _Sorter:
         own: Rows = rows[is_own]
         return own[np.isin(self._since.searchsorted(own["at"], "right"), way.versions)]
 
+    def _last_settings(self, way: _Way) -> Book | None:
+        """Return the last settings of a way of asking. A cut-off holds once it was stated, as for catching up."""
+        book = self.books[way.versions[-1]]
+        versions = filter(None, (self.books[each] for each in way.versions))
+        cutoffs = [model.cutoff for each in versions if (model := each.models.get(way.model)) and model.cutoff]
+        if not (book and cutoffs):
+            return book
+        return replace(book, models=book.models | {way.model: replace(book.models[way.model], cutoff=cutoffs[-1])})
+
     def entrant(self, way: _Way) -> Entrant:
         """Return the entrant for a way of asking."""
-        book = self.books[way.versions[-1]]
+        book = self._last_settings(way)
         present = self.books[-1]
         kind = _KINDS.get(way.model, "model")
         is_asked = present is None or kind != "model" or way.model in present.asked

@@ -21,8 +21,8 @@ from quorum.storage.rundir import RunDir
 
 NOTE = (
     "The profit of following each of the vote's calls, as in the league, is divided among the voters that agreed with"
-    " it. Last to join: the profit of the calls that needed its vote; read this before you drop one. Any share may be"
-    " luck: `quorum arena` says who has shown skill."
+    " it. Last to join: the profit of the calls that needed its vote. In a rising market, a voter that often says BUY"
+    " has a large share without any skill, so choose between voters by the league: `quorum arena`."
 )
 
 

@@ -31,6 +31,7 @@ from tests.support.agents.builders import make_book
 from tests.support.api.serving import serving
 from tests.support.browser.browsing import (
     DESKTOP,
+    NARROW_PHONE,
     PHONE,
     card,
     chromium,
@@ -198,6 +199,10 @@ def _of_real_data(page: Page, folder: Path) -> None:
     with served("rotation", stocks, "{symbol}/USD@us", "momentum_rotation", options):
         visit(page, "result")
         _shoot(page, "portfolio")
+    page.set_viewport_size(NARROW_PHONE)
+    page.goto((folder / "rotation/report.html").as_uri())
+    card(page, "Instruments").evaluate("card => card.scrollIntoView()")
+    _shoot(page, "portfolio-phone")
     page.set_viewport_size({"width": DESKTOP["width"], "height": 1_250})
     options = "--from=2017-01-04 --to=2017-01-07 --set=breakers.responses.daily_loss=close --set=mark_every_min=5"
     options += " --set=risk.order_pct=50 --set=risk.max_position_pct=50 --set=venue.max_volume_pct=10"

@@ -155,11 +155,15 @@ class Backtest(Engine):
                 unquoted = []
             for name in names:
                 if name not in frame.series and name not in QUOTED:
-                    raise ArchiveError(f"the archive has no series {name!r} for the prompt; see `quorum import series`")
+                    raise ArchiveError(
+                        f"the archive has no series {name!r} for the prompt; run `quorum import series FILE`"
+                    )
             self._published = {name: frame.series[name] for name in names if name in frame.series}
             yield frame
         if unquoted:
-            raise ArchiveError(f"the archive has no quotes for the series {unquoted[0]!r}; see `quorum import ticks`")
+            raise ArchiveError(
+                f"the archive has no quotes for the series {unquoted[0]!r}; run `quorum import ticks FILE`"
+            )
 
     def first_signal_at(self) -> int:
         """Return when the strategy had warmed up or gave its first signal, in ns; 0 if it never did, or was not run."""

@@ -158,7 +158,7 @@ def s3_lake(s3_server: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> 
 
 
 PROGRAMS = {
-    "no browser: ": ("browser", "CHROMIUM"),
+    "no browser: ": ("browser", "CHROMIUM OR FIREFOX"),
     NO_SEAWEEDFS: ("seaweedfs", "SEAWEEDFS"),
     "no model server: ": ("model servers", "LLAMA-SERVER OR OLLAMA"),
     "not in QUORUM_CLONES": ("clones", "WHAT `python -m tests.support.clones` LISTS"),

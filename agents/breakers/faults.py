@@ -227,6 +227,7 @@ def record_owners_trade(desk: Desk, instrument: InstrumentState, event: OtherHol
     if event.reason == "trade" and held * event.quantity < ZERO:
         text = (
             f"{event.key}: someone else has traded {event.quantity}. That counts as the owner's, and the book still"
-            f" holds {held}; if it was meant to close the position, run `quorum control write-off`"
+            f" holds {held}; if it was meant to close the position, run"
+            " `quorum control write-off BOOK INSTRUMENT --price PRICE`"
         )
         desk.alert("warning", text, event.key, "invariant")

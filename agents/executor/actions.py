@@ -16,6 +16,7 @@ from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.state import (
     RECONCILE_NS,
     WATCH_NS,
+    WRITE_OFF_COMMAND,
     ExecutorState,
     Placed,
     Sighting,
@@ -92,7 +93,7 @@ def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
         text = (
             f"the book applied a {action.action} to {action.held}, but the position is now {plain(instrument.position)}"
         )
-        advice = "Close it at the venue, and take it out of the book with `quorum control write-off`."
+        advice = f"Close it at the venue, and take it out of the book with {WRITE_OFF_COMMAND}."
         report(state, VenueMismatch("position", action.key, text, advice))
 
     # A delisting ends all orders. A split ends only the earlier entries of which less than a lot is left.

@@ -11,7 +11,14 @@ from msgspec.structs import replace
 
 from quorum.agents.executor.log import end, report, write
 from quorum.agents.executor.messages import ReadMarkets
-from quorum.agents.executor.state import FILTERS_NS, RECONCILE_NS, ExecutorState, TradedInstrument, VenueMismatch
+from quorum.agents.executor.state import (
+    FILTERS_NS,
+    RECONCILE_NS,
+    WRITE_OFF_COMMAND,
+    ExecutorState,
+    TradedInstrument,
+    VenueMismatch,
+)
 from quorum.agents.executor.tasks import Rank, VenueCall
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import FINEST_TICK, plain, total
@@ -22,7 +29,7 @@ from quorum.schemas.venue import Market
 
 LIMITS = ("lot_size", "tick_size", "min_quantity", "max_quantity", "min_notional")
 UNREADABLE_NS = 15 * NS_PER_MIN
-WRITE_OFF = "If it is gone for good, run `quorum control write-off`."
+WRITE_OFF = f"If it is gone for good, run {WRITE_OFF_COMMAND}."
 
 
 def delisted(instrument: Instrument) -> Market:
@@ -67,7 +74,7 @@ def on_markets(state: ExecutorState, listed: Sequence[Market]) -> None:
 
         changes = [f"{name} {plain(getattr(new, name))}" for name in LIMITS if getattr(new, name) != getattr(old, name)]
         if changes and instrument.is_listed:
-            advice = "Stops and exits follow it. Run `quorum venue check`, or entries may be rejected."
+            advice = "Stops and exits follow it. Run `quorum venue check BOOK.yaml`, or entries may be rejected."
             report(state, VenueMismatch("market", key, f"the venue now has {', '.join(changes)}", advice, halts=False))
         if not instrument.is_listed:
             instrument.forgotten = None
@@ -114,7 +121,7 @@ def trouble(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Venu
         advice = f"Check its position and its stop at the venue; the executor's log has the error. {WRITE_OFF}"
         yield VenueMismatch("market", key, "the venue does not answer questions about it", advice, halts=False)
     elif instrument.entry_ban:
-        advice = "Nothing is opened in it. Run `quorum venue check`."
+        advice = "Nothing is opened in it. Run `quorum venue check BOOK.yaml`."
         yield VenueMismatch("market", key, instrument.entry_ban, advice, halts=False)
 
 

@@ -37,6 +37,7 @@ from quorum.agents.executor.state import (
     POLL_NS,
     RECONCILE_NS,
     WATCH_NS,
+    WRITE_OFF_COMMAND,
     ExecutorState,
     Placed,
     TradedInstrument,
@@ -54,22 +55,24 @@ PAYABLE_NS = 90 * NS_PER_DAY
 KEEP_STOP = (
     "Leave the position's stop at the venue, or set one if it has none: the executor cannot replace it. Check that no"
     " other cluster runs this book, and restore `orders` (docs/runbook/lost-topic.md). Or close the position while its"
-    " market is open: run `quorum control kill`, only then cancel the stop at the venue, and close there what remains."
+    " market is open: run `quorum control kill BOOK`, only then cancel the stop at the venue, and close there what"
+    " remains."
 )
 CANCEL_IT = (
     "The log was restored from a backup, or a copy of this book runs elsewhere. End any copy, then cancel the order at"
-    " the venue: the executor places the stop that its log has. Or close the position with `quorum control kill`."
+    " the venue: the executor places the stop that its log has. Or close the position with `quorum control kill BOOK`."
 )
 MAY_HAVE_FILLED = (
     "The venue no longer knows one of the book's orders. Check the position and its stop there now. If the statement"
-    " shows that the order has filled, use `quorum venue check --missed-trades` (docs/runbook/missed-trades.md)."
-    " Otherwise undo the transfer or trade, or take the position out of the book with `quorum control write-off`."
+    " shows that the order has filled, use `quorum venue check BOOK --missed-trades FILE`"
+    " (docs/runbook/missed-trades.md)."
+    f" Otherwise undo the transfer or trade, or take the position out of the book with {WRITE_OFF_COMMAND}."
 )
 LOST_FILLS = (
     "The log was restored from a backup, topic `fills` has lost records, or a copy of this book runs elsewhere."
     " Leave a stop at the venue while its position is open: the executor can neither protect nor close what its log"
-    " lacks. Run `quorum control kill`, then cancel the book's orders at the venue and at once close there what it has"
-    " opened (docs/runbook/lost-topic.md)."
+    " lacks. Run `quorum control kill BOOK`, then cancel the book's orders at the venue and at once close there what"
+    " it has opened (docs/runbook/lost-topic.md)."
 )
 
 
@@ -243,7 +246,7 @@ def _position(state: ExecutorState, instrument: TradedInstrument, locked: Decima
     elif not is_whole:
         advice = (
             "Look in the venue's history for a transfer or a trade, and undo it."
-            " Or take the position out of the book with `quorum control write-off`."
+            f" Or take the position out of the book with {WRITE_OFF_COMMAND}."
         )
         advice = MAY_HAVE_FILLED if may_be_ours else advice
         text = f"the book holds {plain(instrument.position)}, the venue {plain(held)}"
@@ -418,8 +421,8 @@ def _stuck(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Venue
         if instrument.unlisted(placed) and (is_overdue or state.is_read_only):
             text = f"order {name} has filled {plain(placed.reported)}, but its trades add up to {plain(placed.booked)}"
             advice = (
-                "Check the position and its stop at the venue now, "
-                "then book the trades with `quorum venue check --missed-trades` (docs/runbook/missed-trades.md)."
+                "Check the position and its stop at the venue now, then book the trades with"
+                " `quorum venue check BOOK --missed-trades FILE` (docs/runbook/missed-trades.md)."
             )
             yield VenueMismatch("trades", key, text, advice)
         elif placed.status in ("sent", "canceling") and _awaited_since(placed) < long_ago - RECONCILE_NS:

@@ -14,6 +14,7 @@ from quorum.agents.executor.log import end
 from quorum.agents.executor.messages import ReadHoldings, ReadTrades
 from quorum.agents.executor.state import (
     MAX_FAILURES,
+    WRITE_OFF_COMMAND,
     CallBackoff,
     ExecutorState,
     TradedInstrument,
@@ -29,7 +30,7 @@ SAME_VALUE = Decimal("0.02")
 """Share of a stop's value by which rounding may change it at a split."""
 WAY_OUT = (
     "The executor sends no order in it, not even for a kill. Check its stop at the venue now. A split ends this once"
-    " a feed of the book lists it. Otherwise run `quorum control write-off`, and then close the"
+    f" a feed of the book lists it. Otherwise run {WRITE_OFF_COMMAND}, and then close the"
     " shares at the venue. See docs/runbook/changed-shares.md."
 )
 

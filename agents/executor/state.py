@@ -44,7 +44,8 @@ MAX_LOST = 2
 MAX_UNPLACED = 5
 URGENT_TRIES = 60
 """Number of failures in a row for which a missing stop waits at most a second. Venues ban clients that never relent."""
-CLOSE_BY_HAND = "Close it at the venue now. If the book still shows it then, run `quorum control write-off`."
+WRITE_OFF_COMMAND = "`quorum control write-off BOOK INSTRUMENT --price PRICE`"
+CLOSE_BY_HAND = f"Close it at the venue now. If the book still shows it then, run {WRITE_OFF_COMMAND}."
 _SENDER_AT = 10
 _NUMBER_AT = 18
 _SEAL_AT = 24

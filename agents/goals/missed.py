@@ -36,4 +36,6 @@ def report(desk: Desk, instrument: InstrumentState, side: int, why: str) -> None
     if would_open(desk, instrument, side):
         held_back = f" It was held back by: {', '.join(instrument.held_back.reasons)}." if instrument.held_back else ""
         text = f"{MISSED}. The book was to go {'long' if side > 0 else 'short'}, but {why}.{held_back}"
-        desk.alert("warning", f"{instrument.name}: {text} `quorum why` has the details", instrument.name)
+        desk.alert(
+            "warning", f"{instrument.name}: {text} `quorum why {desk.book.name}` has the details", instrument.name
+        )

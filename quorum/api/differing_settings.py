@@ -13,11 +13,13 @@ import msgspec
 from quorum.api.listing import ServedBook
 from quorum.replay.difference.changes import PARAMETER, SECTIONS, rule_option
 from quorum.schemas.book.code import Code
+from quorum.schemas.book.parse import defaults_for
 from quorum.schemas.errors import BookError
 
 Value = float | bool | str | None
 DEFAULT = "default"
 """Stands for the default of a rule that is not trusted. Reading the number would run the rule's file."""
+_of_bars = lru_cache(defaults_for)
 
 
 class DifferingSettings(msgspec.Struct, frozen=True):
@@ -33,11 +35,17 @@ class DifferingSettings(msgspec.Struct, frozen=True):
 def differing_settings(runs: Sequence[ServedBook]) -> DifferingSettings:
     """Compare the books of runs. A rule's parameter is compared only among the runs whose rule has it."""
     parameters = {path: x for path, x in _parameters(runs) if len(set(x) - {None}) > 1}
-    others = {path: x for path, x in _settings(runs) if len(set(x)) > 1}
+    others = {path: x for path, x in _settings(runs) if len(set(x)) > 1 and not _follows_bars(path, x, runs)}
     ranked = dict(each for part in (parameters, others) for each in sorted(part.items(), key=lambda x: -len(set(x[1]))))
     ideas = [(run.rule, run.summary and run.summary.instruments) for run in runs]
     tuned = [path for path, values in ranked.items() if len(set(zip(ideas, values, strict=True))) > len(set(ideas))]
     return DifferingSettings([run.id for run in runs], ranked, tuned)
+
+
+def _follows_bars(path: str, values: list[Value], runs: Sequence[ServedBook]) -> bool:
+    """Return whether a setting differs only because its default depends on the length of the bars."""
+    lengths_s = (run.sections["features"].bar_s for run in runs)
+    return all(_of_bars(bar_s).get(path, ...) == value for bar_s, value in zip(lengths_s, values, strict=True))
 
 
 def _settings(runs: Sequence[ServedBook]) -> Iterator[tuple[str, list[Value]]]:

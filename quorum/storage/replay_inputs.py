@@ -12,6 +12,7 @@ from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.rundir import REPLAYED, SUMMARY
+from quorum.storage.time_span import as_setting
 
 
 class Replayed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -30,6 +31,11 @@ class Replayed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, fo
     verdicts_sha256: str = ""
     """The `log_sha256` of the run with those verdicts. Empty for a cassette or an archive, which may grow."""
     cassette: str = ""
+
+    @property
+    def period(self) -> tuple[str, str]:
+        """The start and the end, as a book or an option states them. Each is empty if it is that of the archive."""
+        return as_setting(self.start_ns), as_setting(self.end_ns)
 
     @classmethod
     def read(cls, run_dir: Path) -> Replayed | None:

@@ -24,6 +24,7 @@ from quorum.schemas.book.book import Book, decode_book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.atomic_folder import PARTIAL, WRITING, NewFolder, is_failed_write, with_subfolders
+from quorum.storage.label import LABEL, Label
 from quorum.storage.log import DECISION_INPUTS, JOURNAL, SUMS, FileLog, LogMode
 
 if TYPE_CHECKING:
@@ -109,7 +110,10 @@ def new_run(out: Path, is_partial: Callable[[], bool] = lambda: False) -> Iterat
                 if subfolder:
                     error.add_note(f"its log is in {out / subfolder}, and the previous run is still in {out}")
             raise
-        new.publish(PARTIAL if has_run and is_partial() else "")
+        subfolder = PARTIAL if has_run and is_partial() else ""
+        if not subfolder and (out / LABEL).is_file():  # the name and the note stay
+            Label.read(out).show_in(new.path / REPORT)
+        new.publish(subfolder)
 
 
 def newest_run(out: Path) -> Path:

@@ -7,6 +7,13 @@ from datetime import UTC, datetime
 from quorum.schemas.errors import BookError
 
 
+def as_setting(at: int | None) -> str:
+    """Return a time in ns as `replay.from` and `replay.to` state it: to the second, or as a date. None gives ""."""
+    if at is None:
+        return ""
+    return datetime.fromtimestamp(at // 10**9, UTC).strftime("%Y-%m-%dT%H:%M:%S").removesuffix("T00:00:00")
+
+
 def parse_span(
     start: str | None, end: str | None, names: tuple[str, str] = ("--from", "--to")
 ) -> tuple[int | None, int | None]:

@@ -42,6 +42,7 @@ from quorum.schemas.events.operations import failure_of
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.label import without_label
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.storage.replay_inputs import Replayed, WarmUp
 from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
@@ -138,7 +139,7 @@ def _difference(recorded: Path, rebuilt: Path) -> str:
     """Describe the first difference between two files. Return an empty string if they are equal."""
     if not rebuilt.exists():
         return "this run has no such file"
-    actual = recorded.read_bytes()
+    actual = without_label(recorded.read_bytes()) if recorded.name == REPORT else recorded.read_bytes()
     expected = rebuilt.read_bytes()
     if actual == expected:
         return ""

@@ -22,7 +22,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, Reset
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
-from quorum.schemas.book.parse import Scalar, parse_book, with_values
+from quorum.schemas.book.parse import Scalar, following_bars, parse_book, with_values, without_values
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerResponse
 from quorum.schemas.jsonschema import field_doc
@@ -242,7 +242,7 @@ def changed_book(book: Book, change: WhatIfChange, rule_file: Code | None = None
     code.
     """
     check_allowed(book, change.settings)
-    data = msgspec.to_builtins(book)
+    data = without_values(msgspec.to_builtins(book), following_bars(book))
     data["instruments"] = list(data["instruments"])
     rule: str | Code = rule_file or book.strategy.rule
     if change.rule is not None:
@@ -300,7 +300,7 @@ def check_allowed(book: Book, paths: Collection[str]) -> None:
         if path not in allowed and not re.fullmatch(rf"{re.escape(PARAMETER)}[\w.]+", path):
             meant = setting_meant(path)
             close = [with_unit(meant)] if meant in allowed else get_close_matches(path, allowed, n=1, cutoff=0.8)
-            advice = f"did you mean {close[0]}?" if close else "use `quorum replay BOOK.yaml --set`"
+            advice = f"did you mean {close[0]}?" if close else "use `quorum replay BOOK.yaml --set PATH=VALUE`"
             if "." not in path and not close:
                 advice = f"if it is a parameter of the rule, write {PARAMETER}{path}, or else {advice}"
             raise BookError(f"{path!r} is not a setting that a what-if can change; {advice}")

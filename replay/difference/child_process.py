@@ -25,7 +25,7 @@ T = TypeVar("T")
 MAX_S = 300
 MAX_FILE_BYTES = 1 << 30
 MAX_MEMORY_BYTES = 8 << 30
-_INSTEAD = "use `quorum replay RUN`, `quorum explain` or `quorum compare`, which have no limits"
+_INSTEAD = "use `quorum replay RUN`, `quorum explain RUN` or `quorum compare RUN OTHER`, which have no limits"
 
 
 async def in_child(work: Callable[[], T]) -> T:

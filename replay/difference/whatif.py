@@ -33,7 +33,7 @@ from quorum.storage.replay_inputs import Replayed, WarmUp, local_places
 from quorum.storage.rundir import SUMMARY, RunDir
 from quorum.strategies.host.loading import is_function
 
-FROM_LIVE = "`quorum replay LAKE --book NAME --set …` backtests a session's lake with and without a change"
+FROM_LIVE = "`quorum replay LAKE --book BOOK --set PATH=VALUE` backtests a session's lake with and without a change"
 
 
 class AnswerCounts(msgspec.Struct, frozen=True):
@@ -156,7 +156,7 @@ def check_reproduced(run: Finished, fills: Sequence[OrderFilled], profit: Decima
         if any(map(is_function, run.book.hosted_code)):
             advice = "its function reads something that has changed since, or draws random numbers; replay it again"
         elif run.summary.log == "full":
-            advice = "`quorum audit` shows whether its data, its files or Quorum have changed"
+            advice = "`quorum audit RUN` shows whether its data, its files or Quorum have changed"
         else:
             advice = "it did not log its answers, and their recording may have changed; replay it with --log full"
         raise DivergedError(f"{run.folder}: its own settings do not reproduce the run ({difference}); {advice}")

@@ -33,7 +33,6 @@ from quorum.reports.pages.compare import Finished
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import Event
 from quorum.schemas.book.code import Code
-from quorum.schemas.errors import BookError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import FundingSettled
@@ -56,6 +55,8 @@ class FrictionLog:
         self.has_quotes = self.was_short = False
         self.waited = 0
         """Number of market orders that were filled later than they were placed."""
+        self.unanswered = 0
+        """Number of questions that the run did not ask, and that no recorded answer fits."""
         self._placed_at: dict[str, int] = {}
 
     def journal(self, event: Event) -> None:
@@ -96,12 +97,11 @@ class Replays:
     def under(self, conditions: FrictionSetup) -> FrictionLog:
         """Repeat the backtest under other conditions, such as without fees, and return the result.
 
-        Call `reproduce` first. Raises QuorumError, for example if the book now asks questions that the run did not ask.
+        Call `reproduce` first. Raises QuorumError.
         """
         missing = self._answers.missing
         played = self._play(conditions)
-        if self._answers.missing > missing:
-            raise BookError("the book asks questions that the run did not ask; replay it without `rag`")
+        played.unanswered = self._answers.missing - missing
         return played
 
     def _play(self, conditions: FrictionSetup) -> FrictionLog:

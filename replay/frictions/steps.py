@@ -76,7 +76,9 @@ def _free_of(venue: VenueSettings, *costs: str) -> VenueSettings:
 
 def _without_delay(given: FrictionSetup) -> FrictionSetup:
     book = given.book
-    execution = replace(given.book.execution, at="same_close", style="market")
+    # Voters are asked shortly before a market opens. At the close before, their answers would know the night's news.
+    is_asked_later = book.asked and book.calendars and book.execution.at != "same_close"
+    execution = replace(book.execution, at="now" if is_asked_later else "same_close", style="market")
     return replace(given, book=replace(book, execution=execution, venue=replace(book.venue, latency_ms=0)))
 
 

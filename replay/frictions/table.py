@@ -70,6 +70,7 @@ def frictions_of(
     cash = run.book.cash
     profit = played.profit
     rows = []
+    unanswered = 0
     done = 1
     count = 1 + sum(map(ne, chain, chain[1:]))
     for friction, (before, after) in reversed([*zip(FRICTIONS, pairwise(chain), strict=True)]):
@@ -78,6 +79,7 @@ def frictions_of(
         if before != after:
             try:
                 played = replays.under(before)
+                unanswered = max(unanswered, played.unanswered)
                 done = done + 1
             except QuorumError as error:
                 raise BookError(f"{run.folder}: the replay without {friction.label.lower()} fails: {error}") from None
@@ -87,7 +89,7 @@ def frictions_of(
         headings=("Step", "Change, %", "Return, %", f"Change, {run.book.currency}"),
         rows=[_row("idea", "Without frictions", Decimal(0), played.profit, cash), *reversed(rows)],
         total=_row("run", "The run", Decimal(0), profit, cash),
-        notes=list(_notes(run.book, played)),
+        notes=list(_notes(run.book, played, unanswered)),
     )
 
 
@@ -105,7 +107,7 @@ def _row(step: str, label: str, before: Decimal, after: Decimal, cash: Decimal, 
     return FrictionRow(step, *in_percent(DECIMALS), change, after, (label, *figures))
 
 
-def _notes(book: Book, idea: FrictionLog) -> Iterator[str]:
+def _notes(book: Book, idea: FrictionLog, unanswered: int) -> Iterator[str]:
     yield (
         "Without frictions, the strategy trades for free at the close that gave its signal, with its own sizes and"
         " stops. Each row adds one friction to those above it, and includes compounding and changed trades; in another"
@@ -113,6 +115,11 @@ def _notes(book: Book, idea: FrictionLog) -> Iterator[str]:
     )
     if votes_are_strategy(book):
         yield "The vote is this book's whole strategy, so every row has the run's answers, at their recorded times."
+    if unanswered:
+        yield (
+            f"With fewer frictions, the book asks up to {unanswered:,} questions that the run did not ask. They have no"
+            " recorded answer, so those models do not vote on them."
+        )
     if book.strategy.rule == "external":
         yield "Every row has the run's recorded targets; their program could not react to other fills."
     if book.risk.code:

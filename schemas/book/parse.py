@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import msgspec
@@ -71,6 +71,26 @@ def defaults_for(bar_s: int) -> dict[str, object]:
         "breakers.cooldown_min": window_min,
         "venue.latency_ms": 0 if is_long else 100,
     }
+
+
+def of_bar_length(book: Book) -> dict[str, tuple[object, object]]:
+    """Return the value and the default of each of a book's settings that depend on the bar length, by dotted path."""
+    found: dict[str, tuple[object, object]] = {}
+    for path, default in defaults_for(min(book.features.bar_s, _LONGEST_BAR_S)).items():
+        section, _, name = path.rpartition(".")
+        owners: dict[str, object] = {path: getattr(book, section, book)}
+        if section == "models.*":
+            owners = {f"models.{model}.{name}": each for model, each in book.models.items()}
+        found |= {place: (getattr(owner, name), default) for place, owner in owners.items()}
+    return found
+
+
+def following_bars(book: Book) -> list[str]:
+    """Return the paths of the settings that have the default for a book's bar length.
+
+    A stored book has every value, so this is how to tell which of them follow when the bar length changes.
+    """
+    return [path for path, (value, default) in of_bar_length(book).items() if value == default]
 
 
 class _Bars(Section, frozen=True, forbid_unknown_fields=False):
@@ -176,6 +196,18 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
             section[int(name) if isinstance(section, list) else name] = value
         except (AttributeError, IndexError, TypeError, ValueError):
             raise BookError(f"{place} is not a setting of the book; use a path like risk.order_pct") from None
+    return changed
+
+
+def without_values(data: dict[str, Any], paths: Iterable[str]) -> dict[str, Any]:
+    """Return a copy of a book's parsed YAML without the settings at these dotted paths, so that defaults apply."""
+    changed: dict[str, Any] = _copied(data)
+    for path in paths:
+        *sections, name = path.split(".")
+        section = changed
+        for step in sections:
+            section = section.get(step) or {}
+        section.pop(name, None)
     return changed
 
 

@@ -9,32 +9,43 @@ import shutil
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
+import yaml
 from playwright.sync_api import Page, Route, expect
 
 from quorum.api.security.credentials import USUAL
 from quorum.connectors.extras import not_installed
+from quorum.schemas.book.parse import of_bar_length
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from tests.support.api.prices import daily_csv
-from tests.support.api.serving import serving
+from tests.support.api.serving import Server, serving
+from tests.support.api.workbench import PAID, VOTING
 from tests.support.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.cli.tickers import sources
+from tests.support.connectors.models.stubmodel import stub_model
 from tests.support.patience import wait_for
 
-FILE = "text => { const data = new DataTransfer(); data.items.add(new File([text], 'TOY.csv')); return data; }"
+IMITATED_STOCKS = "import pytest, tests.support.cli.tickers as t; t.imitate_stock_sources(pytest.MonkeyPatch())"
+FILE = "([text, name]) => { const data = new DataTransfer(); data.items.add(new File([text], name)); return data; }"
 
 
 @pytest.fixture
-def page(tab: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, complaints: list[str]) -> Iterator[Page]:
-    complaints.append("net::ERR")  # the server stops first
+def workbench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     monkeypatch.chdir(tmp_path)
     with serving(workspace=tmp_path) as server:
         monkeypatch.setenv("QUORUM_TOKEN_DIR", str(server.access.credentials._folder))
-        server.log_in(tab, USUAL)
-        yield tab
+        yield server
+
+
+@pytest.fixture
+def page(tab: Page, workbench: Server, complaints: list[str]) -> Page:
+    complaints.append("net::ERR")  # the server stops first
+    workbench.log_in(tab, USUAL)
+    return tab
 
 
 @pytest.fixture
@@ -60,8 +71,8 @@ def opened_page(request: pytest.FixtureRequest) -> Page:
     return page
 
 
-def drop(page: Page, content: bytes) -> None:
-    files = page.evaluate_handle(FILE, content.decode())
+def drop(page: Page, content: bytes, name: str = "TOY.csv") -> None:
+    files = page.evaluate_handle(FILE, [content.decode(), name])
     page.get_by_label("Drop data files").dispatch_event("drop", {"dataTransfer": files})
 
 
@@ -124,6 +135,92 @@ def test_a_timeframe_is_chosen_in_words_for_a_new_run_and_a_what_if(toy: Page) -
     press(toy, "Replay")
     expect(card(toy, "Settings that differ")).to_contain_text("Timeframe1 day1 week")
     assert RunDir(Path("runs/daily-2")).book().features.bar_s == 604_800
+
+
+def test_a_saved_what_if_repeats_its_result_with_its_period_and_its_timeframe(toy: Page) -> None:
+    def total_return(run: str) -> object:
+        return json.loads(Path("runs", run, "summary.json").read_bytes())["metrics"]["total_return_pct"]
+
+    assert quorum("new", "hold.yaml", "--rule", "buy_and_hold").code == 0
+    period = "--from=2023-03-01", "--to=2023-09-01"
+    weekly = "--set=features.bar_s=604800"
+    assert quorum("replay", "hold.yaml", *period, "--out=runs/part").code == 0
+    assert quorum("replay", "hold.yaml", *period, weekly, "--out=runs/typed").code == 0
+    assert quorum("replay", "hold.yaml", weekly, "--out=runs/whole").code == 0
+    toy.reload()
+    visit(toy, "what-if", book="run:part")
+    toy.get_by_label("Timeframe").select_option(label="1 week")
+    toy.get_by_label("Name", exact=True).fill("seen")
+    press(toy, "Replay")
+    expect(card(toy, "Settings that differ").get_by_role("rowheader")).to_have_text(["Timeframe"])
+    toy.get_by_role("link", name="Change or save B").click()
+    toy.get_by_label("Name", exact=True).fill("kept")
+    press(toy, "Save as book")
+    expect(toy.get_by_label("Start from")).to_have_value("kept.yaml")
+    expect(card(toy, "Run")).to_contain_text("Default: 2023-03-01")
+
+    assert quorum("replay", "kept.yaml", "--out=runs/kept").code == 0
+    assert total_return("kept") == total_return("seen") == total_return("typed") != total_return("whole")
+    seen, typed = (RunDir(Path("runs", name)).book() for name in ("seen", "typed"))
+    assert of_bar_length(seen) == of_bar_length(typed) != of_bar_length(load_book(Path("hold.yaml")))
+
+
+def test_the_options_of_a_failed_import_do_not_apply_to_the_next_file(page: Page) -> None:
+    page.get_by_text("Options of the import").click()
+    page.get_by_label("Instrument", exact=True).fill("JPM/USD@x")
+    drop(page, daily_csv(dates="%Y|%d|%m"), "JPM.csv")
+    expect(page.get_by_label("Time format")).to_have_attribute("aria-invalid", "true")
+    drop(page, daily_csv(1), "DIS.csv")
+    expect(card(page, "Data")).to_contain_text("300 kept")
+    press(page, "Save as book")
+    expect(page.get_by_label("Start from")).to_have_value(re.compile(r"\.yaml$"))
+    (book,) = Path().glob("*.yaml")
+    assert [each.id for each in load_book(book).instruments] == ["DIS@file"]
+
+
+def test_values_with_thousands_separators_get_a_question(toy: Page) -> None:
+    visit(toy, "new", base="toy.yaml")
+    toy.get_by_label("Vary", exact=True).select_option("cash")
+    values = toy.get_by_label("Values of")
+    values.fill("10,500, 20,250")
+    expect(card(toy, "Sweep")).to_contain_text("10,500 one number or two? Write it as 10500")
+    expect(toy.get_by_role("button", name="Sweep")).to_be_disabled()
+    values.fill("10500, 20250")
+    expect(toy.get_by_role("button", name="Sweep 2 runs")).to_be_enabled()
+
+
+def test_questions_are_estimated_and_then_paid_for_once_within_the_amount(toy: Page, workbench: Server) -> None:
+    def replay(name: str) -> dict[str, Any]:
+        toy.get_by_label("Name", exact=True).fill(name)
+        press(toy, "Replay")
+        expect(card(toy, "Latest runs").get_by_role("link", name=name)).to_be_visible()
+        return dict(json.loads(Path("runs", name, "summary.json").read_bytes())["run"]["coverage"]["one"])
+
+    with stub_model() as stub:
+        model = PAID | {"endpoint": stub.url, "max_reply_tokens": 64}
+        book = yaml.safe_load(Path("toy.yaml").read_text()) | VOTING | {"models": {"one": model}}
+        Path("voted.yaml").write_text(json.dumps(book | {"replay": {"from": "2023-08-01"}}))
+        toy.reload()
+        visit(toy, "new", base="voted.yaml")
+        expect(toy.get_by_label("Spend at most")).to_be_disabled()
+        press(toy, "Estimate cost")
+        cells = toy.get_by_role("group", name="Cost by model").get_by_role("row", name="one").get_by_role("cell")
+        expect(cells).to_have_count(3)
+        questions, _, most_usd = map(float, cells.all_text_contents())
+        assert (questions > 10, stub.calls) == (True, 0)
+
+        workbench.log_in(toy)
+        visit(toy, "new", base="voted.yaml")
+        toy.get_by_label("Spend at most").fill("0.002")
+        capped = replay("capped")
+        assert 0 < float(capped["cost_usd"]) <= 0.002
+        assert 0 < stub.calls == capped["asked"] < questions
+        expect(card(toy, "Latest runs")).to_contain_text("one has no answer to")
+
+        toy.get_by_label("Spend at most").fill("1")
+        rest = replay("rest")
+        assert (rest["unanswered"], stub.calls) == (0, rest["requests"])
+        assert float(capped["cost_usd"]) + float(rest["cost_usd"]) <= most_usd
 
 
 def test_a_phone_shows_the_end_of_a_long_name(toy: Page) -> None:
@@ -260,9 +357,8 @@ def test_a_sweep_shows_its_progress_and_is_canceled(toy: Page, tmp_path: Path, m
 def test_a_ticker_becomes_a_run_with_and_without_voters(
     page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    imitated = "import pytest, tests.support.cli.tickers as t; t.imitate_stock_sources(pytest.MonkeyPatch())"
     with sources(tmp_path, monkeypatch) as services:
-        run_jobs_after(imitated, tmp_path, monkeypatch)
+        run_jobs_after(IMITATED_STOCKS, tmp_path, monkeypatch)
         page.get_by_label("Ticker", exact=True).fill("nvda")
         page.get_by_text("Period and voters").click()
         page.get_by_label("First day").fill("2024-03-04")
@@ -276,6 +372,18 @@ def test_a_ticker_becomes_a_run_with_and_without_voters(
         press(page, "Replay")
         expect(card(page, "Latest runs")).to_contain_text("A: nvda-2")
     assert RunDir(Path("runs/nvda-2")).book().analysts.models == ("finance",)
+    assert json.loads(Path("runs/nvda-2/summary.json").read_bytes())["texts"]["vetted"] >= len(services.articles)
+
+
+def test_an_unknown_ticker_gets_a_sentence_and_leaves_nothing(
+    page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with sources(tmp_path, monkeypatch):
+        run_jobs_after(IMITATED_STOCKS, tmp_path, monkeypatch)
+        page.get_by_label("Ticker", exact=True).fill("NOSUCH@yahoo")
+        press(page, "Download")
+        expect(card(page, "Data").get_by_role("alert")).to_contain_text("NOSUCH")
+    assert [each.name for each in tmp_path.iterdir()] == ["python"]
 
 
 def test_a_missing_extra_shows_its_command(page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

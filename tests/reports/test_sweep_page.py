@@ -51,7 +51,7 @@ def test_the_page_has_a_table_and_a_chart(varied: dict[str, list[Scalar]], kinds
     page = (tmp_path / "sweep.html").read_text(encoding="utf-8")
     assert page.count('<td data-v="to the end">') == len(found) - 1
     assert "the &lt;b&gt;drawdown&lt;/b&gt; breaker tripped" in page
-    assert "\N{MULTIPLICATION SIGN} until 2024-04-03" in page
+    assert "\N{MULTIPLICATION SIGN} until 2024-04-02" in page, "midnight belongs to the day that it ends"
     assert "1 of which did not trade to the end" in page
 
 
@@ -67,4 +67,4 @@ def test_a_long_table_is_truncated_with_a_note(tmp_path: Path) -> None:
     write_sweep_page(book_of("A"), outcomes({"a": range(MAX_ROWS + 5)}), NO_RESULT, tmp_path / "sweep.html")
     page = (tmp_path / "sweep.html").read_text(encoding="utf-8")
     assert f"The first {MAX_ROWS} are listed; sweep.csv has all." in page
-    assert "2024-04-03" not in page, "the run that stopped is last"
+    assert "2024-04-02" not in page, "the run that stopped is last"

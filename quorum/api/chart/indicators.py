@@ -31,7 +31,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.series.define import Definition, Series
-from quorum.series.graph import Graph
+from quorum.series.graph import Graph, NodeInput
 from quorum.strategies.host.errors import described
 from quorum.strategies.host.inputs import Parameters
 from quorum.strategies.host.loading import load_file, rule_in
@@ -160,7 +160,6 @@ class ChartIndicators:
     def _add_to(self, chart: Chart) -> None:
         (ends, close, *columns) = self._table
         times = np.array(chart.candles.time_s)
-        unit = chart.shares.unit
         before = int(ends.searchsorted(times[0], "right")) - 1
         lasts = ends.searchsorted(chart.ends_s or times + chart.interval_s, "right") - 1
         for name, each in self._drawn.items():
@@ -171,13 +170,20 @@ class ChartIndicators:
                 continue
             is_price = all(map(_may_be_price, each.fields.values())) and _is_near(own[0], close)
             for n, (field, values) in enumerate(zip(each.fields, own, strict=True)):
+                unit = chart.shares.unit if is_price or self._is_in_prices(f"{name} {field}") else 1.0
                 is_coarse = chart.interval_s > self._every_s and len(own) == 1 and not is_price
-                ranges = [extremes(pick, values, before, lasts).tolist() for pick in (np.fmin, np.fmax) if is_coarse]
-                shown = (values[lasts] / (unit if is_price else 1)).tolist()
+                ranges = [extremes(pick, values, before, lasts) for pick in (np.fmin, np.fmax) if is_coarse]
+                guides = np.unique(each.guides)
+                drawn = ((numbers / unit).tolist() for numbers in (guides, values[lasts], *ranges))
                 label = f"{name if is_price and not n else ''} {field_label(field)}".strip()
-                chart.lines.append(
-                    IndicatorLine(label, "" if is_price else name, sorted(set(each.guides)), shown, *ranges)
-                )
+                chart.lines.append(IndicatorLine(label, "" if is_price else name, *drawn))
+
+    def _is_in_prices(self, column: str) -> bool:
+        """Return whether a column is a price of this instrument, or a distance between two, such as the ATR."""
+        inputs = self._playback.inputs
+        index = self._names.index(self.instrument)
+        series = inputs.arguments[column]
+        return isinstance(series, NodeInput) and inputs.priced_in(series, index) == index
 
 
 def _follows_from_prices(drawn: DrawnIndicator, graph: Graph, every_s: int, timeline: Timeline) -> bool:

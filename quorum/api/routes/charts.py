@@ -62,7 +62,7 @@ def get_report(book: BookId, sources: Served) -> FileResponse:
     """Download a run's `report.html`."""
     path = _file(sources, book, REPORT)
     if path is None:
-        raise NotFoundError(f"{book} has no report; `quorum replay` writes one, unless it is given --no-report")
+        raise NotFoundError(f"{book} has no report; a replay writes one, unless it is given --no-report")
     # The folder may be a stranger's, so the file's scripts must never run as a page of this server.
     name = f"{book.partition(':')[2]}.html"
     policy = {"content-security-policy": "default-src 'none'; sandbox"}

@@ -147,8 +147,8 @@ def _add_notices(inbox: Inbox, sources: ServedBooks, book: str) -> None:
 
 
 def _item(book: str, event: Event, subject: Event | None = None) -> Item:
-    about = None if subject is None else DescribedEvent(event=subject, sentence=describe(subject))
-    return Item(book=book, event=event, sentence=describe(event), subject=about)
+    about = subject and DescribedEvent(event=subject, sentence=describe(subject), at=subject.observed_at)
+    return Item(book=book, event=event, sentence=describe(event), at=event.observed_at, subject=about)
 
 
 def _lessons(book: str, timeline: Timeline) -> Iterator[LessonItem]:
@@ -156,7 +156,7 @@ def _lessons(book: str, timeline: Timeline) -> Iterator[LessonItem]:
         if lesson.is_open:
             event = lesson.proposal
             facts = list(evidence(event.samples, event.p_value))
-            yield LessonItem(book=book, event=event, sentence=describe(event), status=lesson.status, evidence=facts)
+            yield LessonItem(**msgspec.structs.asdict(_item(book, event)), status=lesson.status, evidence=facts)
 
 
 def _coverage(book: str, timeline: Timeline, instrument: str, clock: Clock, start: int, now: int) -> DataCoverage:

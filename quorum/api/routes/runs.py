@@ -10,13 +10,14 @@ import msgspec
 import numpy as np
 from fastapi import APIRouter, Query
 
+from quorum.agents.policy.setting_changes import differences
 from quorum.api.differing_settings import DifferingSettings, differing_settings
 from quorum.api.route_helpers import Json, OrderedJson, Served, returns
 from quorum.api.routes.whatif import run_folder
 from quorum.market.frame import Floats, Ints
 from quorum.replay.difference.changes import PARAMETER
 from quorum.reports.measures.metrics import SHOWN_METRICS
-from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, unanswered
+from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, shown, unanswered
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError, NotFoundError
 from quorum.storage.rundir import RunDir
@@ -65,10 +66,7 @@ def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_l
     runs = [each.run for each in curves]
     times = np.unique(np.concatenate([each.seconds for each in curves]))
     times = np.union1d(times[:: len(times) // MAX_POINTS + 1], [each.seconds[[0, -1]] for each in curves])
-    settings: dict[str, list[str]] = {}
-    for n, other in enumerate(runs[1:], 1):
-        for pair in setting_pairs(runs[0].book, other.book):
-            settings.setdefault(pair.setting, [pair.a] * len(runs))[n] = pair.b
+    settings = _settings(runs)
     traded = [{each.id for each in one.book.instruments} for one in runs]
     if not_shared := traded[0].union(*traded) - traded[0].intersection(*traded):
         settings["instruments"] = [f"{len(each):,}: {', '.join(sorted(each))}" for each in traded]
@@ -83,6 +81,17 @@ def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_l
     sampled = [_sampled(each, times) for each in curves]
     warnings = [[*unanswered(x), *x.caveats] for x in runs]
     return Json(Overlay(times.tolist(), sampled, settings, metrics, caveats, warnings))
+
+
+def _settings(runs: list[Finished]) -> dict[str, list[str]]:
+    """Return each run's value of the settings that the user has changed in any of them."""
+    first, *others = runs
+    settings = {pair.setting: [pair.a] * len(runs) for other in others for pair in setting_pairs(first, other)}
+    for n, other in enumerate(others, 1):
+        for path, _, value in differences(first.as_replayed(), other.as_replayed()):
+            if path in settings:
+                settings[path][n] = shown(value)
+    return settings
 
 
 @lru_cache(maxsize=MAX_RUNS)

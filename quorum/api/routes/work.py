@@ -31,7 +31,7 @@ from quorum.connectors.extras import not_installed
 from quorum.replay.difference.changes import Changeable
 from quorum.schemas.errors import QuorumError
 from quorum.storage.label import MAX_NOTE_CHARS, MAX_TITLE_CHARS, Label
-from quorum.storage.rundir import BOOK
+from quorum.storage.rundir import BOOK, REPORT
 from quorum.storage.study import STUDY
 
 OnDraft = Literal["replay", "sweep", "estimate", "save", "paper"]
@@ -76,8 +76,10 @@ class BookForm(msgspec.Struct):
     featured: list[str]
     """The settings to show first."""
     implied: dict[str, Any]
-    """Values that follow from the chosen models and rule."""
+    """Values that follow from the chosen models, rule and timeframe."""
     name: str
+    period: tuple[str, str]
+    """The start and the end that apply unless the draft has its own; empty for those of the data."""
     swept: int = 0
     """The number of runs that a sweep would make."""
     commands: dict[str, str] = {}
@@ -181,7 +183,8 @@ def check_draft(request: Request, caller: Caller, sources: Served, draft: BookDr
     if "work" not in caller.scopes:
         require(caller, "replay")
     planner = _planner(draft, request.app.state.jobs if "work" in caller.scopes else None, sources)
-    form = BookForm(planner.options, planner.featured(), planner.implied(), planner.name)
+    implied = planner.implied() | planner.derived()
+    form = BookForm(planner.options, planner.featured(), implied, planner.name, planner.period)
     with suppress(QuorumError):  # it is also the error of the action `sweep`
         form.swept = planner.swept
     for action in get_args(OnDraft):
@@ -235,6 +238,7 @@ def _relabel(jobs: Jobs, sources: ServedBooks, result: str, changes: dict[str, s
     jobs.workspace.check_own(folder)
     label = msgspec.structs.replace(Label.read(folder), **{field: text.strip() for field, text in changes.items()})
     label.write(folder)
+    label.show_in(folder / REPORT)
     sources.add_run(folder)
     return label
 

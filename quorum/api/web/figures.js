@@ -2,6 +2,7 @@
 // quorum/reports/pages/figures.py describes, and sorts the page's table.
 
 import { h } from "./lib/dom.js";
+import { labelCells } from "./parts/basics.js";
 import { heatMap } from "./parts/heat-map.js";
 import { lineChart, returnsChart } from "./parts/line-charts.js";
 import { waterfall } from "./parts/waterfall.js";
@@ -27,6 +28,7 @@ function makeSortable(table) {
 }
 
 const { charts } = JSON.parse(document.getElementById("data").textContent);
+labelCells();
 document.getElementById("chart")?.append(...charts.map((each) => h("figure", DRAW[each.type](each))));
 document.querySelectorAll("#rows").forEach(makeSortable);
 document.querySelector("main").ariaBusy = false;

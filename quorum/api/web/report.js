@@ -2,7 +2,7 @@
 
 import { h, patch } from "./lib/dom.js";
 import { current, startRouting } from "./lib/route.js";
-import { prose } from "./parts/basics.js";
+import { labelCells, prose } from "./parts/basics.js";
 import { calibrationCard } from "./parts/calibration.js";
 import { embeddedChart } from "./parts/embedded-chart.js";
 import { callsCard, chosenRow, leagueCard } from "./parts/league.js";
@@ -26,6 +26,7 @@ function leagueCards({ sheet, calls, calibrations }) {
   ];
 }
 
+labelCells();
 fill("sheet", resultOverview(run.sheet));
 fill("results", resultCards(run.sheet.result));
 startRouting(() => {
@@ -36,10 +37,10 @@ startRouting(() => {
   if (drawn !== wanted) [drawn, data] = [wanted, embeddedChart(run, chart, trades, view)];
   const note = prose("`quorum serve RUN` also draws stops, indicators and votes, and has every bar.");
   fill("workbench",
-    instrumentsTable(trades, book, run.sheet.unrealised),
+    instrumentsTable(trades, book),
     h("div.workbench",
       tradingChart({ data, period, instruments: book.instruments, trades, note }),
-      trade && h("div.beside", { tabindex: 0 }, tradeCard(trade, trades, book, run.evidence)),
+      trade && h("div.beside", { tabindex: 0 }, tradeCard(trade, trades, book, run.evidence, data)),
     ),
     tradesTable(trades, book),
   );

@@ -26,21 +26,19 @@ from quorum.connectors.files.user_folders import books_folder
 from quorum.connectors.models.prices import check_own_prices
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
-from quorum.display.formats import iso
 from quorum.replay.difference import changes
 from quorum.replay.difference.changes import Changeable, ModelOption, WhatIfChange
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
-from quorum.schemas.book.parse import Scalar, with_values
+from quorum.schemas.book.parse import Scalar, of_bar_length, with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.copying import copied, settings_of_run
 from quorum.storage.book.files import written_settings
 from quorum.storage.book.fitting import Fitted, fitted_to
-from quorum.storage.book.overrides import assignments, environment_values, parse_vary
+from quorum.storage.book.overrides import assignments, doubt_about_commas, environment_values, parse_vary
 from quorum.storage.book.starter import book_yaml
-from quorum.storage.replay_inputs import Replayed
-from quorum.storage.time_span import parse_span
+from quorum.storage.time_span import as_setting, parse_span
 from quorum.strategies.library import library
 from quorum.strategies.runtime import require_trusted
 
@@ -81,7 +79,7 @@ class BookDraft(WhatIfRequest):
     vary: dict[Word, Word] = Field(
         default={},
         max_length=10,
-        description="For a sweep: the values of each setting, as A,B,C or FROM:TO:STEP.",
+        description="For a sweep: the values of each setting, as A,B,C or as FROM:TO:STEP or FROM to TO by STEP.",
         examples=[{"risk.order_pct": "5:50:5"}],
     )
 
@@ -169,6 +167,26 @@ class Planner:
             implied["strategy.mode"] = "consensus"
         return implied
 
+    def derived(self) -> dict[str, Any]:
+        """Return the settings that follow the draft's timeframe by themselves, with their new values."""
+        timeframe = {path: x for path, x in self._draft.settings.items() if path == "features.bar_s"}
+        if not timeframe:
+            return {}
+        try:
+            if self.run:
+                book = changes.changed_book(self._base, WhatIfChange(settings=timeframe))
+            else:
+                book = self.workspace.book(with_values(self._data, timeframe))
+        except BookError:  # the action `replay` reports it
+            return {}
+        before = {each.setting: each.value for each in self.options.settings}
+        return {path: value for path, (value, _) in of_bar_length(book).items() if before.get(path, value) != value}
+
+    @property
+    def period(self) -> tuple[str, str]:
+        """The start and the end that the base states; empty for those of its data."""
+        return self._base.replay.start, self._base.replay.end
+
     @cached_property
     def _changes(self) -> dict[str, Any]:
         """The draft as values by their paths in a book's file."""
@@ -203,8 +221,10 @@ class Planner:
         changes.check_allowed(self._base, self._draft.vary)
         varied = {}
         for path, text in self._draft.vary.items():
+            if question := doubt_about_commas(text):
+                raise BookError(f"{question}, at `{path}`")
             try:
-                varied[path] = values = parse_vary(f"{path}={text}")[1]
+                varied[path] = values = parse_vary(_vary(path, text))[1]
             except BookError:
                 values = [""]
             if not all(re.fullmatch(r"[\w.+-]+", str(each)) for each in values):
@@ -234,8 +254,12 @@ class Planner:
         file = self._like
         commands = []
         creates = []
+        start, end = map(as_setting, parse_span(self._draft.start or None, self._draft.end or None, ("start", "end")))
+        period = span_options(start, end)
         if changed or action == "save" or self.run or not self._like:
-            settings = self._new_settings(name)
+            changed = changed | {path: at for path, at in {"replay.from": start, "replay.to": end}.items() if at}
+            period = []
+            settings = self._new_settings(name, changed)
             file = f"{name}.yaml"
             base = self._draft.base
             book = self.workspace.book(settings)
@@ -257,7 +281,7 @@ class Planner:
         spends = book.asks_outside and action != "estimate" and self._draft.max_usd is not None
         if spends or action == "estimate":
             check_own_prices(book)
-        command = [*self._command(action, book, file, name), *(self._cap(book) if spends else ())]
+        command = [*self._command(action, book, file, name, period), *(self._cap(book) if spends else ())]
         creates += [f"{RUNS}/{name}"] if action in ("replay", "sweep") else []
         if overrides := [value for option, value in pairwise(command) if option == "--set"]:
             settings = with_values(settings, assignments(overrides))
@@ -270,7 +294,7 @@ class Planner:
         if not self.swept:
             raise BookError("choose a setting to vary")
         if self.swept > MAX_SWEPT:
-            advice = "use fewer values, or `quorum sweep` in a terminal"
+            advice = "use fewer values, or sweep in a terminal"
             raise BookError(f"these are {self.swept:,} runs, and a page starts up to {MAX_SWEPT:,}; {advice}")
         rows = [dict(zip(self.varied, values, strict=True)) for values in product(*self.varied.values())]
         books = [self.workspace.book(with_values(settings, x)) for x in ([rows[0], rows[-1]] if is_preview else rows)]
@@ -278,20 +302,18 @@ class Planner:
             raise BookError("a sweep from a page cannot vary which models are asked; use a terminal")
         return books
 
-    def _new_settings(self, name: str) -> dict[str, Any]:
+    def _new_settings(self, name: str, changed: dict[str, Any]) -> dict[str, Any]:
         """Return what `quorum new` will write. The values are read back from its options, as it will read them."""
         data = copied(self._settings_of_run if self.run else self._data, name)
-        return with_values(data, assignments(_set(self._changes)[1::2]))
+        return with_values(data, assignments(_set(changed)[1::2]))
 
-    def _command(self, action: Action, book: Book, file: str, name: str) -> list[str]:
+    def _command(self, action: Action, book: Book, file: str, name: str, period: list[str]) -> list[str]:
         draft = self._draft
         if action == "paper":
             name = draft.name or book.name
             _check_paper(book, name, file, draft.max_usd)
             return ["paper", file, *(_set({"name": name}) if name != book.name else ()), "--port", "0"]
-        options = span_options(draft.start, draft.end)
-        if not options and self.run and (inputs := Replayed.read(self.run.folder)):
-            options = span_options(*(iso(at) if at else "" for at in (inputs.start_ns, inputs.end_ns)))
+        options = [*period]
         if book.asks_outside:
             options += ["--cassette", self.workspace.confined({CASSETTE: book.replay.cassette or CASSETTE})[CASSETTE]]
         if action == "estimate":
@@ -302,7 +324,7 @@ class Planner:
         if book.asks_outside and may_ask != (book.on_unrecorded == "ask"):
             options += _set({"on_unrecorded": "ask" if may_ask else "fallback"})
         if action == "sweep":
-            options += [word for path, text in draft.vary.items() for word in ("--vary", f"{path}={text}")]
+            options += [word for path, text in draft.vary.items() for word in ("--vary", _vary(path, text))]
         return [action, file, *options, "--out", f"{RUNS}/{name}"]
 
     def _cap(self, book: Book) -> list[str]:
@@ -336,7 +358,9 @@ class Planner:
         known = [each for _, each in self.workspace.models()]
         for name, model in run.book.models.items():
             if model.is_hosted and not any(_is_same(each, model) for each in known):
-                raise BookError(f"models.{name} is in no book of the workspace; read it, then use `quorum new --like`")
+                raise BookError(
+                    f"models.{name} is in no book of the workspace; read it, then use `quorum new NEW.yaml --like RUN`"
+                )
         return data
 
     def featured(self) -> list[str]:
@@ -390,6 +414,13 @@ def _set(values: dict[str, Any]) -> list[str]:
     """Return the options that set these values. A text is quoted unless it is one word, so it stays a text."""
     written = {path: re.sub(r'^"([a-z_][a-z0-9_-]*)"$', r"\1", json.dumps(value)) for path, value in values.items()}
     return [word for path, value in written.items() for word in ("--set", f"{path}={value}")]
+
+
+def _vary(path: str, text: str) -> str:
+    """Return the value of `--vary` for a list or a range as a person writes it: `5, 10, 20` or `5 to 50 by 5`."""
+    ranged = re.sub(r"\s+(to|by)\s+", ":", text.strip())
+    listed = re.sub(r"[\s,]+", ",", ranged).removesuffix(",")
+    return f"{path}={listed}"
 
 
 def span_options(start: str, end: str) -> list[str]:

@@ -23,6 +23,7 @@ from quorum.cli.printing import say
 from quorum.display.console import Console
 from quorum.display.formats import moment
 from quorum.display.output import printable
+from quorum.reports.explain.causes import time_of
 from quorum.reports.explain.describe import describe
 from quorum.reports.explain.why_not import Obstacle, Stage, why_not
 from quorum.reports.state import BookState
@@ -101,7 +102,7 @@ class Terminal:
             kinds = NOTABLE if self._console.is_terminal else NOTABLE + VOTES
             for event in timeline.after(self._seq, MAX_LINES, kinds):
                 if not isinstance(event, CancelRequested):
-                    self._print(_line(event))
+                    self._print(_line(timeline, event))
                     continue
                 order = timeline.get(event.order)
                 if isinstance(order, OrderRequested) and order.role == "entry":
@@ -173,11 +174,11 @@ def _panel(
     if hidden := len(state.instruments) - len(shown):
         yield Text(f"and {hidden:,} more instruments in the web UI", style="dim")
     for vote in timeline.up_to(state.seq, SHOWN_VOTES, VOTES):
-        yield Text(printable(_line(vote)), no_wrap=True, overflow="ellipsis")
+        yield Text(printable(_line(timeline, vote)), no_wrap=True, overflow="ellipsis")
 
 
-def _line(event: Event) -> str:
-    return f"{moment(event.observed_at)}  {describe(event)}"
+def _line(timeline: Timeline, event: Event) -> str:
+    return f"{moment(time_of(timeline, event))}  {describe(event)}"
 
 
 def _sentences(obstacles: list[Obstacle]) -> str:

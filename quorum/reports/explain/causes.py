@@ -64,6 +64,8 @@ class DescribedEvent(msgspec.Struct, frozen=True, kw_only=True):
 
     event: Event
     sentence: str
+    at: int
+    """When it happened, in ns. A fill has the venue's time, although a book on bars learns of it at the bar's close."""
 
 
 class CauseStep(DescribedEvent, frozen=True, kw_only=True):
@@ -99,7 +101,15 @@ def entry_of(timeline: Timeline, event: Event) -> DescribedEvent:
     """Pair an event with a plain sentence that describes it."""
     sentence = ("Refused: " if timeline.is_refused(event) else "") + describe(event)
     withheld = _WITHHELD.get(type(event))
-    return DescribedEvent(event=msgspec.structs.replace(event, **withheld) if withheld else event, sentence=sentence)
+    shown = msgspec.structs.replace(event, **withheld) if withheld else event
+    return DescribedEvent(event=shown, sentence=sentence, at=time_of(timeline, event))
+
+
+def time_of(timeline: Timeline, event: Event) -> int:
+    """Return the time at which an event is listed: the venue's for what happened there, or else the book's."""
+    if isinstance(event, accounting.PositionChanged):
+        event = timeline.get(event.cause, ("fills",)) or event
+    return event.occurred_at if isinstance(event, execution.ExecutorRecord) else event.observed_at
 
 
 def chain_of(timeline: Timeline, event: Event) -> CauseChain:
@@ -138,8 +148,7 @@ def _walk(
         if isinstance(event, str):
             missing[event] = None
         elif (type(event), event.id) not in steps:
-            entry = entry_of(timeline, event)
-            steps[type(event), event.id] = CauseStep(event=entry.event, sentence=entry.sentence, depth=depth)
+            steps[type(event), event.id] = CauseStep(**msgspec.structs.asdict(entry_of(timeline, event)), depth=depth)
             pending += [(each, depth + 1) for each in links(timeline, event)][::-1]
     return list(steps.values()), list(missing)
 

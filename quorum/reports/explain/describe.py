@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from decimal import Decimal
 from typing import Any
 
 from msgspec.structs import asdict
@@ -53,6 +54,11 @@ _NO_SIGNAL = {
     "abstained": "too few models took a side",
     "superseded": "a newer question was decided first",
 }
+_CANCELED = {
+    execution.AT_LIMIT: "at the price of the fill, more would have exceeded the limit on the position's value",
+    execution.NO_ROOM: "the limit on the position's value or the balance leaves no room for it",
+}
+"""Plain words for the reasons that name a field of the order."""
 _FLAGGED = {
     "no_price_move": "prices do not show what it claims",
     "injection": "it reads like an instruction to a model",
@@ -165,10 +171,14 @@ def _breaker(e: decisions.BreakerTripped) -> str:
     return _with(f"The {_words(e.rule)} breaker tripped{measured(e)} and {effect} until {until}", e.reason)
 
 
+def describe_distance(order: execution.OrderRequested) -> str:
+    """Return how far from its entry a stop or a take-profit lies, if it counts from the fill."""
+    return f"{float(order.trigger_pct):.4g} %" if order.trigger_pct else price(order.trigger_distance)
+
+
 def _order(e: execution.OrderRequested) -> str:
     level = e.trigger_price or e.limit_price
-    distance = f"{e.trigger_pct:f} %" if e.trigger_pct else e.trigger_distance and price(e.trigger_distance)
-    away = f"{distance} from the entry price" if distance else "the market"
+    away = f"{describe_distance(e)} from the entry price" if e.counts_from_fill else "the market"
     if e.post_only:
         role = "Post-only entry"
     elif e.is_stop_entry:
@@ -181,10 +191,19 @@ def _order(e: execution.OrderRequested) -> str:
 
 
 def _fill(e: execution.OrderFilled) -> str:
-    trade = f"{'Bought' if e.side == 'buy' else 'Sold'} {e.quantity:f} {e.key} at {price(e.price)}, fee {price(e.fee)}"
+    fee = number(e.fee) if abs(e.fee) >= 1 else price(e.fee)
+    trade = f"{'Bought' if e.side == 'buy' else 'Sold'} {e.quantity:f} {e.key} at {price(e.price)}, fee {fee}"
     if forced := execution.forced_by(e.order):
         return f"{trade}: a {forced} by the venue"
     return f"{trade}: not an order of the book" if e.order.startswith("external/") else trade
+
+
+def _stop(level: float | Decimal | None) -> str:
+    return price(level) if level else "none"
+
+
+def _canceled(e: execution.OrderCanceled) -> str:
+    return _with("Order canceled", _CANCELED.get(e.reason, e.reason))
 
 
 def _position(e: accounting.PositionChanged) -> str:
@@ -227,7 +246,7 @@ def _leg(leg: targets.Leg, unit: targets.Unit) -> str:
     size = f"{'long' if leg.size > 0 else 'short'} with {100 * abs(leg.size):.4g} % of {whole}" if leg.size else "flat"
     size += f" at the {leg.at}" if leg.at else ""
     terms = {"limit": leg.limit, "trigger": leg.trigger} | (asdict(leg.levels) if leg.levels else {})
-    return ", ".join([size, *(f"{name} {value:.10g}" for name, value in terms.items() if value is not None)])
+    return ", ".join([size, *(f"{name} {price(value)}" for name, value in terms.items() if value is not None)])
 
 
 def _stated(e: targets.TargetsStated) -> str:
@@ -318,8 +337,8 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     PortfolioScaled: _scaled,
     decisions.TradeProposed: _proposal,
     decisions.TradeApproved: _approval,
-    decisions.StopProposed: lambda e: f"The rule wanted a wider stop for {e.instrument}: {e.stop_price or 'none'}.",
-    decisions.StopApproved: lambda e: f"Risk allowed a wider stop for {e.instrument}: {e.stop_price or 'none'}.",
+    decisions.StopProposed: lambda e: f"The rule wanted a wider stop for {e.instrument}: {_stop(e.stop_price)}.",
+    decisions.StopApproved: lambda e: f"Risk allowed a wider stop for {e.instrument}: {_stop(e.stop_price)}.",
     decisions.TradeRejected: _rejection,
     decisions.ConfirmationRequested: _confirmation,
     decisions.BreakerTripped: _breaker,
@@ -335,6 +354,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     lessons.LessonApplied: lambda e: f"Lesson {e.lesson} is in force, approved by {e.operator or 'lessons.trust'}",
     execution.OrderRequested: _order,
     execution.OrderFilled: _fill,
+    execution.OrderCanceled: _canceled,
     SeriesPublished: lambda e: f"The series {e.name} of {e.key} was {e.reading:g}",
     FundingSettled: lambda e: f"The funding rate of {e.key} was {e.rate * 100:.4f} %",
     CorporateActionTaken: _action_taken,

@@ -13,7 +13,8 @@ from typing import Any, NamedTuple, get_args
 
 import msgspec
 
-from quorum.reports.explain.describe import describe_vote, one_line
+from quorum.display.formats import price
+from quorum.reports.explain.describe import describe_distance, describe_vote, one_line
 from quorum.schemas.base import Event
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import (
@@ -149,12 +150,11 @@ class OrderReason(msgspec.Struct, frozen=True, gc=False):
             return forced_by(self.order_id) or "the order is not in the log"
         reason = self.proposal.reason if self.proposal else "the proposal is not in the log"
         if order.exit_kind:
-            return f"{order.purpose}{f' at {order.trigger_price:f}' if order.trigger_price else ''}: {reason}"
+            return f"{order.purpose}{f' at {price(order.trigger_price)}' if order.trigger_price else ''}: {reason}"
         if order.trigger_price is not None and order.role != "entry":
-            return f"{role_name(order.role)} at {order.trigger_price:f}, placed with the entry: {reason}"
+            return f"{role_name(order.role)} at {price(order.trigger_price)}, placed with the entry: {reason}"
         if order.counts_from_fill:
-            distance = f"{order.trigger_pct:f} %" if order.trigger_pct else f"{order.trigger_distance:f}"
-            return f"{role_name(order.role)} {distance} from the entry, placed with it: {reason}"
+            return f"{role_name(order.role)} {describe_distance(order)} from the entry, placed with it: {reason}"
         return reason
 
     def why_and_who(self) -> str:

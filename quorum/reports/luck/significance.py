@@ -36,7 +36,7 @@ IMPLAUSIBLE_SHARPE = 8
 """An annual Sharpe ratio above this is more often a mistake than an edge."""
 ASSUMPTION = (
     "This assumes no selection outside the counted trials, such as training in Gymnasium; declare more with"
-    " `quorum explain --other-trials N`."
+    " `quorum explain RUN --other-trials N`."
 )
 
 Finding = Literal["skill", "luck", "market", "loss", "unknown"]
@@ -158,7 +158,7 @@ def edges_of(returns: Floats, market: Floats) -> Floats:
 def _lack(own: Floats, trades: int | None) -> str:
     """Return what a run has too little of, or "" if it can be judged."""
     if len(own) < MIN_DAYS:
-        return f"covers {_counted(len(own), 'day')}, and it takes at least {MIN_DAYS}"
+        return f"covers {_counted(len(own), 'trading day')}, and it takes at least {MIN_DAYS}"
     active = int(np.count_nonzero(own))
     if trades is not None and trades < MIN_TRADES and active < MIN_DAYS_HELD:
         return (
@@ -209,9 +209,9 @@ def _figures(
 
 def _conclude(own: Floats, growth: float, figures: Figures, subject: str, trials: int) -> tuple[Finding, str]:
     if growth <= 1:
-        return "loss", f"No sign of skill: {subject} lost {100 * (1 - growth):.2f} % in {len(own):,} days."
+        return "loss", f"No sign of skill: {subject} lost {100 * (1 - growth):.2f} % in {len(own):,} trading days."
     if np.prod(1 + own) <= 1:
-        return "loss", f"No sign of skill: {subject} earned less than cash in {len(own):,} days."
+        return "loss", f"No sign of skill: {subject} earned less than cash in {len(own):,} trading days."
     result = f"{subject} has a Sharpe ratio of {figures.sharpe:.2f}"
     if figures.edge_sharpe <= 0:
         return "market", f"The market, not skill: {result}, but holding its average position would have earned as much."
@@ -248,7 +248,8 @@ def explained(significance: Significance) -> Iterator[tuple[str, str, str]]:
     yield "Sharpe ratio", f"{f.sharpe:.2f}", "annual, over the whole period"
     yield "Sharpe ratio of the edge", f"{f.edge_sharpe:.2f}", "without the market's part; the tests below use it"
     yield "Sharpe ratio of luck", f"{f.lucky_sharpe:.2f}", "expected of the best trial if none has skill"
-    yield "Days", f"{significance.days:,}", f"count as {f.independent_days:,.0f}; days that echo earlier ones add less"
+    meaning = f"count as {f.independent_days:,.0f}; days that echo earlier ones add less"
+    yield "Trading days", f"{significance.days:,}", meaning
     meaning = f"your backtests in any folder; count as {f.independent_trials:,.0f}, since similar ones add less"
     yield "Trials on this data", f"{significance.trials:,}", meaning
     yield "p-value after all trials", percent(f.p_value), "how often luck does as well; skill needs 5 % or less"
@@ -259,7 +260,8 @@ def explained(significance: Significance) -> Iterator[tuple[str, str, str]]:
         meaning = "how often the best in one half of the days is not above the median in the other"
         yield "Probability of overfitting", f"{100 * f.overfitting_probability:.0f} %", meaning
     if f.minimum_track_record_days is not None:
-        yield "Minimum track record", f"{f.minimum_track_record_days:,} days", "new data that would confirm this edge"
+        meaning = "new trading days that would confirm this edge"
+        yield "Minimum track record", f"{f.minimum_track_record_days:,} days", meaning
     if f.minimum_backtest_years:
         meaning = "on less, luck is expected to find this edge"
         yield "Minimum backtest length", f"{f.minimum_backtest_years:,.1f} years", meaning

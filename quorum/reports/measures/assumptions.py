@@ -39,7 +39,7 @@ def notes(book: Book, unused: Unused) -> Iterator[Caveat]:
     if groups := [f"for {_named(ids)}: {words}" for words, ids in alike.items()]:
         more = "; book.json lists more" * (len(groups) > MAX_GROUPS)
         remedy = Remedy(
-            "Correct that with `quorum import --define`",
+            "Correct that with `quorum import FILE --define FACT=VALUE`",
             for_frames='Correct that with `instruments=[{"id": ..., "lot_size": ...}]` and the like',
         )
         yield Caveat.of("assumed", "Assumed {settings}" + more, remedy, settings="; ".join(groups[:MAX_GROUPS]))
@@ -72,7 +72,7 @@ def caveats(book: Book, unused: Unused) -> Iterator[Caveat]:
             "unknown_currency",
             "{instruments}: the currency is unknown, so the prices counted as {currency}",
             Remedy(
-                "state it with `quorum import --define currency=CODE`",
+                "state it with `quorum import FILE --define currency=CODE`",
                 "instruments.currency",
                 for_frames="set {setting}",
             ),

@@ -156,7 +156,7 @@ def _of_portfolio(watch: TradingWatch) -> Iterator[Caveat]:
             "unheld_weights",
             "Weights that had no position at the next rebalance: {count:,}. They were less than a lot, refused, voted"
             " down, not filled yet or not listed",
-            "see weights.csv and `quorum why --at`",
+            "see weights.csv and `quorum why RUN --at TIME`",
             count=watch.unheld,
         )
 
@@ -216,7 +216,7 @@ def of_cutoffs(book: Book, asked: Iterable[str], start: int) -> Iterator[Caveat]
         yield Caveat.of(
             "cutoff",
             "A model may remember the days up to its training cut-off ({cutoffs}), which looks like skill",
-            "state models.NAME.cutoff and begin after it, or test it with `quorum arena --cutoff`",
+            "state models.NAME.cutoff and begin after it, or test it with `quorum arena BOOK.yaml --cutoff MODEL=DATE`",
             cutoffs=", ".join(names),
         )
 
@@ -669,7 +669,7 @@ def of_fallback(book: Book) -> Iterator[Caveat]:
     fallback = book.consensus.fallback
     if fallback and any(book.models[name].is_outside for name in book.analysts.models):
         finding = "The fallback {model!r} decides alone where other voters fail or are late"
-        yield Caveat.of("fallback", finding, "Only `quorum replay` counts how often", model=fallback)
+        yield Caveat.of("fallback", finding, "Only `quorum replay BOOK.yaml` counts how often", model=fallback)
 
 
 def _counts(

@@ -73,7 +73,7 @@ def _why_unfollowed(book: Book, questions: QuestionRecord) -> tuple[str, str]:
     if strategy.rule == "none" or strategy.mode == "override":
         return (
             f"{buys:,} votes were BUY and {sells:,} SELL, but none led to an entry",
-            "check instruments.shortable, and see `quorum why --at`",
+            "check instruments.shortable, and see `quorum why RUN --at TIME`",
         )
     return (
         f"{buys + sells:,} votes were BUY or SELL, but the rule agreed with none before it expired",

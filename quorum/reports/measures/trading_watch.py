@@ -17,7 +17,7 @@ import msgspec
 from quorum.agents.ingestion.corporate_actions import NOT_APPLIED
 from quorum.agents.policy.rejections import NOT_SHORTABLE, STOP_WAITS, VETOED, When, proposed_again
 from quorum.agents.policy.sizing import SCALINGS
-from quorum.display.formats import iso, moment
+from quorum.display.formats import day, iso, moment, parse_iso
 from quorum.ledger.money import subtract
 from quorum.reports.explain.reasons import because
 from quorum.reports.handlers import handlers_of
@@ -176,6 +176,11 @@ class Stop(msgspec.Struct, frozen=True, kw_only=True):
     why: str
     idle_days: float
     """Days up to the end of the run in which it held nothing and could open nothing."""
+
+    @property
+    def day(self) -> str:
+        """The date of `at`. Midnight belongs to the day that it ends, as on a chart."""
+        return day(parse_iso(self.at) - 1)
 
 
 class _Halt(NamedTuple):
@@ -483,7 +488,8 @@ class TradingWatch:
                     "no_funding",
                     "{instrument} had no funding rate at {count:,} of the {held:,} funding times at which it was held,"
                     " first at {at} UTC. A whole day without one cost an assumed {funding_pct:g} % a year",
-                    "add rates with `quorum data download funding` or `quorum import funding`",
+                    "add rates with `quorum import funding FILE`, or with"
+                    " `quorum data download funding --exchange EXCHANGE --symbol SYMBOL --since DATE`",
                     instrument=name,
                     funding_pct=book.venue.at(name).funding_pct,
                     count=len(free),

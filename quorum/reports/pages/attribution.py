@@ -172,7 +172,7 @@ def _notes(by: Mapping[str, Sequence[ProfitGroup]]) -> Iterator[str]:
     if NOT_LOGGED in names["regime"]:
         yield "To log the regime of every closed trade, add `rag: {min_weighted_win_rate: 0}` to the book."
     if UNEXPLAINED in names["source"]:
-        yield "The round trips do not add up to the change in equity; check the run with `quorum audit`."
+        yield "The round trips do not add up to the change in equity; check the run with `quorum audit RUN`."
 
 
 STILL_OPEN = "still open"

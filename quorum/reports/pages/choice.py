@@ -102,7 +102,7 @@ def choice_of_sweep(book: Book, outcomes: Sequence[SweepOutcome]) -> Choice | No
     if best is None or not best.days[best.idle_days :]:
         return None
     rows = [row for row, outcome in enumerate(outcomes) if outcome.days == best.days]
-    stopped = [f"The judged run stopped trading on {best.stopped.at[:10]}."] if best.stopped else []
+    stopped = [f"The judged run stopped trading on {best.stopped.day}."] if best.stopped else []
     chosen = Chosen(
         row=outcomes.index(best),
         name=", ".join(f"{place} {value}" for place, value in best.setting.items()),
@@ -119,7 +119,10 @@ def choice_of_sweep(book: Book, outcomes: Sequence[SweepOutcome]) -> Choice | No
 
 def hindsight_caveats(book: Book) -> list[str]:
     """Return a warning if the book's language models may know the backtest's period from their training data."""
-    warning = "A model may remember this period from its training, which looks like skill; see `quorum arena --cutoff`."
+    warning = (
+        "A model may remember this period from its training, which looks like skill; see"
+        " `quorum arena BOOK.yaml --cutoff MODEL=DATE`."
+    )
     return [warning] if book.asks_outside else []
 
 

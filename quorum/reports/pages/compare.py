@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.agents.policy.setting_changes import differences
 from quorum.display.formats import parse_iso
@@ -19,11 +20,15 @@ from quorum.reports.measures.own_time import FIRST_SIGNAL
 from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
+from quorum.schemas.book.parse import following_bars
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.replay_inputs import Replayed
 from quorum.storage.rundir import SUMMARY, RunDir, open_run
 
 VALUE_CHARS = 100
+_NO_CHOICES = ("archive", "replay.cassette", "on_unrecorded")
+"""Where data and answers came from. Caveats say if the data differ, or if answers are missing."""
 
 
 class Finished(NamedTuple):
@@ -51,6 +56,14 @@ class Finished(NamedTuple):
             return cls(folder, book, msgspec.json.decode(data, type=Summary))
         except (OSError, *UNREADABLE) as error:
             raise ArchiveError(f"{path}: not a valid summary: {error}") from None
+
+    def as_replayed(self) -> Book:
+        """Return the book with the period that was replayed, whether the book or an option has stated it."""
+        inputs = Replayed.read(self.folder)
+        if inputs is None:
+            return self.book
+        start, end = inputs.period
+        return replace(self.book, replay=replace(self.book.replay, start=start, end=end))
 
     def results(self) -> Results:
         """Read and measure the run's log. Raises ArchiveError if it is damaged."""
@@ -100,15 +113,27 @@ def compare(a: Finished, b: Finished) -> ComparedRuns:
     """Return the differences between two runs."""
     metrics = _metric_pairs(a.summary.shown_metrics, b.summary.shown_metrics)
     own = [f"{name}: {each}" for name, run in (("A", a), ("B", b)) for each in (*run.caveats, *unanswered(run))]
-    return ComparedRuns(setting_pairs(a.book, b.book), metrics, [*_unlike(a.summary, b.summary), *own])
+    return ComparedRuns(setting_pairs(a, b), metrics, [*_unlike(a.summary, b.summary), *own])
 
 
-def setting_pairs(a: Book, b: Book) -> list[SettingPair]:
-    """Return the settings that differ between two books."""
+def setting_pairs(a: Finished, b: Finished) -> list[SettingPair]:
+    """Return what the user has changed from one run to another, without the settings that only follow from that."""
+    of_bar_length = set(following_bars(a.book)) & set(following_bars(b.book))
+    has_other_rule = a.book.strategy.rule != b.book.strategy.rule
+    has_other_markets = {each.id for each in a.book.instruments} != {each.id for each in b.book.instruments}
+
+    def follows(place: str, in_a: object, in_b: object) -> bool:
+        if place.startswith("calendars.") or place == "order of instruments":  # they come with the markets
+            return has_other_markets
+        if place.startswith("models.") and place.count(".") == 1:  # it comes with a voter
+            return in_a is None or in_b is None
+        if place.startswith("strategy.with."):
+            return has_other_rule and in_b is None
+        return place in of_bar_length or place in _NO_CHOICES or place.endswith(".source")
+
+    found = differences(a.as_replayed(), b.as_replayed())
     return [
-        SettingPair(place, shown(in_a), shown(in_b))
-        for place, in_a, in_b in differences(a, b)
-        if place != "archive" and not place.endswith(".source")  # data and code are compared by their digests
+        SettingPair(place, shown(in_a), shown(in_b)) for place, in_a, in_b in found if not follows(place, in_a, in_b)
     ]
 
 
@@ -120,7 +145,7 @@ def _metric_pairs(a: Values, b: Values) -> list[MetricPair]:
 
 def shown(value: object) -> str:
     """Return the value of a setting or a field as short text."""
-    if value is None:
+    if value in (None, ""):
         return "not set"
     if isinstance(value, dict) and tuple(value) == Code.__struct_fields__:
         return f"{value['file']} ({value['sha256']!s:.8})"
@@ -133,7 +158,7 @@ def unanswered(run: Finished) -> Iterator[str]:
         if count.unanswered:
             yield (
                 f"{model} has no answer to {count.unanswered:,} of {count.requests:,} questions and did not vote on"
-                " them, which may explain a difference; `quorum models record` asks it."
+                " them, which may explain a difference; `quorum models record BOOK.yaml` asks it."
             )
 
 

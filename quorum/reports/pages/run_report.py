@@ -48,7 +48,7 @@ from quorum.reports.timeframes import Timeframe
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, TradeProposed
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.log import JOURNAL
@@ -229,8 +229,11 @@ def _evidence(results: Results) -> list[dict[str, object]]:
     trail = EventTrail.read(run, list(ids))
     orders = {each.id for each in trail.orders}
     filled = [each.id for each in results.bookings.read(PositionChange) if each.order in orders]
-    fills = map(run.pick(JOURNAL, filled, OrderFilled).__getitem__, filled)
-    return [{"event": each, "sentence": describe(each)} for each in chain[Event](*trail, fills)]
+    fills = [*map(run.pick(JOURNAL, filled, OrderFilled).__getitem__, filled)]
+    cut_short = {id for id, last in {each.order: each for each in fills}.items() if last.leaves_quantity}
+    ends: Iterable[OrderCanceled | OrderExpired] = run.events(JOURNAL, OrderCanceled, OrderExpired) if cut_short else ()
+    events = chain[Event](*trail, fills, (each for each in ends if each.order in cut_short))
+    return [{"event": each, "sentence": describe(each)} for each in events]
 
 
 def _context(results: Results, rebalances: Rebalances, attribution: Attribution) -> dict[str, Any]:
@@ -243,7 +246,6 @@ def _context(results: Results, rebalances: Rebalances, attribution: Attribution)
         "s": summary,
         "facts": _without_folders(summary.run),
         "book": results.book,
-        "start_ns": int(results.marks.times[0]),
         "end_ns": int(results.marks.times[-1]),
         "listed": LISTED,
         "refusals": results.decisions.refusals,

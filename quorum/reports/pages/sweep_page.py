@@ -112,5 +112,5 @@ def _cells(outcome: SweepOutcome, currency: str, largest_pct: float) -> dict[str
 
 def _traded(outcome: SweepOutcome) -> Cell:
     if outcome.stopped:
-        return Cell(f"{STOPPED} until {outcome.stopped.at[:10]}", outcome.stopped.at, outcome.stopped.why)
+        return Cell(f"{STOPPED} until {outcome.stopped.day}", outcome.stopped.at, outcome.stopped.why)
     return Cell("to the end", "to the end") if outcome.fills else Cell(f"{STOPPED} never")

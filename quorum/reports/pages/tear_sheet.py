@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.display.formats import measured, moment, number, parse_iso, percent, span
+from quorum.display.formats import day, measured, moment, number, parse_iso, percent, span
+from quorum.ledger.rates import Rates
 from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.significance import Finding
 from quorum.reports.measures.answer_coverage import AnswerCoverage
@@ -23,6 +24,7 @@ from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, SHOWN_METRICS, Metric
 from quorum.reports.measures.own_time import days_of_curve
 from quorum.reports.measures.trades import PositionChange
+from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.chart import Equity, HeldWeights, WeightHistory, sampled_equity
 from quorum.reports.pages.choice import MAX_TRIALS, choice_of_run
 from quorum.reports.pages.compare import Finished
@@ -32,10 +34,12 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
+from quorum.schemas.zones import DAY_S
 from quorum.storage.rundir import Prices, RunDir
 
 CURVE_POINTS = 2_000
 """Maximum number of points of the equity curve: the days of five years."""
+MONTH_DAYS = 31
 LATER_TRIALS = "Trials are counted up to this run. `quorum explain RUN` also counts later ones, and shows the tests."
 
 
@@ -111,8 +115,11 @@ class TearSheet(msgspec.Struct, frozen=True, kw_only=True):
 
     result: RunResult
     currency: str
+    has_currencies: bool
+    """Whether any instrument is priced in another currency."""
     cash: float
     """Equity at the start."""
+    profit: float
     instruments: tuple[str, ...]
     bar_s: int
     """Length of the book's bars."""
@@ -165,7 +172,9 @@ def tear_sheet_of(
     return TearSheet(
         result=result_of(run),
         currency=summary.currency,
+        has_currencies=bool(Rates(book).foreign),
         cash=summary.start_equity,
+        profit=summary.end_equity - summary.start_equity,
         instruments=summary.instruments,
         bar_s=book.features.bar_s,
         end_s=int(run.times[-1] // NS_PER_S),
@@ -182,6 +191,7 @@ def result_of(run: Measured) -> RunResult:
     """Return the result of a completed run."""
     summary = run.summary
     values = run.summary.shown_metrics
+    days = days_of_curve(run.book, run.prices, run.times)
 
     def row(metric: Metric) -> Measure:
         own = values.get(metric.name)
@@ -192,23 +202,29 @@ def result_of(run: Measured) -> RunResult:
         return Measure(name=metric.name, label=metric.label, meaning=meaning, value=own, benchmark=held, **texts)
 
     return RunResult(
-        period=_period(summary),
+        period=_period(run, days),
         outcome=_outcome(summary, int(run.times[-1] - run.times[0])),
         tiles=list(_tiles(summary)),
         costs=list(costs_of(summary)),
-        luck=_luck(run),
+        luck=_luck(run, days),
         remarks=remarks_of(summary),
         performance=[row(each) for each in SHOWN_METRICS.values() if each not in ACTIVITY_METRICS],
         trading=list(map(row, ACTIVITY_METRICS)),
-        drawdown=_drawdown(summary),
+        drawdown=_drawdown(run, days),
         months=monthly_returns(run.times, run.equity),
     )
 
 
-def _period(summary: Summary) -> str:
-    """Return the first and the last day of a run, with their times if it is shorter than a month."""
-    length = len("2024-01-31 12:00" if summary.days < 31 else "2024-01-31")  # noqa: PLR2004 - a month
-    return " to ".join(each[:length].replace("T", " ") for each in (summary.start, summary.end))
+def _when(run: Measured, days: TradingDays, at: int) -> str:
+    """Return the trading day of an equity mark, as its candle is dated. A short run on intraday bars gets the time."""
+    if not len(days.dates) or (run.summary.days < MONTH_DAYS and run.book.features.bar_s < DAY_S):
+        return moment(at)[: len("2024-01-31 12:00")]
+    mark = min(int(run.times.searchsorted(at)), len(run.times) - 1)
+    return day(days.date_of(run.times, mark) * NS_PER_DAY)
+
+
+def _period(run: Measured, days: TradingDays) -> str:
+    return " to ".join(_when(run, days, run.times.item(mark)) for mark in (0, -1))
 
 
 def _outcome(summary: Summary, length_ns: int) -> str:
@@ -280,9 +296,8 @@ def _model_bills(summary: Summary | Unlogged) -> tuple[float, float]:
     return float(sum(x.cost_usd for x in covered)), float(sum(x.recorded_cost_usd for x in covered))
 
 
-def _luck(run: Measured) -> Luck:
+def _luck(run: Measured, days: TradingDays) -> Luck:
     trials = run.summary.timing.get("trials")
-    days = days_of_curve(run.book, run.prices, run.times)
     choice = choice_of_run(run.book, run.summary, days, run.times, run.equity, run.held)
     significance = choice.judged(
         min(trials, MAX_TRIALS) if isinstance(trials, int) else 1
@@ -312,8 +327,8 @@ def _facts(summary: Summary | Unlogged) -> Iterator[str]:
         yield f"Models cost ${now:,.4f} in this run and ${earlier:,.4f} when recorded; returns are before these costs."
 
 
-def _drawdown(summary: Summary) -> str:
-    if not summary.max_drawdown:
+def _drawdown(run: Measured, days: TradingDays) -> str:
+    if not (fall := run.summary.max_drawdown):
         return ""
-    peak, trough, end = (each and moment(parse_iso(each)) for each in msgspec.structs.astuple(summary.max_drawdown))
-    return f"Max drawdown: from {peak}, lowest at {trough}, {f'recovered at {end}' if end else 'not recovered'}."
+    peak, trough, end = (each and _when(run, days, parse_iso(each)) for each in msgspec.structs.astuple(fall))
+    return f"Max drawdown: peak {peak}, lowest {trough}, {f'recovered {end}' if end else 'not recovered'}."

@@ -175,17 +175,17 @@ class VoterEarnings(msgspec.Struct, frozen=True, kw_only=True):
 
     def _conclusion(self) -> str:
         if self.days < MIN_DAYS:
-            return f"With fewer than {MIN_DAYS} days there are no intervals, and any share may be luck."
+            return f"With fewer than {MIN_DAYS} trading days there are no intervals, and any share may be luck."
         if self.days < FEW_DAYS:
-            return f"With only {self.days} days the intervals are too narrow, and any share may be luck."
+            return f"With only {self.days} trading days the intervals are too narrow, and any share may be luck."
         clear = [
             f"{row.name} {'earned' if row.interval[0] > 0 else 'lost'} money"
             for row in self.rows
             if row.kind == "voter" and row.interval and row.interval[0] * row.interval[1] > 0
         ]
         if not clear:
-            return f"Every voter's interval includes zero: {self.days} days do not tell its result from luck."
-        return f"Over {self.days} days, with an interval that excludes zero: {', '.join(clear)}."
+            return f"Every voter's interval includes zero: {self.days} trading days do not tell its result from luck."
+        return f"Over {self.days} trading days, with an interval that excludes zero: {', '.join(clear)}."
 
 
 def keep_earnings(earnings: VoterEarnings, run_dir: Path) -> None:
@@ -205,11 +205,11 @@ def with_kept_earnings(page: bytes, path: Path, log_sha256: str) -> bytes:
     try:
         earnings = msgspec.json.decode(path.read_bytes(), type=VoterEarnings)
         if earnings.log_sha256 != log_sha256:
-            raise DivergedError(f"{path}: belongs to another run; run `quorum explain --voters` again")
+            raise DivergedError(f"{path}: belongs to another run; run `quorum explain RUN --voters` again")
         return _with_earnings(page, earnings)
     except (ArithmeticError, *UNREADABLE) as error:
         raise DivergedError(
-            f"{path}: not valid voter earnings ({error}); run `quorum explain --voters` again"
+            f"{path}: not valid voter earnings ({error}); run `quorum explain RUN --voters` again"
         ) from None
 
 

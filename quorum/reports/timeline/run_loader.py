@@ -37,7 +37,7 @@ SAMPLED = (
     "Only fills and one price per mark are known, because {}. While a position is open, equity, PnL and drawdown may"
     " therefore be far off. Cash, positions and orders are exact."
 )
-CHANGED = "The log does not match its checksums, so nothing shown here can be trusted. Run `quorum audit`."
+CHANGED = "The log does not match its checksums, so nothing shown here can be trusted. Run `quorum audit RUN`."
 NO_VOTES = "This run logged only its decisions. Replay it with --log full to see texts, prompts and votes."
 
 

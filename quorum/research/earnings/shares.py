@@ -47,7 +47,7 @@ def earnings_of(
     book = run.book
     voters = run.book.analysts.models
     if not voters:
-        raise BookError(f"{run.folder}: no model votes in this book; `quorum explain` splits its profit")
+        raise BookError(f"{run.folder}: no model votes in this book; `quorum explain RUN` splits its profit")
     if book.consensus.second_round:
         raise BookError(
             f"{run.folder}: a second answer depends on the other voters, so none can be taken out; replay it with"

@@ -98,8 +98,8 @@ def split_gap(
             accounts[step] = host.account() if host else accounts[GapStep(step - 1)]
             if step is GapStep.REPORTS and not _repeats(session, accounts[step]):
                 raise DivergedError(
-                    f"{run}: this version of Quorum does not repeat the session's orders and accounts; `quorum audit`"
-                    " shows the first difference, or the release to use"
+                    f"{run}: this version of Quorum does not repeat the session's orders and accounts;"
+                    " `quorum audit RUN` shows the first difference, or the release to use"
                 )
             advance(1)
         backtest = accounts[GapStep.BACKTEST].profit

@@ -79,9 +79,7 @@ class GapInputs:
             source = open_archive(archive, book, session.start, session.end + 1)
             self._reference = ranked(Frame.joined(source.frames(), source.instruments))
             if not len(self._reference.frame):
-                raise ArchiveError(
-                    f"{archive}: has no market data for the session's period; run `quorum data download`"
-                )
+                raise ArchiveError(f"{archive}: has no market data for the session's period; download or import it")
             frames = _before(session, self._reference.frame), self._reference.frame
             self._reference = ranked(Frame.joined(frames, source.instruments))
             self._on_time, self.compared = on_time(session.market.frame, self._reference.frame)

@@ -173,7 +173,7 @@ def _pairs(first: Ints, second: Ints) -> tuple[Ints, Ints]:
 Timed = tuple[int, int, Event]
 """When a replay journals an event, its rank among the events of that time, and the event."""
 ORDER_KIND = "instrument", "side", "role"
-NOT_LIVE = "is not a live session from `quorum books export`; to compare two backtests, name both"
+NOT_LIVE = "is not an exported live session; to compare two backtests, name both"
 
 
 class LiveSession:

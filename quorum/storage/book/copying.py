@@ -9,10 +9,12 @@ from typing import Any
 
 import msgspec
 import yaml
+from msgspec.structs import replace
 
 from quorum.connectors.files.code import read_code
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code, with_code_as
+from quorum.schemas.book.parse import following_bars, of_bar_length, with_values, without_values
 from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import parse_settings, with_instruments, written_settings
@@ -37,21 +39,40 @@ def copied(data: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def settings_of_run(run: Path, folder: Path) -> dict[str, Any]:
-    """Return the fewest settings that reproduce a run's book, leaving out its operators. Raises QuorumError."""
+    """Return the fewest settings that repeat a run, with its data, its period and its recorded answers.
+
+    Its operators are left out. Raises QuorumError.
+    """
     book = open_run(run).book()
-    replayed = Replayed.read(run)
-    places = local_places(replayed.archive, run) if replayed else []
-    archive = Path(os.path.relpath(places[0], folder.resolve())).as_posix() if places else ""
-    return settings_of(msgspec.structs.replace(book, archive=archive), folder)
+    replayed = Replayed.read(run) or Replayed(archive="")
+    start, end = replayed.period
+    cassette = _seen_from(folder, replayed.cassette, run)
+    if not cassette or cassette.startswith("."):  # a book can only name one below its own folder
+        cassette = book.replay.cassette
+    replay = replace(book.replay, start=start, end=end, cassette=cassette)
+    return settings_of(replace(book, archive=_seen_from(folder, replayed.archive, run), replay=replay), folder)
+
+
+def _seen_from(folder: Path, written: str, run: Path) -> str:
+    """Return a path that a run has recorded as a book in `folder` would name it, or "" if it does not exist."""
+    places = local_places(written, run)
+    return Path(os.path.relpath(places[0], folder.resolve())).as_posix() if places else ""
 
 
 def settings_of(book: Book, folder: Path) -> dict[str, Any]:
     """Return the fewest settings that give a book, without its operators and accounts. Its code must be in `folder`."""
-    book = msgspec.structs.replace(book, operators={}, accounts={})
+    book = replace(book, operators={}, accounts={})
     short, full = (
         msgspec.json.decode(msgspec.json.encode(with_code_as(each, lambda code: _file_of(code, folder))))
         for each in (_without_defaults(book), msgspec.to_builtins(book))
     )
+    # What follows the bar length is left out, so that it follows a change too. Other values of these must be stated.
+    following = following_bars(book)
+    stated = {path: value for path, (value, default) in of_bar_length(book).items() if value != default}
+    short = with_values(without_values(short, following), stated)
+    short = {name: value for name, value in short.items() if value != {}}
+    full = without_values(full, following)
+
     # A file's defaults depend on its other settings, and known calendars are filled in.
     for data in ({name: value for name, value in short.items() if name != "calendars"}, short):
         with suppress(BookError):

@@ -5,6 +5,7 @@ The variable `QUORUM_RISK_ORDER_PCT=5` sets `risk.order_pct`.
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
 MAX_VALUES = 100_000
 MAX_DIGITS = 30
+GROUP_DIGITS = 3
 PREFIX = "QUORUM_"
 SHORT_NAMES = {
     "CONFIDENCE_THRESHOLD": "risk.confidence_threshold",
@@ -138,6 +140,8 @@ def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
         raise BookError(f"--vary {text!r}: write PATH=FROM:TO:STEP or PATH=A,B,C, as in risk.order_pct=1:20:1")
     if "=" in values:
         raise BookError(f"--vary {text!r}: give each setting its own --vary")
+    if question := doubt_about_commas(values):
+        raise BookError(f"--vary {text!r}: {question}")
     parts = values.split(":")
     if len(parts) == 1:
         return place, [parse_scalar(value.strip()) for value in values.split(",")]
@@ -151,6 +155,21 @@ def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
     if not 1 <= count <= MAX_VALUES:
         raise BookError(f"--vary {text!r}: gives {max(count, 0):,} values; it must give 1 to {MAX_VALUES:,}")
     return place, [parse_scalar(format(first + n * step, "f")) for n in range(count)]
+
+
+def doubt_about_commas(values: str) -> str:
+    """Return a question if a list's commas or spaces may be parts of its numbers, as in `10,500, 20,250`; else ""."""
+    between_digits = set(re.findall(r"(?<=\d)(?:,| +)(?=\d)", values))
+    has_others = re.search(r",\s|\s,|[;:]|\b(to|by)\b", values)
+    is_mixed = len(between_digits) + bool(has_others) > 1
+    has_padded_group = re.search(r"\d[, ]0\d\d(?!\d)", values)  # the end of 10,000 or 1 050
+    if not (is_mixed or has_padded_group):
+        return ""
+    joined = re.search(r"(\d+)[, ]+(\d+)", re.sub(r",\s|\s,", ";", values))
+    assert joined  # noqa: S101 - it has matched above
+    whole, rest = joined.groups()
+    number = whole + rest if len(rest) == GROUP_DIGITS and whole != "0" else f"{whole}.{rest}"
+    return f"is {joined[0]} one number or two? Write it as {number}, or put a comma and a space between all values"
 
 
 def check_not_varied(overrides: Sequence[str] | None, varied: Iterable[str]) -> None:

@@ -463,6 +463,13 @@ class StrategyInputs:
 
     # Corporate actions and rolls
 
+    def priced_in(self, series: NodeInput, index: int) -> int | None:
+        """Return the instrument whose prices a series holds when it is computed for `index`; None if it holds none."""
+        if series.node not in self._price_nodes:
+            return None
+        owner = owner_of(series, self._price_nodes)
+        return index if owner == OWN else owner
+
     def follow_action(self, taken: CorporateActionTaken, action: CorporateActionApplied) -> None:
         """Adjust the inputs for a split or a dividend, including bars that still wait for other markets' bars."""
         instrument = self.desk.instruments[action.instrument]

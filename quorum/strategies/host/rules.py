@@ -5,6 +5,7 @@ See docs/guides/strategies.md.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from copy import deepcopy
 from math import ceil
 from operator import attrgetter
@@ -104,13 +105,14 @@ class RuleCaller:
         self._declared = {name: self._places[name] for name in own}
         self._record = next((self._places[name] for name, each in own.items() if is_record(each)), None)
 
-        self._shown: dict[str, int] = {}
-        """The places of the numbers that the log gives as the reason for a target."""
+        self._shown: list[tuple[str, int, int | None]] = []
+        """Each number that the log gives as the reason for a target: its label, its place, and whose price it is."""
         for name, each in inputs.arguments.items():
             if type(each) is NodeInput and each.instrument != ALL and indicators.nodes[each.node].is_number:
                 shares = {f"{name}.{signal}": node for signal, node in inputs.graph.shares.get(each.node, {}).items()}
                 for label, node in {name: each.node, **shares}.items():
-                    self._shown[label] = indicators.slot(each._replace(node=node), index)
+                    series = each._replace(node=node)
+                    self._shown.append((label, indicators.slot(series, index), inputs.priced_in(series, index)))
 
     @property
     def state(self) -> dict[str, Any]:
@@ -459,16 +461,21 @@ class RuleCaller:
             largest = max(largest, size)
         return standing
 
+    def _as_quoted(self) -> Iterator[tuple[str, float]]:
+        """Yield the indicators' labels and values. Prices are in today's shares, and not in the rule's first ones."""
+        for label, place, instrument in self._shown:
+            value = self._values[place]
+            yield label, value if instrument is None else value / self._inputs.shares[instrument]
+
     def _target(self, why: str) -> Target:
         """Build the target for the rule's standing wants. Its reason has `why`, and the values of the indicators."""
         shares = self._inputs.shares[self._instrument.index]
-        values = self._values
         self.memory.must_state = False
         legs = tuple([leg_of(each.want, shares, reduces=each.reduces) for each in self.memory.standing])
         if problem := contradiction(legs):
             raise StrategyAnswerError(f"the rule returned {problem}")
 
-        shown = in_words([(name, values[slot]) for name, slot in self._shown.items()])
+        shown = in_words(self._as_quoted())
         why = f"{why}; {shown}" if why and shown else why or shown
         is_two_sided = {-1, 1} <= {sign(each.want.position) for each in self.memory.standing}  # such as a breakout
         side = "long or short" if is_two_sided else _SIDES[sign(self.memory.last)]

@@ -47,8 +47,8 @@ def test_smoothed_returns_gain_nothing() -> None:
 @pytest.mark.parametrize(
     ("returns", "trades", "reason"),
     [
-        (run(20, 59), 500, "covers 59 days"),
-        (np.empty((0, 1)), 0, "covers 0 days"),
+        (run(20, 59), 500, "covers 59 trading days"),
+        (np.empty((0, 1)), 0, "covers 0 trading days"),
         (run(5, 249), 29, "closed 29 trades"),
         (np.vstack((run(30, 20), np.zeros((300, 1)))), 500, "on 20 days"),
     ],

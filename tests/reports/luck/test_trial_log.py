@@ -50,7 +50,7 @@ def test_replays_sweeps_and_what_ifs_count_and_repeats_do_not(tmp_path: Path) ->
     swept = api.sweep(BOOK, sizes, name="other", archive=copy, end=END, out=tmp_path / "sweep", workers=1)
     assert api.luck(first).trials == swept.significance.trials == 3
     assert api.luck(swept) == swept.significance
-    assert repr(swept).startswith("Too little data to tell luck from skill: the best of these 2 runs covers 2 days")
+    assert repr(swept).startswith("Too little data to tell luck from skill: the best of these 2 runs covers 2 trading")
     assert swept.significance.sentence in (swept.folder / "sweep.html").read_text(encoding="utf-8")
 
     alone = read_choice(first.folder)

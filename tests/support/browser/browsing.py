@@ -28,6 +28,35 @@ MARKUP = "<img src=//evil.test/ onerror=alert(1)>"
 HOSTILE = f"{MARKUP}\u202ex"
 DEFUSED = f"{MARKUP}[U+202E]x"
 """Text from outside, and how a page must show it."""
+NARROW_PHONE = ViewportSize(width=360, height=800)
+CUT_AMOUNTS = r"""() => {
+  document.querySelectorAll(".part > *").forEach((each) => (each.style.contentVisibility = "visible"));
+  const cut = [];
+  const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+  while (texts.nextNode()) {
+    const text = texts.currentNode;
+    if (!text.parentElement.checkVisibility() || text.parentElement.closest("pre, code, .unseen, svg")) continue;
+    let [left, right] = [0, document.documentElement.clientWidth];
+    for (let box = text.parentElement; box; box = box.parentElement) {
+      if (getComputedStyle(box).overflowX === "visible" && !box.matches(".tile")) continue;
+      const edges = box.getBoundingClientRect();
+      [left, right] = [Math.max(left, edges.left), Math.min(right, edges.right)];
+    }
+    for (const amount of text.data.matchAll(/[+\u2212]?\d[\d,]*\.\d+|\d+(,\d{3})+/g)) {
+      const range = new Range();
+      range.setStart(text, amount.index);
+      range.setEnd(text, amount.index + amount[0].length);
+      const lines = [...range.getClientRects()].filter((line) => line.width);
+      const isSplit = lines.some((line) => line.top !== lines[0].top);
+      if (isSplit || lines.some((line) => line.left < left - 1 || line.right > right + 1)) {
+        const place = text.parentElement.closest("section, header, main");
+        cut.push(`${amount[0]} in ${place?.textContent.trim().slice(0, 30)}`);
+      }
+    }
+  }
+  return cut;
+}"""
+"""Lists the amounts that are broken over two lines, or that reach beyond the screen or a box that clips them."""
 
 
 @contextmanager

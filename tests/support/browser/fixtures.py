@@ -4,21 +4,34 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page
 
 from tests.support.browser.browsing import CHROMIUM, chromium, new_page
+from tests.support.browser.firefox import FIREFOX, Firefox, running_firefox
+
+
+def _require(program: str | None, name: str) -> None:
+    if program is None:
+        reason = f"no browser: {name} is not on the PATH"
+        if os.environ.get("QUORUM_REQUIRE_BROWSER") == "1":
+            pytest.fail(reason)
+        pytest.skip(reason)
 
 
 @pytest.fixture(scope="module")  # for no longer: `asyncio.run` fails in a thread in which Playwright is running
 def browser() -> Iterator[Browser]:
-    if CHROMIUM is None:
-        reason = "no browser: chromium is not on the PATH"
-        if os.environ.get("QUORUM_REQUIRE_BROWSER") == "1":
-            pytest.fail(reason)
-        pytest.skip(reason)
+    _require(CHROMIUM, "chromium")
     with chromium() as running:
+        yield running
+
+
+@pytest.fixture
+def firefox(tmp_path: Path) -> Iterator[Firefox]:
+    _require(FIREFOX, "firefox-esr")
+    with running_firefox(tmp_path / "profile") as running:
         yield running
 
 

@@ -25,11 +25,11 @@ const shortPercent = formatter(1, 1, { unit: `${THIN}%` });
 export const signedPercent = formatter(2, 2, { signDisplay: "exceptZero", unit: `${THIN}%` });
 export const share = (value) => shortPercent(value == null ? null : 100 * value);
 
-const [medium, small, tiny] = [formatter(2, 3), formatter(2, 5), formatter(2, 10)];
+const [large, medium, small, tiny] = [3, 4, 5, 10].map((decimals) => formatter(2, decimals));
 
 export function price(value) {
   if (Math.abs(value) >= 1000) return fixed(value);
-  if (Math.abs(value) >= 50) return medium(value);
+  if (Math.abs(value) >= 10) return Math.abs(value) >= 100 ? large(value) : medium(value);
   return Math.abs(value) >= 0.1 ? small(value) : tiny(value);
 }
 
@@ -43,6 +43,9 @@ export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 
 export function time(ns) {
   return ns ? new Date(Math.round(ns / 1e6)).toISOString().slice(0, 19).replace("T", " ") : MISSING;
 }
+
+/** Return the date of an ISO time. Midnight belongs to the day that it ends, as on a chart. */
+export const day = (iso) => time((Date.parse(iso) - 1) * 1e6).slice(0, 10);
 
 /** Return a duration in its two largest units, such as "3 d 8 h". */
 export function duration(seconds) {

@@ -23,6 +23,8 @@ const LABELS = {
   "strategy.bias_ttl_min": "A vote is valid for, minutes",
   "strategy.hold_exits": "A HOLD vote closes the position",
   "strategy.rule": "Rule",
+  "replay.from": "From",
+  "replay.to": "Until",
   "consensus.agree": "Votes needed",
   "analysts.models": "Models that vote",
   "analysts.every_min": "Ask models every, minutes",

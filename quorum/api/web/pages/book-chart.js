@@ -63,8 +63,11 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
   ]);
   const instruments = state.instruments.map((each) => each.instrument);
   const { currency, equity, pnl } = state;
-  const book = { instruments, currency, cash: +(equity - pnl).toFixed(8), bar_s: data.bar_s, end: last, isLive: isLive(route.book) };
-  const unrealised = Object.fromEntries(newest.state.instruments.map((each) => [each.instrument, each.unrealised_pnl]));
+  const book = {
+    instruments, currency, cash: +(equity - pnl).toFixed(8), bar_s: data.bar_s, end: last, isLive: isLive(route.book),
+    profit: Number(newest.state.pnl), hasCurrencies: Object.keys(newest.state.balances ?? {}).length > 1,
+    unrealised: Object.fromEntries(newest.state.instruments.map((each) => [each.instrument, each.unrealised_pnl])),
+  };
   return {
     instrument: data.instrument,
     chart: tradingChart({
@@ -72,8 +75,8 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
       note: !indicators && pending("Computing the indicators…"),
       onpick: (time, item) => (item?.event ? go({ why: item.event, entry: item.seq }) : moveTo(endOf(data, time), true)),
     }),
-    trade: trade && tradeCard(trade, trades, book, chains.flatMap(({ causes, effects }) => [...causes, ...effects])),
+    trade: trade && tradeCard(trade, trades, book, chains.flatMap(({ causes, effects }) => [...causes, ...effects]), data),
     tables: () => // built last, so that they show what has been typed meanwhile
-      (listed.instead ? card("Trades", listed.instead) : [tradesTable(trades, book), instrumentsTable(trades, book, unrealised)]),
+      (listed.instead ? card("Trades", listed.instead) : [tradesTable(trades, book), instrumentsTable(trades, book)]),
   };
 }

@@ -104,8 +104,8 @@ function columns(chosen) {
     Trades: metric("trades", format.count),
     Strategy: text((run) => [run.rule !== "none" && ruleLabel(run.rule), ...run.models].filter(Boolean).join(" + ")),
     Instruments: text((run) => run.summary?.instruments.join(", ")),
-    From: text((run) => run.summary?.start.slice(0, 10)),
-    Days: { value: (run) => run.summary?.days, show: format.count },
+    From: text((run) => run.summary && format.day(run.summary.start)),
+    Until: text((run) => run.summary && format.day(run.summary.end)),
     Created: { value: (run) => (run.written_at ? format.time(run.written_at) : null), show: (x) => x?.slice(5, 16) },
     Folder: { value: (run) => run.folder, hidden: true },
   };

@@ -33,7 +33,7 @@ export async function resultPage({ book }) {
     noteOf(run),
     caveats(logCaveats(book, sheet).filter((each) => !run.summary.caveats.includes(each))),
     resultOverview(sheet),
-    instrumentsTable(trades, facts, sheet.unrealised),
+    instrumentsTable(trades, facts),
     tradesTable(trades, facts),
     part("results", [result], () => resultCards(result)),
     frictionsCard(book, sheet),

@@ -69,7 +69,7 @@ export async function studyPage(route) {
   const how = open
     ? "Open a row to see its trades and its chart. It is replayed once, which does not count as another attempt."
     : prose(study.is_replayable
-      ? "To see a row's trades, replay it: `quorum replay FOLDER --row 1`."
+      ? "To see a row's trades, replay it: `quorum replay SWEEP --row 1`."
       : "The strategy was a function in a notebook. To see a row's trades, call `quorum.backtest` there with its settings.");
   return [
     heading(name(bookName(route.study)), `${format.words(study.kind)} of ${format.plural(rows.length, isSweep ? "run" : "candidate")}`,

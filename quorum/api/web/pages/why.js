@@ -65,13 +65,14 @@ function inReadingOrder(causes) {
   return causes.toSorted((a, b) => (b.event.observed_at - a.event.observed_at) || (a.depth - b.depth));
 }
 
-function step({ event, sentence, depth }, prompts) {
+function step({ event, sentence, at, depth }, prompts) {
   const own = prompts.filter((each) => each.asked === event.id);
   const title = ({ models }) => (own.length > 1 ? `Prompt for ${models.join(", ")}` : "Prompt as a language model reads it");
   const headline = HEADLINES[event.type]?.(event) ?? prose(sentence);
   return h("li.group",
-    h("div.bar", h("h3", depth ? whyLink(event, kind(event)) : kind(event)), caption(time(event.observed_at))),
+    h("div.bar", h("h3", depth ? whyLink(event, kind(event)) : kind(event)), caption(time(at))),
     headline && h("p.sentence", headline),
+    depth === 0 && event.observed_at - at >= format.NS_PER_S && caption("The book learned of it at ", time(event.observed_at), "."),
     evidence(event),
     ...own.map((prompt) => folded(title(prompt), h("pre", prompt.system), h("pre", prompt.user))),
     depth === 0 && folded("All fields", h("pre", JSON.stringify(event, readableTimes, 2))),

@@ -31,11 +31,10 @@ export function requestOf(draft) {
     if (text === "true" || text === "false") return text === "true";
     return text.trim() === "" ? null : Number.isFinite(Number(text)) ? Number(text) : text;
   };
-  const listOf = (text) => text.trim().replace(/\s+(to|by)\s+/g, ":").replace(/[\s,]+/g, ",").replace(/,$/, "");
   const sent = (typed, convert) =>
     Object.fromEntries(Object.entries(typed).filter(applies).map(([id, text]) => [id, convert(text, id)]));
   return {
-    base, models, rule, ...fields, max_usd: valueOf(max_usd), vary: sent(vary, listOf),
+    base, models, rule, ...fields, max_usd: valueOf(max_usd), vary: sent(vary, String),
     settings: sent(settings, (text, id) => (isText(id, text) ? text : valueOf(text))),
   };
 }

@@ -3,7 +3,7 @@
 import { apiUrl, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { refresh } from "../lib/route.js";
-import { button, caption, folded } from "../parts/basics.js";
+import { button, caption, folded, name } from "../parts/basics.js";
 import { failure, whenEnded } from "../parts/jobs.js";
 import { awaitBase } from "./work-draft.js";
 import { entry } from "./work-form.js";
@@ -23,7 +23,9 @@ const OPTIONS = {
   source: ["Source of texts", "The author or publisher, if the rows name none."],
   max_lost_pct: ["Bad rows, %", "Share of a file's rows that may be dropped; 1 by default."],
 };
-const upload = { files: [], options: {}, sending: null, isBusy: false, sentence: "" };
+const upload = { files: [], options: {}, sending: null, isUnfinished: false, isBusy: false, sentence: "" };
+
+const identity = (files) => String(files.map(({ name, size, lastModified }) => [name, size, lastModified]));
 
 async function importFiles(files) {
   if (!files.length) return;
@@ -31,8 +33,10 @@ async function importFiles(files) {
     upload.sentence = `${files[0].name} was not imported, because other files still are. Wait for them, or cancel.`;
     return refresh();
   }
+  // Options that were given for an import that did not succeed describe its files, and no others.
+  if (upload.isUnfinished && identity(files) !== identity(upload.files)) upload.options = {};
   const [body, sending] = [new Blob(files), new AbortController()];
-  Object.assign(upload, { files, sending, isBusy: true, sentence: "" });
+  Object.assign(upload, { files, sending, isUnfinished: true, isBusy: true, sentence: "" });
   try {
     if (body.size > MAX_MIB * 2 ** 20) throw new Error(`This is over ${MAX_MIB} MiB; import it in a terminal.`);
     const named = { file: files.map((file) => file.name), size: files.slice(0, -1).map((file) => file.size) };
@@ -40,7 +44,7 @@ async function importFiles(files) {
       const job = await send("POST", apiUrl("/archives", { ...named, ...upload.options }), { body, signal: sending.signal });
       upload.sending = null;
       const base = await whenEnded(job);
-      if (base) upload.options = {};
+      if (base) Object.assign(upload, { options: {}, isUnfinished: false });
       return base;
     });
   } catch (error) {
@@ -51,7 +55,7 @@ async function importFiles(files) {
 }
 
 export function uploadArea() {
-  const { files, options, sending, isBusy, sentence } = upload;
+  const { files, options, sending, isUnfinished, isBusy, sentence } = upload;
   const named = sentence.match(/(?<=--)[a-z-]+/g)?.map((option) => option.replaceAll("-", "_"));
   const error = { sentence, field: named?.find((id) => Object.hasOwn(OPTIONS, id)) };
   const option = (id) => {
@@ -73,7 +77,7 @@ export function uploadArea() {
     sending && h("div.controls", { key: "sending" },
       caption("Sending…"), h("progress", { "aria-label": "Upload" }), button("Cancel", () => sending.abort())),
     sentence && (error.field ? [option(error.field), again] : failure(sentence)),
-    folded("Options of the import",
+    folded(["Options of the import", isUnfinished && [" of ", name(files[0].name)]],
       h("div.settings", Object.keys(OPTIONS).filter((id) => id !== error.field).map(option)), !error.field && again),
   ];
 }

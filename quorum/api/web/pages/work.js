@@ -75,7 +75,7 @@ async function workbench(draft, jobs, data, missing) {
 }
 
 function actionsCard(draft, jobs) {
-  const { form: { commands, errors, name, swept }, fields, error, isRun, isBusy } = draft;
+  const { form: { commands, errors, name, period, swept }, fields, error, isRun, isBusy } = draft;
   const own = (id, more) =>
     entry({ id, label: OWN_FIELDS[id], value: fields[id] ?? "", error, onset: (text) => (fields[id] = text), ...more });
   const isPaid = "estimate" in commands || Boolean(fields.max_usd);
@@ -89,7 +89,7 @@ function actionsCard(draft, jobs) {
   return card(["Run", button("Reset", () => reset(draft))],
     h("div.entries",
       canKeep() && own("name", { placeholder: offered[0] === "sweep" ? commands.sweep?.split("/").at(-1) : name }),
-      !isRun && [own("start", { type: "date" }), own("end", { type: "date" })],
+      !isRun && ["start", "end"].map((id, n) => own(id, { type: "date", about: period[n] && `Default: ${period[n].replace("T", " ")}` })),
     ),
     isPaid && own("max_usd", { about: spending, disabled: !may("spend"), inputmode: "decimal" }),
     h("div.controls",

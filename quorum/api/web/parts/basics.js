@@ -76,15 +76,22 @@ export function caveats(...sentences) {
 
 /** Build a table. `columns` maps each heading to a function from a row to its cell. */
 export function table(label, rows, columns) {
-  const [first, ...others] = Object.values(columns);
-  const line = (row) =>
-    h("tr", { key: row.id }, h("th", { scope: "row" }, first(row)), others.map((cell) => h("td", cell(row))));
+  const [[, first], ...others] = Object.entries(columns);
+  const line = (row) => h("tr", { key: row.id },
+    h("th", { scope: "row" }, first(row)), others.map(([title, cell]) => h("td", { "data-label": title }, cell(row))));
   return h("div.scroll", { tabindex: 0, role: "group", "aria-label": label },
     h("table",
       h("thead", h("tr", Object.keys(columns).map((title) => h("th", { scope: "col" }, title)))),
       h("tbody", rows.map(line)),
     ),
   );
+}
+
+/** Give each cell of a template's tables its heading, which a phone shows above it if the table is wide. */
+export function labelCells() {
+  for (const cell of document.querySelectorAll(".scroll tbody td")) {
+    cell.dataset.label ??= cell.closest("table").tHead?.rows[0].cells[cell.cellIndex]?.textContent ?? "";
+  }
 }
 
 /** Build a labelled drop-down list. A choice is a value, or a pair of a value and its text. */

@@ -22,12 +22,12 @@ export function whyLink(event, label, book) {
 
 export const kind = (event) => h("b.kind", { class: TROUBLE.test(event.type) && "down" }, format.words(event.type));
 
-/** List `{ event, sentence }` entries. Those of journal record `seq` are highlighted. */
+/** List `{ event, sentence, at }` entries. Those of journal record `seq` are highlighted. */
 export function eventList(entries, seq) {
-  return h("ol.events", entries.map(({ event, sentence }) =>
+  return h("ol.events", entries.map(({ event, sentence, at }) =>
     h("li", { key: event.id },
       h("a.event", { href: whyUrl(event), "aria-current": event.seq === seq && "time" },
-        time(event.observed_at), kind(event), h("span", prose(sentence)),
+        time(at), kind(event), h("span", prose(sentence)),
       ),
     )));
 }

@@ -5,6 +5,8 @@ import * as format from "../lib/format.js";
 import { caption, facts, folded, name, quote, side, table } from "./basics.js";
 import { whyLink } from "./events.js";
 
+const HEADLINES = 3;
+
 export function vote({ model, action, confidence, verdict, failure, weight, weights, ignored }) {
   const silence = failure || (action === "HOLD" && !confidence && "abstained");
   return h("div.vote", { key: model },
@@ -39,15 +41,19 @@ const market = (part) => facts({
   ATR: format.price(part.atr),
 });
 
-/** Show the prices and texts of a question, and name its other parts. */
+/** Show the first texts of a question, and fold away the others, its prices and the names of its other parts. */
 export function shownIn({ prompt }) {
-  const others = new Set(prompt.filter(({ part, text }) => part !== "price" && !text).map(({ part }) => format.words(part)));
-  const source = (each) => (each.source ? [name(each.source), ", ", format.time(each.observed_at)] : []);
-  return h("div.group",
-    prompt.map((each) =>
-      (each.part === "price" ? [h("b", name(each.instrument)), market(each)] : each.text && quote(each.text, ...source(each)))),
-    others.size > 0 && caption("Also: ", [...others].join(", ").toLowerCase()),
-  );
+  const headlines = prompt.filter(({ part }) => part === "text").slice(0, HEADLINES);
+  const rest = prompt.filter((each) => !headlines.includes(each) && each.part !== "instruction"); // that is a template
+  const others = new Set(rest.filter(({ part, text }) => part !== "price" && !text).map(({ part }) => format.words(part)));
+  const quoted = ({ text, source, observed_at }) => text && quote(text, ...(source ? [name(source), ", ", format.time(observed_at)] : []));
+  return [
+    headlines.map(quoted),
+    folded(`What ${headlines.length ? "else " : ""}the models were shown`, h("div.group",
+      rest.map((each) => (each.part === "price" ? [h("b", name(each.instrument)), market(each)] : quoted(each))),
+      others.size > 0 && caption("Also: ", [...others].join(", ").toLowerCase()),
+    )),
+  ];
 }
 
 const EVIDENCE = {

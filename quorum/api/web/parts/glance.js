@@ -12,7 +12,7 @@ import { moneyOf } from "./frame.js";
 const TONES = { running: "good", paused: "warn", retired: "plain", "market closed": "plain" };
 const AGE = /(?<=^no clock entry) for [^;]*/;
 const OUT_OF_DATE = {
-  "no venue": "The executor is missing or reports a problem, so orders may not reach the venue. See quorum status.",
+  "no venue": "The executor is missing or reports a problem, so orders may not reach the venue. `quorum status` has the details.",
   behind: "The desk is behind its journal, so these figures are out of date.",
   "no worker": "These figures are out of date, and commands wait.",
   stopped: "The book has stopped after an error, and no longer manages its positions.",

@@ -81,4 +81,5 @@ export function resultCards({ performance, trading, drawdown, months }) {
 }
 
 /** Return what the tables of trades need to know about a run. */
-export const bookOf = ({ instruments, currency, cash, bar_s, end_s }) => ({ instruments, currency, cash, bar_s, end: end_s });
+export const bookOf = ({ instruments, currency, has_currencies, cash, profit, unrealised, bar_s, end_s }) =>
+  ({ instruments, currency, hasCurrencies: has_currencies, cash, profit, unrealised, bar_s, end: end_s });

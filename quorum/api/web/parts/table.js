@@ -11,13 +11,14 @@ const collator = new Intl.Collator("en", { numeric: true });
 export const tableState = (id) => ["sort", "find", "page"].map((name) => current()[`${id}-${name}`]);
 
 /**
- * Build a table. `columns` maps each heading to `{ value, show, left, rank }`: `value(row)` is the number, text or null that
+ * Build a table. `columns` maps each heading to `{ value, show, left, rank, isMinor }`: `value(row)` is the number, text or null that
  * is sorted, searched and exported, and `show(value, row)` its cell. A column without `value` only shows something.
  * `rank(row)` is sorted instead, if it is given. A column that is `hidden` is only searched and exported.
+ * A phone leaves out the minor columns. The rows in `footer`, such as a total, stand below every page, and are not exported.
  * `sort` is a heading, after a "-" for the largest first. The URL's parameters are `ID-sort`, `ID-find` and `ID-page`.
  * `onpick(row)` receives clicks on a row; give the keyboard a link or a button in it. The table opens at `chosen`.
  */
-export function dataTable({ id, label, rows, columns, sort = "", size = 15, controls, chosen, onpick }) {
+export function dataTable({ id, label, rows, columns, sort = "", size = 15, controls, chosen, onpick, footer }) {
   const { [`${id}-sort`]: order = sort, [`${id}-find`]: words = "", [`${id}-page`]: asked } = current();
   const set = (name, value) => adjust({ [`${id}-page`]: null, [`${id}-${name}`]: value });
   const all = Object.entries(columns).filter(([, { hidden }]) => !hidden);
@@ -28,16 +29,21 @@ export function dataTable({ id, label, rows, columns, sort = "", size = 15, cont
   const page = Math.max(1, Math.min(pages, parseInt(asked) || Math.floor(found.indexOf(chosen) / size) + 1));
   const [from, to] = [(page - 1) * size, Math.min(page * size, found.length)];
 
-  const head = ([title, { value, left }]) => {
+  const classOf = ({ left, isMinor }) => [left && "left", isMinor && "roomy"].filter(Boolean).join(" ") || null;
+  const cells = (row) => all.map(([title, column]) => {
+    const { value, show = (x) => x } = column;
+    return h("td", { class: classOf(column), "data-label": title }, show(value?.(row), row));
+  });
+  const head = ([title, column]) => {
+    const { value, left } = column;
     const direction = (order === title && "ascending") || (order === `-${title}` && "descending");
     const isUp = direction ? direction === "descending" : left;
-    return h("th", { scope: "col", class: left && "left", "aria-sort": direction },
+    return h("th", { scope: "col", class: classOf(column), "aria-sort": direction },
       value ? button(title, () => set("sort", isUp ? title : `-${title}`)) : title);
   };
   const line = (row) => {
     const onclick = onpick && (({ target }) => { if (!target.closest("a, button, input, label")) onpick(row); });
-    return h("tr", { key: row.id, class: onpick && "pick", "aria-current": row === chosen && "true", onclick },
-      all.map(([, { value, show = (x) => x, left }]) => h("td", { class: left && "left" }, show(value?.(row), row))));
+    return h("tr", { key: row.id, class: onpick && "pick", "aria-current": row === chosen && "true", onclick }, cells(row));
   };
   const oninput = ({ target }) => set("find", target.value);
   return h("div.group", { key: id },
@@ -53,7 +59,11 @@ export function dataTable({ id, label, rows, columns, sort = "", size = 15, cont
       ),
     ),
     h("div.scroll", { tabindex: 0, role: "group", "aria-label": label },
-      h("table.data", h("thead", h("tr", all.map(head))), h("tbody", found.slice(from, to).map(line))),
+      h("table.data",
+        h("thead", h("tr", all.map(head))),
+        h("tbody", found.slice(from, to).map(line)),
+        footer && h("tfoot", footer.map((row) => h("tr", { key: row.id }, cells(row)))),
+      ),
     ),
     !found.length && empty("Nothing matches."),
   );

@@ -54,10 +54,10 @@ export function tradesTable(trades, book) {
   return part("trades", [trades, book.end, trade, only, ...tableState("trades")], () => tradesCard(trades, book));
 }
 
-/** Build the table of what each instrument has earned. `unrealised` maps instruments to their open results. */
-export function instrumentsTable(trades, book, unrealised) {
-  return part("instruments", [trades, book.cash, String(Object.values(unrealised)), ...tableState("instruments")],
-    () => instrumentsCard(trades, book, unrealised));
+/** Build the table of what each instrument has added to `book.profit`. `book.unrealised` has their open results. */
+export function instrumentsTable(trades, book) {
+  return part("instruments", [trades, book.cash, book.profit, String(Object.values(book.unrealised)), ...tableState("instruments")],
+    () => instrumentsCard(trades, book));
 }
 
 function tradesCard(trades, book) {
@@ -71,7 +71,6 @@ function tradesCard(trades, book) {
   const reason = (text) => h("bdi.clipped", { title: text }, prose(text.replace(/\S+\.py (wants )?/, "")));
   const columns = {
     Trade: column("id", (id, trade) => button(id, () => onpick(trade), { "aria-label": `Trade ${id}` }), true),
-    ...(matchMedia("(max-width: 700px)").matches && { Result: null }), // this moves it up to where a phone shows it
     Opened: column("openedAt", (at) => at.slice(0, 16).replace("T", " "), true),
     ...(book.instruments.length > 1 && { Instrument: column("instrument", name, true) }),
     Side: column("side", side, true),
@@ -81,8 +80,8 @@ function tradesCard(trades, book) {
     Quantity: column("quantity", format.figure),
     Entry: column("entry", format.price),
     Exit: column("exit", format.price),
-    "Why entered": column("whyIn", reason, true),
-    "Why left": column("whyOut", reason, true),
+    "Why entered": { ...column("whyIn", reason, true), isMinor: true },
+    "Why left": { ...column("whyOut", reason, true), isMinor: true },
   };
   const choices = [...FILTERS.keys()].map((each) => [each, format.words(each)]);
   return card(["Trades", caption(`From flat to flat, after costs, in ${book.currency}`)], dataTable({
@@ -92,8 +91,15 @@ function tradesCard(trades, book) {
   }));
 }
 
-/** Build the card of one trade. `entries` are `{ event, sentence }` around its orders. */
-export function tradeCard(trade, trades, book, entries) {
+/** Say how the prices of a trade's reasons relate to those of the chart, if a split lies between them. */
+function splitNote({ opened }, { splits, unit }) {
+  const then = splits.filter(([at]) => at / format.NS_PER_S < opened).reduce((all, [, ratio]) => all * ratio, 1);
+  const ratio = format.figure(unit / then);
+  return ratio !== "1" && caption(`Prices below are as quoted at the time. For a split, the chart divides the entry's by ${ratio}.`);
+}
+
+/** Build the card of one trade. `entries` are `{ event, sentence }` around its orders, and `chart` is the data beside it. */
+export function tradeCard(trade, trades, book, entries, chart) {
   const step = (label, sign, other) => button(sign, () => show(other, book), { "aria-label": label, disabled: !other });
   const find = (type, id) => entries.find(({ event }) => event.id === id && event.type.startsWith(type));
   const said = (entry) => entry && h("p", prose(entry.sentence));
@@ -104,19 +110,22 @@ export function tradeCard(trade, trades, book, entries) {
     const proposal = approval && find("TradeProposed", approval.event.proposal);
     const signal = proposal && find("Consensus", proposal.event.consensus);
     const asked = signal && entries.find(({ event }) => event.type === "QuestionAsked" && event.question === signal.event.question);
-    const fills = entries.filter(({ event }) => event.type === "OrderFilled" && event.order === order.id);
+    const answers = [...new Map(entries.filter(({ event }) => event.order === order.id).map((x) => [x.event.id, x])).values()];
+    const fills = answers.filter(({ event }) => event.type === "OrderFilled");
+    const end = answers.find(({ event }) => ["OrderCanceled", "OrderExpired"].includes(event.type));
+    const unfilled = Number(fills.at(-1)?.event.leaves_quantity);
     const isOnlyTheVote = (reason) => signal?.sentence.replace(` ${order.instrument}`, "") === reason;
     return [
       proposal && !isOnlyTheVote(proposal.event.reason) && h("p", prose(proposal.event.reason)),
+      asked && shownIn(asked.event),
       signal && [
         h("p", h("b", signal.sentence)),
         signal.event.votes.map((each) => h("div", vote(each), evidence(find("VerdictGiven", each.verdict)?.event ?? {}))),
       ],
-      asked && folded("What the models were shown", shownIn(asked.event)),
       approval && folded(isLimited(approval.event) ? "Risk reduced it" : "Risk approved it", said(approval), evidence(approval.event)),
       h("p", whyLink(order, sentence)),
-      [...new Map(fills.map((each) => [each.event.id, each])).values()].slice(0, MAX_FILLS)
-        .map((fill) => caption(time(fill.event.occurred_at), " ", fill.sentence)),
+      fills.slice(0, MAX_FILLS).map((fill) => caption(time(fill.event.occurred_at), " ", fill.sentence)),
+      end && unfilled > 0 && caption(`The other ${format.exact(unfilled)} did not fill. `, name(end.sentence)),
     ];
   }
 
@@ -124,7 +133,7 @@ export function tradeCard(trade, trades, book, entries) {
     const orders = ids.map((id) => find("OrderRequested", id)).filter(Boolean);
     const missing = ids.find((id) => !find("OrderRequested", id));
     return why && h("section.group.leg", h("h3", title), orders.length ? orders.map(reasons) : h("p", prose(why)),
-      missing && caption(prose(`Not every order is explained here. For the next: \`quorum explain RUN ${missing}\``)));
+      missing && caption(prose(`Not every order is explained here. For the next: \`quorum why ${missing} --run RUN\``)));
   };
   return card(
     [
@@ -138,32 +147,55 @@ export function tradeCard(trade, trades, book, entries) {
       Fees: format.fixed(trade.fees),
       Funding: trade.funding !== 0 && format.fixed(trade.funding),
     }),
+    chart.instrument === trade.instrument && splitNote(trade, chart.shares),
     leg("Entry", trade.entries, trade.whyIn), leg("Exit", trade.exits, trade.whyOut),
   );
 }
 
-function instrumentsCard(trades, { instruments, cash }, unrealised) {
+const hundredths = (number) => Math.round(100 * number);
+
+/** Round parts to two decimals so that they add up to `count` hundredths. The largest remainders go up. */
+function addingUp(parts, count) {
+  const rounded = parts.map((part) => ({ count: Math.floor(100 * part), rest: 100 * part - Math.floor(100 * part) }));
+  const missing = Math.max(0, rounded.reduce((left, each) => left - each.count, count));
+  for (const each of rounded.toSorted((a, b) => b.rest - a.rest).slice(0, missing)) each.count++;
+  return rounded.map((each) => each.count / 100);
+}
+
+function instrumentsCard(trades, { instruments, cash, profit, unrealised, hasCurrencies }) {
   if (instruments.length < 2 || !trades.length) return null;
   const rows = [...Map.groupBy(trades, ({ instrument }) => instrument)].map(([id, own]) => {
     const pnl = own.reduce((sum, { gross, fees, funding }) => sum + gross - fees - funding, Number(unrealised[id] ?? 0));
     return { id, pnl, trades: own.length, won: own.filter(FILTERS.get("winners")).length, last: own.at(-1) };
   });
+  const sum = (key) => rows.reduce((all, row) => all + row[key], 0);
+  const inPercent = (pnl) => (100 * pnl) / cash;
+  const summed = (id, pnl) => ({ id, pnl: hundredths(pnl) / 100, percent: hundredths(inPercent(pnl)) / 100 });
+  const ofCash = summed(hasCurrencies ? "Interest, exchange rates" : "Interest", profit - sum("pnl"));
+  const total = { ...summed("Total", profit), trades: sum("trades"), won: sum("won") };
+  const percents = addingUp(rows.map(({ pnl }) => inPercent(pnl)), hundredths(total.percent - ofCash.percent));
+  const amounts = addingUp(rows.map(({ pnl }) => pnl), hundredths(total.pnl - ofCash.pnl));
+  rows.forEach((row, n) => Object.assign(row, { pnl: amounts[n], percent: percents[n] }));
   const most = Math.max(...rows.map(({ pnl }) => Math.abs(pnl))) || 1;
   const onpick = ({ id }) => {
     go({ page: "book", instrument: id, trade: null });
     toChart();
   };
   const beam = (pnl) => h("i.beam", { class: pnl > 0 ? "up" : "down", ".style": `--share: ${pnl / most}` });
+  const optional = (number) => number !== undefined && format.count(number);
   const columns = {
-    Instrument: { value: ({ id }) => id, show: (id, row) => button(name(id), () => onpick(row)), left: true },
-    Position: { value: ({ last }) => (last.closed ? "flat" : last.side), show: side, left: true },
-    Trades: { value: (row) => row.trades, show: format.count },
-    Won: { value: (row) => row.won, show: format.count },
+    Instrument: { value: ({ id }) => id, show: (id, row) => (row.last ? button(name(id), () => onpick(row)) : id), left: true },
+    Position: { value: ({ last }) => last && (last.closed ? "flat" : last.side), show: (x) => x && side(x), left: true, isMinor: true },
+    Trades: { value: (row) => row.trades, show: optional, isMinor: true },
+    Won: { value: (row) => row.won, show: optional, isMinor: true },
     Result: { value: ({ pnl }) => pnl, show: (pnl) => gain(pnl) },
-    Contribution: { value: ({ pnl }) => (100 * pnl) / cash, show: (x, { pnl }) => [beam(pnl), gain(x, format.signedPercent)] },
+    Contribution: { value: ({ percent }) => percent, show: (x, row) => [row.last && beam(row.pnl), gain(x, format.signedPercent)] },
   };
   return card(
     ["Instruments", caption("After costs, with open positions. Contributions are in percent of the starting cash.")],
-    dataTable({ id: "instruments", label: "Results by instrument", rows, columns, sort: "-Result", size: 10, onpick }),
+    dataTable({
+      id: "instruments", label: "Results by instrument", rows, columns, sort: "-Result", size: 10, onpick,
+      footer: ofCash.pnl ? [ofCash, total] : [total],
+    }),
   );
 }

@@ -118,8 +118,7 @@ export function tradingChart({ data, period, instruments, trades, cursor, onpick
     caption(
       "Drag to move, scroll to zoom, click a mark for its reasons. ",
       crowded.length > 0 && h("b", `Zoom in to see ${crowded.map(short).join(", ")}. `),
-      data.shares.splits.length > 0 && "Prices are adjusted for splits. ",
-      data.shares.unit !== 1 && lines.some(({ pane }) => pane) && "Indicators below them count in the first shares, as the rule did. ",
+      data.shares.splits.length > 0 && "Prices and built-in indicators are adjusted for splits. ",
       prose(data.notes.join(" ")), " ", note,
     ),
   );

@@ -61,7 +61,7 @@ class RunFolders:
             if (root / BOOK).is_file():
                 self.add(root)
             elif not any(_runs_in(str(root), MAX_DEPTH)):
-                raise ArchiveError(f"{root}: contains no run; name the --out folder of `quorum replay`")
+                raise ArchiveError(f"{root}: contains no run; name the --out folder of a replay")
         self.scan()
 
     def all(self) -> list[ServedBook]:

@@ -132,6 +132,14 @@ def test_frictions_are_worked_out_with_recorded_votes(tab: Page, served: Server)
     assert tab.evaluate(CUT_AMOUNTS) == []
 
 
+def test_the_commands_on_a_runs_page_name_its_folder_and_run_as_printed(tab: Page, served: Server) -> None:
+    open_result(tab, served, "demo")
+    printed = tab.locator("main code", has_text=re.compile("^quorum .*runs/demo")).all_text_contents()
+    assert "quorum control pending ./runs/demo" in printed
+    assert {quorum(*each.split()[1:]).code for each in printed} == {0}
+    expect(tab.locator("main code", has_text=re.compile(r"\bRUN\b"))).to_have_count(0)
+
+
 def test_days_are_dated_like_the_candles_and_counted_as_trading_days(tab: Page, served: Server) -> None:
     for _ in both(tab, served, "split"):
         drawdown = card(tab, "Performance").locator("> .caption").inner_text()

@@ -1,7 +1,7 @@
 // Runs the UI. A page is an async function from the URL's parameters to elements. It is called again whenever the URL
 // or a live book changes, and `patch` applies the difference.
 
-import { ApiError, isLive, results } from "./lib/api.js";
+import { ApiError, folderOf, isLive, results } from "./lib/api.js";
 import { h, patch } from "./lib/dom.js";
 import { adjust, current, startRouting } from "./lib/route.js";
 import { onChange } from "./lib/stream.js";
@@ -14,7 +14,7 @@ import { resultPage } from "./pages/result.js";
 import { studyPage } from "./pages/study.js";
 import { showWhy } from "./pages/why.js";
 import { newPage, whatIfPage } from "./pages/work.js";
-import { alarm, heading } from "./parts/basics.js";
+import { alarm, heading, shownRun } from "./parts/basics.js";
 import { checkServer, server, showFrame, showLost } from "./parts/frame.js";
 import { runsIn } from "./parts/overlay.js";
 
@@ -75,6 +75,8 @@ async function contentOf(route) {
     if (!PAGES.has(route.page)) throw new ApiError("There is no such page", 404);
     if (isGone(route)) await checkServer();
     if (isGone(route)) throw new ApiError("This run has been moved or deleted", 404);
+    const isOfOneRun = server.has_workspace && ["result", "book"].includes(route.page);
+    shownRun.folder = isOfOneRun && folderOf(route.book)?.match(/^(runs|out)\/.*/s)?.[0];
     return await PAGES.get(route.page)(route);
   } catch (error) {
     if (!(error instanceof ApiError)) reportError(error);

@@ -60,8 +60,18 @@ export function facts(values) {
   return given.length > 0 && h("dl.facts", given.map(([label, value]) => h("div", h("dt", label), h("dd", value))));
 }
 
-/** Return a sentence with what it has in backticks as code. */
-export const prose = (text) => text.split(/`([^`]+)`/).map((piece, n) => (n % 2 ? h("code", piece) : piece));
+/** The folder of the run that the page shows, if a command in the server's workspace finds it by that name. */
+export const shownRun = { folder: null };
+
+function withFolder(command) {
+  const { folder } = shownRun;
+  if (!folder || !command.startsWith("quorum ")) return command;
+  const quoted = /^[\p{L}\p{N}_./-]+$/u.test(folder) ? folder : `'${folder.replaceAll("'", "'\\''")}'`;
+  return command.replace(/(?<= |\.\/)RUN(?= |$)/, () => quoted);
+}
+
+/** Return a sentence with what it has in backticks as code. A command names the run that is shown. */
+export const prose = (text) => text.split(/`([^`]+)`/).map((piece, n) => (n % 2 ? h("code", withFolder(piece)) : piece));
 
 /** Return what sentences share that differ only in numbers, instruments or votes. */
 export const gist = (text) => text.replace(/\S+@\S+|\d[\d.,]*|BUY|SELL|HOLD/g, "");

@@ -219,7 +219,8 @@ def test_questions_are_estimated_and_then_paid_for_once_within_the_amount(toy: P
 
         toy.get_by_label("Spend at most").fill("1")
         rest = replay("rest")
-        assert (rest["unanswered"], stub.calls) == (0, rest["requests"])
+        assert (rest["over_budget"], rest["recorded"]) == (0, capped["asked"])
+        assert stub.calls == capped["calls"] + rest["calls"]
         assert float(capped["cost_usd"]) + float(rest["cost_usd"]) <= most_usd
 
 

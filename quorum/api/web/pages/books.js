@@ -32,8 +32,8 @@ export async function booksPage(route) {
   const drawn = (overlay) => equityCard(overlay, "Ticked runs", settingsTable(overlay));
   const fixed = columns(chosen);
   const [varying, chooser] = settingColumns(route, Object.keys(fixed));
-  const { Strategy, Instruments, From, Days, Created, Folder, ...results } = fixed;
-  const all = { ...results, ...varying, Strategy, Instruments, From, Days, Created, Folder };
+  const { Strategy, Instruments, From, Until, Created, Folder, ...results } = fixed;
+  const all = { ...results, ...varying, Strategy, Instruments, From, Until, Created, Folder };
   return [
     heading("Runs", [live.length > 0 && `${format.plural(live.length, "live book")} · `, format.plural(runs.length, "run")],
       live.length > 1 && field("Live book", h("input", { type: "search", ".value": find, oninput })),

@@ -30,10 +30,10 @@ from tests.support.browser.browsing import (
 )
 from tests.support.browser.firefox import Firefox
 from tests.support.cli.commands import quorum
-from tests.support.cli.markets import dates, import_bars, write_book
+from tests.support.cli.markets import dates, import_text, write_book
 from tests.support.patience import wait_for
 
-STOCKS = "ALPHA/USD@x", "BETA/USD@x", "GAMMA/USD@x"
+STOCKS = "ALPHA/USD@x", "BETA/USD@x"
 SPLIT = "SPLIT/USD@x"
 DAYS = dates("2022-01-03", 260, weekdays=True)
 RULE = """from quorum import FLAT, LONG, rule
@@ -49,17 +49,19 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The runs `demo`; `fund`, a large portfolio whose cash earns interest; and `split`, whose stock splits 4 for 1."""
     folder = tmp_path_factory.mktemp("reading")
     for k, each in enumerate((*STOCKS, SPLIT)):
-        closes = [round(100 + n / 4 + 9 * sin(k + n / 7), 2) for n in range(len(DAYS))]
-        if each == SPLIT:
-            closes[131:] = [round(close / 4, 2) for close in closes[131:]]
-        import_bars(folder, each, DAYS, closes, "--define=calendar=XNYS", "--define=kind=stock")
+        closes = [round(100 + n / 4 + 9 * sin(1.5 * k + n / 7), 2) for n in range(len(DAYS))]
+        shares = [4 if each == SPLIT and n >= 131 else 1 for n in range(len(DAYS))]
+        bars = zip(DAYS, [closes[0], *closes], closes, shares, strict=False)
+        rows = [f"{day},{a / n},{max(a, b) / n},{min(a, b) / n},{b / n},1e9\n" for day, a, b, n in bars]
+        text = "date,open,high,low,close,volume\n" + "".join(rows)
+        import_text(folder, each, text, "--define=calendar=XNYS", "--define=kind=stock")
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(folder)
         Path("actions.csv").write_text(f"date,symbol,action,value\n{DAYS[131]},SPLIT,split,4:1\n")
         assert quorum("import", "actions", "actions.csv", "--instrument", SPLIT).code == 0
         venue = {"taker_bps": 5, "interest": {"USD": {"credit_pct": 4}}}
         strategy = {"rule": "sixty_forty"}
-        book = write_book(folder, STOCKS[:2], strategy=strategy, venue=venue, cash=250_000_000)
+        book = write_book(folder, STOCKS, strategy=strategy, venue=venue, cash=250_000_000)
         assert quorum("replay", book, "--allow=volume", "--out", "runs/fund").code == 0
         book = write_book(folder, [SPLIT])
         Path("rule.py").write_text(RULE)
@@ -156,7 +158,7 @@ def test_a_reason_is_in_the_shares_of_the_chart(tab: Page, served: Server) -> No
     trips = list(csv.DictReader(Path("runs/split/round_trips.csv").read_text().splitlines()))
     for trip in trips:
         figures = {name: float(value) for name, value in re.findall(r"(\w+) ([\d.]+)", trip["entry_reason"])}
-        assert figures["span"] < 0.05 * figures["mean"], trip
+        assert figures["span"] < 0.02 * figures["mean"], trip
     last = trips[-1]
     assert last["opened_at"] > DAYS[170]
     assert figures["mean"] == pytest.approx(float(last["entry_price"]), rel=0.05)

@@ -147,7 +147,7 @@ def _add_notices(inbox: Inbox, sources: ServedBooks, book: str) -> None:
 
 
 def _item(book: str, event: Event, subject: Event | None = None) -> Item:
-    about = subject and DescribedEvent(event=subject, sentence=describe(subject), at=subject.observed_at)
+    about = DescribedEvent(event=subject, sentence=describe(subject), at=subject.observed_at) if subject else None
     return Item(book=book, event=event, sentence=describe(event), at=event.observed_at, subject=about)
 
 

@@ -16,7 +16,8 @@ from tests.support.embedded.rig import BOOK, running
 
 @pytest.mark.slow
 def test_a_night_is_booked_once_and_audited(tmp_path: Path) -> None:
-    book = replace(BOOK, currency="BTC", venue=replace(BOOK.venue, interest={"BTC": Interest(credit_pct=3.65)}))
+    venue = replace(BOOK.venue, interest={"BTC": Interest(credit_pct=3.65)}, borrow_pct=0, debit_pct=0)
+    book = replace(BOOK, currency="BTC", venue=venue)
     with running(book, (at(0) // NS_PER_DAY + 1) * NS_PER_DAY - 60 * NS_PER_S) as rig:
         for seconds in (50, 15, 5):
             rig.trade(seconds)

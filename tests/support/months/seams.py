@@ -17,6 +17,7 @@ from unittest.mock import MagicMock, patch
 from urllib.parse import urlsplit
 
 import msgspec
+from yarl import URL
 
 from quorum.schemas.base import NS_PER_HOUR
 from quorum.testkit.venue.server import HttpRequest, HttpResponse
@@ -49,8 +50,9 @@ class _Reply:
 class _AsyncReply:
     """The same for `aiohttp`."""
 
-    def __init__(self, reply: _Reply) -> None:
+    def __init__(self, reply: _Reply, url: str) -> None:
         self._reply = reply
+        self.url = URL(url)
         self.content = self
         self.status = reply.status
         self.reason = reply.reason
@@ -80,7 +82,7 @@ class _Session:
     @asynccontextmanager
     async def request(self, method: str, url: object, **more: object) -> AsyncIterator[_AsyncReply]:
         await asyncio.sleep(self._latency_s())
-        yield _AsyncReply(self._send(method, str(url), **more))
+        yield _AsyncReply(self._send(method, str(url), **more), str(url))
 
     def detach(self) -> None:
         pass

@@ -63,7 +63,7 @@ def test_a_link_to_a_deleted_run_does_not_open_its_namesake(tab: Page) -> None:
     replay("out/demo/run")
     with served(tab):
         visit(tab, "result", book="run:demo")
-        expect(tab.locator("main").get_by_role("alert")).to_have_text("This run has been moved or deleted")
+        expect(tab.locator("main").get_by_role("alert")).to_contain_text("No run has the id run:demo.")
 
 
 def test_runs_have_the_names_of_their_folders_in_any_script(tab: Page) -> None:

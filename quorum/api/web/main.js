@@ -64,17 +64,18 @@ function defaultBook(page) {
   return page === "what-if" || page === "result" || (page === "inbox" && !live && !server.loading.length) ? run : null;
 }
 
-/** Return whether a route names a run that is not listed. The server might take its id for the name of another. */
-function isGone(route) {
+/** Return a run in a route that is not listed. The server might take its id for the name of another. */
+function unlistedRun(route) {
   const ids = [route.book, ...(route.page === "compare" ? runsIn(route) : [])];
-  return ids.some((id) => id && !isLive(id) && !results.has(id));
+  return ids.find((id) => id && !isLive(id) && !results.has(id));
 }
 
 async function contentOf(route) {
   try {
     if (!PAGES.has(route.page)) throw new ApiError("There is no such page", 404);
-    if (isGone(route)) await checkServer();
-    if (isGone(route)) throw new ApiError("This run has been moved or deleted", 404);
+    if (unlistedRun(route)) await checkServer();
+    const gone = unlistedRun(route);
+    if (gone) throw new ApiError(`No run has the id ${gone.slice(0, 80)}. It may have been moved or deleted.`, 404);
     const isOfOneRun = server.has_workspace && ["result", "book"].includes(route.page);
     shownRun.folder = isOfOneRun && folderOf(route.book)?.match(/^(runs|out)\/.*/s)?.[0];
     return await PAGES.get(route.page)(route);

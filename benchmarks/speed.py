@@ -60,6 +60,7 @@ BOOK: dict[str, Any] = pinned(
         "instruments": [{"id": INSTRUMENT, "lot_size": 1, "tick_size": "0.00000001"}],
         "features": {"ema_fast": 12, "ema_slow": 26},
         "strategy": {"mode": "advisory"},
+        "replay": {"allow": ["volume"]},  # the peers fill any size too
         "risk": {"order_quantity": 1, "max_price_age_s": 604_800},
         "venue": {
             "taker_bps": 10,
@@ -351,7 +352,7 @@ class Cases:
             tweets = self._markets.tweets
             measured(*QUORUM, "import", "bars", bars, "--instrument", INSTRUMENT, "--into", archive)
             measured(*QUORUM, "import", "tweets", tweets, "--source=bitcoin", "--from=2018-01-01", "--into", archive)
-        return _written(book, {"breakers.max_drawdown_pct": None}, archive)
+        return _written(book, {"breakers.max_drawdown_pct": None, "replay.allow": ["volume"]}, archive)
 
     def _edited(
         self, data: Path, changes: dict[str, Any], rule: dict[str, str] = PLAIN, periods: tuple[int, int] = (12, 26)

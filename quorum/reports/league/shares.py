@@ -22,7 +22,7 @@ from quorum.storage.rundir import RunDir
 NOTE = (
     "The profit of following each of the vote's calls, as in the league, is divided among the voters that agreed with"
     " it. Last to join: the profit of the calls that needed its vote. In a rising market, a voter that often says BUY"
-    " has a large share without any skill, so choose between voters by the league: `quorum arena`."
+    " has a large share without any skill, so choose between voters by the league: `quorum arena BOOK.yaml`."
 )
 
 

@@ -46,8 +46,9 @@ def test_an_urgent_exit_replaces_one_that_waits_for_the_close(urgent: Event) -> 
     waiting = only(OrderRequested, scene.send(at_close(2, 0), clock(45)))
     scene.restart()
     answers = scene.send(urgent)
-    order = only(OrderRequested, answers)
-    assert (cancels(answers), order.quantity, order.auction, order.place_from) == ({waiting.id}, Decimal(10), None, 0)
+    assert (cancels(answers), all_of(OrderRequested, answers)) == ({waiting.id}, [])  # until then, it could still fill
+    order = only(OrderRequested, scene.send(canceled(waiting, 46)))
+    assert (order.quantity, order.auction, order.place_from) == (Decimal(10), None, 0)
 
 
 def test_an_entry_that_is_wanted_now_leaves_the_auction() -> None:

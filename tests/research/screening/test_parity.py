@@ -12,10 +12,10 @@ from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
 from tests.support.research.screened_books import BOOKS_PER_MARKET, random_books
 
 
-def compared(seed: int, folder: Path) -> Counter[str]:
+def compared(seed: int, folder: Path, *, with_atrs: bool = False) -> Counter[str]:
     """Compare a market's books, and count them by why they were handed over; "" if they were not."""
     reasons = Counter[str]()
-    for shared, book in random_books(seed, folder):
+    for shared, book in random_books(seed, folder, with_atrs=with_atrs):
         check_allowed(book)
         try:
             screened = shared.screened(book)
@@ -48,4 +48,11 @@ def test_each_kind_of_strategy_is_screened_like_the_engine_runs_it(seed: int, tm
 @pytest.mark.slow
 def test_500_random_books_agree_and_at_most_a_tenth_needs_the_engine(tmp_path: Path) -> None:
     reasons = sum((compared(seed, tmp_path) for seed in range(500 // BOOKS_PER_MARKET)), Counter[str]())
-    assert reasons[""] >= 450, reasons
+    assert reasons[""] >= 450, str(reasons)
+
+
+@pytest.mark.slow
+def test_levels_in_atrs_agree_and_at_most_a_fifth_needs_the_engine(tmp_path: Path) -> None:
+    seeds = (seed for seed in range(60) if seed % 5 < 3)  # those with one instrument
+    reasons = sum((compared(seed, tmp_path, with_atrs=True) for seed in seeds), Counter[str]())
+    assert reasons[""] >= 0.8 * reasons.total(), reasons

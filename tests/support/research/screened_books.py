@@ -86,7 +86,7 @@ OF_EACH_INSTRUMENT: dict[str, list[Any]] = {
 }
 
 
-def random_books(seed: int, folder: Path) -> Iterator[tuple[SharedData, Book]]:
+def random_books(seed: int, folder: Path, *, with_atrs: bool = False) -> Iterator[tuple[SharedData, Book]]:
     """Yield several books on one market, each with its data. The working directory must be `folder`."""
     draw = np.random.default_rng(seed)
     random = Random(seed)
@@ -126,7 +126,7 @@ def random_books(seed: int, folder: Path) -> Iterator[tuple[SharedData, Book]]:
             changes["strategy.with.width"] = random.choice([0.5, 2, 6])
         elif kind == "signal":
             changes["exits.stop_pct"] = random.choice([None, 1, 4])
-        if len(symbols) == 1 and not (kind == "rule" and "stop" in source):
+        if with_atrs and len(symbols) == 1 and not (kind == "rule" and "stop" in source):
             changes["strategy.stop_atr"] = random.choice([None, 0.5, 3])
             changes["strategy.take_profit_atr"] = random.choice([None, None, 2])
         yield shared, build(frames.book, archive, rule, **changes)

@@ -152,7 +152,7 @@ def test_the_report_shows_the_figures_trades_and_reasons_of_the_page(page: Page,
         result = [card(page, name).text_content() for name in ("Costs", "Performance", "Trading")]
         result.append(page.locator(".tiles").first.inner_text())
         press(page, "Trade 2")
-        card(page, "Trade").get_by_text("What the models were shown").first.click()
+        card(page, "Trade").get_by_text("the models were shown").first.click()
         cards = [card(page, name).text_content() for name in ("Trades", "Trade")]
         assert_accessible(page)
         assert not re.search(r"`|\.\d{9}|undefined|NaN", page.locator("main").inner_text())

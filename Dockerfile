@@ -18,7 +18,7 @@ RUN python -m venv /opt/sbom \
     && /opt/sbom/bin/cyclonedx-py requirements --pyproject pyproject.toml --output-reproducible \
         --output-file /opt/quorum/sbom.cdx.json requirements/runtime.lock
 COPY . .
-# The commit that logs name; see docs/guides/audit.md. `make image` needs none, because its source names the commit.
+# The commit that logs name; see docs/audit.md. `make image` needs none, because its source names the commit.
 ARG QUORUM_COMMIT=
 RUN pip wheel --quiet --no-index --no-build-isolation --no-deps --wheel-dir /dist . \
     && /opt/quorum/bin/pip install --quiet --no-index --no-deps /dist/quorum_trading-*.whl

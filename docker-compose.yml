@@ -4,7 +4,7 @@
 #     docker compose up --build --detach                # needs Docker Engine 25 and Compose 2.24, or newer
 #     docker compose exec web quorum ops token --link   # logs you in to the web UI
 #
-# The file .env selects a book and holds its keys: see .env.example and docs/guides/deploying.md#docker-compose. Each `up` applies the book's
+# The file .env selects a book and holds its keys: see .env.example and docs/kafka.md#docker-compose. Each `up` applies the book's
 # edits without asking. A variable without a value below comes from .env, and reaches only the service that lists it.
 # Ports are published only on 127.0.0.1, because no service but the web UI requires a login.
 
@@ -208,7 +208,7 @@ services:
       store:
         condition: service_healthy
 
-  # Starts with `--profile alerts`. Put the secrets that the routes name into .env.alerts (docs/guides/operations.md).
+  # Starts with `--profile alerts`. Put the secrets that the routes name into .env.alerts (docs/monitoring.md).
   alerts:
     <<: *worker
     profiles: [alerts]

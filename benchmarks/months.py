@@ -3,7 +3,7 @@
     python -m benchmarks.months [--months 100] [--seed 0] [--workers 2]
     python -m benchmarks.months --seed 7 --months 1 --show --keep months
 
-Exits with 1 if a difference is unexplained. See docs/explanation/months.md.
+Exits with 1 if a difference is unexplained. See docs/measurements.md.
 """
 
 from __future__ import annotations

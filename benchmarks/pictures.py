@@ -1,4 +1,4 @@
-"""Draws the pictures of docs/reference/indicators.md from the indicators' own output: `python -m benchmarks.pictures`.
+"""Draws the pictures of docs/indicators.md from the indicators' own output: `python -m benchmarks.pictures`.
 
 Each shows the bars of a seeded random walk around a signal. Whatever is drawn on a bar was known at its close.
 """

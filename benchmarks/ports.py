@@ -48,7 +48,7 @@ PEERS = ROOT / "benchmarks/peers"
 KNOWN = {"atr_trailing": 13, "market_filter": 2}
 """Numbers of fills that only one side has.
 
-docs/guides/porting.md explains them, and any other number fails the benchmark.
+docs/strategies.md explains them, and any other number fails the benchmark.
 """
 CONTROLS = {"atr_trailing": "backtesting"}
 """Modules whose function NAME_control lacks the explained causes. It must be identical, so there is no other cause."""

@@ -106,7 +106,7 @@ def main() -> None:
                     sys.exit(f"row {number} differs on minutes too; find its other cause")
     print(f"{len(rows) - len(different)} of {len(rows)} rows agree")
     if changed := different ^ reasons.keys():
-        sys.exit(f"rows {sorted(changed)} have changed; find out why, and update KNOWN and docs/guides/porting.md")
+        sys.exit(f"rows {sorted(changed)} have changed; find out why, and update KNOWN and docs/strategies.md")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Take the screenshots of docs/guides/ui.md: `python -m benchmarks.screenshots`.
+"""Take the screenshots of docs/ui.md: `python -m benchmarks.screenshots`.
 
 Needs Chromium, a JDK and real data.
 """

@@ -1,4 +1,4 @@
-"""Runs the whole live system in virtual time, through seeded faults, and checks it. See docs/explanation/faults.md.
+"""Runs the whole live system in virtual time, through seeded faults, and checks it. See docs/measurements.md.
 
 python -m benchmarks.simulation --seeds 200                # Ctrl-C prints the totals so far
 python -m benchmarks.simulation --seed 17                  # one seed again, with its trace

@@ -67,7 +67,7 @@ def _pictures(page: Page, root: Path, out: Path) -> None:
 def _main() -> None:
     parser = argparse.ArgumentParser(description="Time starting work in the web UI.")
     parser.add_argument("prices", type=Path, metavar="CSV", help="bars that `quorum import` reads without options")
-    parser.add_argument("--pictures", type=Path, metavar="FOLDER", help="also take screenshots for docs/guides/ui.md")
+    parser.add_argument("--pictures", type=Path, metavar="FOLDER", help="also take screenshots for docs/ui.md")
     arguments = parser.parse_args()
     with TemporaryDirectory() as folder, chromium() as browser:
         root = Path(folder)

@@ -1,6 +1,6 @@
 """Build the files of a release from the last commit into dist/, and with --tag sign them.
 
-See docs/guides/releasing.md.
+See docs/releasing.md.
 """
 
 from __future__ import annotations

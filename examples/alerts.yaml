@@ -1,4 +1,4 @@
-# Where alerts go (docs/guides/operations.md). Secrets stay in the environment variables that this file names.
+# Where alerts go (docs/monitoring.md). Secrets stay in the environment variables that this file names.
 # See the routes: quorum ops alerts examples/alerts.yaml
 # Try them:       quorum ops alerts examples/alerts.yaml --test
 # Deliver alerts: quorum ops worker alerts examples/alerts.yaml
@@ -6,7 +6,7 @@
 channels:
   team: {kind: apprise, url_env: QUORUM_ALERT_SLACK_URL}         # https://hooks.slack.com/services/...
   # pager: {kind: apprise, url_env: QUORUM_ALERT_PAGERDUTY_URL}  # pagerduty://INTEGRATION_KEY@API_KEY
-  # phone: {kind: telegram, users: {ann: 123456789}}             # also takes commands: docs/guides/phone.md
+  # phone: {kind: telegram, users: {ann: 123456789}}             # also takes commands: docs/live.md
   # aws: {kind: sns, topic: "arn:aws:sns:eu-west-1:123456789012:quorum-alerts"}
   # mine: {kind: webhook, url_env: QUORUM_ALERT_WEBHOOK_URL, secret_env: QUORUM_ALERT_WEBHOOK_SECRET}
 

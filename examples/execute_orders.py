@@ -1,6 +1,6 @@
 """An executor in one file, which fills orders on `ticks` and `bars`: python examples/execute_orders.py BOOK.
 
-It needs only confluent-kafka and follows the contract in docs/guides/executing.md. At startup it rebuilds its state
+It needs only confluent-kafka and follows the contract in docs/integrate.md. At startup it rebuilds its state
 from its answers and `orders`, so it may be killed at any time. `match` takes the place of a venue.
 """
 

@@ -1,4 +1,4 @@
-# What `quorum ops worker feed NAME --feeds examples/feeds.yaml` can run; see docs/guides/feeds.md.
+# What `quorum ops worker feed NAME --feeds examples/feeds.yaml` can run; see docs/live.md.
 feeds:
   headlines:
     kind: source

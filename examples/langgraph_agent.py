@@ -1,7 +1,7 @@
 #!~/langgraph/bin/python
 """A LangGraph agent as a voter.
 
-It needs langchain, langchain-openai and langchain-mcp-adapters; see docs/guides/agents.md.
+It needs langchain, langchain-openai and langchain-mcp-adapters; see docs/voting.md.
 """
 
 from langchain.agents import create_agent

@@ -1,4 +1,4 @@
-# Two hosted models read the news and trade Kraken's prices on paper, for at most a dollar a day. See docs/guides/deploying.md#docker-compose.
+# Two hosted models read the news and trade Kraken's prices on paper, for at most a dollar a day. See docs/kafka.md#docker-compose.
 name: live-vote
 currency: USD
 instruments: [{id: BTC/USD@kraken, tick_size: 0.1, shortable: false}]

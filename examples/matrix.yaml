@@ -1,5 +1,5 @@
 # Which book, which voters and which stop? Six synthetic days are far too few to tell, and the verdict says so.
-# Run it: quorum sweep examples/matrix.yaml (docs/guides/experiments.md)
+# Run it: quorum sweep examples/matrix.yaml (docs/results.md)
 
 books: [btc.yaml, pair.yaml]                    # relative to this file
 models:                                         # panels of voters, each as the settings that it changes

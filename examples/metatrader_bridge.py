@@ -7,7 +7,7 @@
 For MetaTrader 4, keep metatrader4.py beside this file. Compile metatrader4.mq4 as an expert advisor, attach it to one
 chart with live trading allowed, show "All History" in the account's history, and add --mt4.
 
-It listens on 127.0.0.1; reach it from another machine through an SSH tunnel. Protocol: docs/reference/venues.md.
+It listens on 127.0.0.1; reach it from another machine through an SSH tunnel. Protocol: docs/venues.md.
 """
 
 from __future__ import annotations

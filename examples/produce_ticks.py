@@ -1,6 +1,6 @@
 """Produces trades or bars of a made-up market: python examples/produce_ticks.py BTC/USD@synthetic [--bars 60] [COUNT].
 
-It needs only confluent-kafka. Replace `walk` with your own feed; the rest follows docs/guides/producing.md.
+It needs only confluent-kafka. Replace `walk` with your own feed; the rest follows docs/integrate.md.
 """
 
 import json

@@ -1,5 +1,5 @@
 """Lets a model from `quorum models train lora` vote from Ollama or vLLM, with kind `python`
-(docs/guides/training.md).
+(docs/training.md).
 """
 
 import os

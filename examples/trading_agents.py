@@ -1,5 +1,5 @@
 #!~/tradingagents/bin/python
-"""TradingAgents 0.3.0 as a voter. Line 1 names the Python in which it is installed; see docs/guides/agents.md."""
+"""TradingAgents 0.3.0 as a voter. Line 1 names the Python in which it is installed; see docs/voting.md."""
 
 from tradingagents.agents.utils import market_data_validation_tools as verifier
 from tradingagents.dataflows.interface import VENDOR_METHODS

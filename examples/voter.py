@@ -1,4 +1,4 @@
-"""A voter of kind `python`: buys what is oversold unless the news is bad. See docs/guides/voters.md."""
+"""A voter of kind `python`: buys what is oversold unless the news is bad. See docs/voting.md."""
 
 
 def vote(question):

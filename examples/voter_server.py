@@ -1,4 +1,4 @@
-"""A voter that speaks OpenAI's protocol: `python voter_server.py 8000`. See docs/guides/voters.md."""
+"""A voter that speaks OpenAI's protocol: `python voter_server.py 8000`. See docs/voting.md."""
 
 import json
 import sys

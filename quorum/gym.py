@@ -1,4 +1,4 @@
-"""Importing this registers Quorum's environments with Gymnasium. See docs/guides/machine-learning.md."""
+"""Importing this registers Quorum's environments with Gymnasium. See docs/strategies.md."""
 
 from gymnasium import register
 

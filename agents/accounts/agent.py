@@ -5,7 +5,7 @@ Owns:      `state/accounts.py`, and each instrument's position.
 Emits:     `PositionChanged` and `EquityMarked`.
 
 In each currency, cash equals starting cash + realized PnL - fees - the cost of the open positions, to the last digit.
-A position that was bought with exchanged cash has its cost in the book's currency; see docs/reference/currencies.md.
+A position that was bought with exchanged cash has its cost in the book's currency; see docs/markets.md.
 """
 
 from __future__ import annotations

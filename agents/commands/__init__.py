@@ -1,1 +1,1 @@
-"""What operators can do to a running book. `agent` lists the commands; see docs/guides/control.md."""
+"""What operators can do to a running book. `agent` lists the commands; see docs/live.md."""

@@ -2,7 +2,7 @@
 
 A request is approved or denied as a whole, so a reversal that is denied or has to wait closes nothing. The operator
 controls the instrument until the trade's orders have ended and its position is closed. After that, the strategy needs a
-new signal before it enters. See docs/guides/control.md.
+new signal before it enters. See docs/live.md.
 """
 
 from __future__ import annotations

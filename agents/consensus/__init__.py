@@ -1,1 +1,1 @@
-"""Questions to the voters, their consensus, and how their predictions turn out. See docs/explanation/voting.md."""
+"""Questions to the voters, their consensus, and how their predictions turn out. See docs/voting.md."""

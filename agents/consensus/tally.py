@@ -7,7 +7,7 @@ replaces a model that abstains. A question fails only after every model has answ
 order of the answers does not matter.
 
 Votes may be weighted by measured accuracy. An action then wins if its models weigh more than `agree` - 1/2 equal votes.
-If `agree` is 2 or more, at least two models must agree. See docs/explanation/voting.md.
+If `agree` is 2 or more, at least two models must agree. See docs/voting.md.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@
 
 No sequence of steps is stored, so there is none to resume after a crash. The caller makes the events durable before it
 carries out the command, and answers the command before the next tick. `unlogged.py` is the one exception, and
-docs/explanation/executor.md has the bounds.
+docs/venues.md has the bounds.
 """
 
 from __future__ import annotations

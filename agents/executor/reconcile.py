@@ -54,7 +54,7 @@ PAYABLE_NS = 90 * NS_PER_DAY
 """Time from an ex-date within which the cash is expected."""
 KEEP_STOP = (
     "Leave the position's stop at the venue, or set one if it has none: the executor cannot replace it. Check that no"
-    " other cluster runs this book, and restore `orders` (docs/runbook/lost-topic.md). Or close the position while its"
+    " other cluster runs this book, and restore `orders` (docs/runbook.md#lost-topic). Or close the position while its"
     " market is open: run `quorum control kill BOOK`, only then cancel the stop at the venue, and close there what"
     " remains."
 )
@@ -65,14 +65,14 @@ CANCEL_IT = (
 MAY_HAVE_FILLED = (
     "The venue no longer knows one of the book's orders. Check the position and its stop there now. If the statement"
     " shows that the order has filled, use `quorum venue check BOOK --missed-trades FILE`"
-    " (docs/runbook/missed-trades.md)."
+    " (docs/runbook.md#missed-trades)."
     f" Otherwise undo the transfer or trade, or take the position out of the book with {WRITE_OFF_COMMAND}."
 )
 LOST_FILLS = (
     "The log was restored from a backup, topic `fills` has lost records, or a copy of this book runs elsewhere."
     " Leave a stop at the venue while its position is open: the executor can neither protect nor close what its log"
     " lacks. Run `quorum control kill BOOK`, then cancel the book's orders at the venue and at once close there what"
-    " it has opened (docs/runbook/lost-topic.md)."
+    " it has opened (docs/runbook.md#lost-topic)."
 )
 
 
@@ -279,7 +279,7 @@ def _starting_position(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
     else:
         who = "the book"
         advice = (
-            "If the book has opened it, `fills` has lost records: see docs/runbook/lost-topic.md."
+            "If the book has opened it, `fills` has lost records: see docs/runbook.md#lost-topic."
             " Otherwise close it at the venue, or list it under `other_holdings` of the account."
             " A book with paper fills needs a new name."
         )
@@ -422,7 +422,7 @@ def _stuck(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Venue
             text = f"order {name} has filled {plain(placed.reported)}, but its trades add up to {plain(placed.booked)}"
             advice = (
                 "Check the position and its stop at the venue now, then book the trades with"
-                " `quorum venue check BOOK --missed-trades FILE` (docs/runbook/missed-trades.md)."
+                " `quorum venue check BOOK --missed-trades FILE` (docs/runbook.md#missed-trades)."
             )
             yield VenueMismatch("trades", key, text, advice)
         elif placed.status in ("sent", "canceling") and _awaited_since(placed) < long_ago - RECONCILE_NS:

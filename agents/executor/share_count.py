@@ -31,7 +31,7 @@ SAME_VALUE = Decimal("0.02")
 WAY_OUT = (
     "The executor sends no order in it, not even for a kill. Check its stop at the venue now. A split ends this once"
     f" a feed of the book lists it. Otherwise run {WRITE_OFF_COMMAND}, and then close the"
-    " shares at the venue. See docs/runbook/changed-shares.md."
+    " shares at the venue. See docs/runbook.md#changed-shares."
 )
 
 

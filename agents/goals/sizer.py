@@ -1,4 +1,4 @@
-"""Turns the sizes of a goal's entries into quantities. docs/reference/risk.md has the formulas.
+"""Turns the sizes of a goal's entries into quantities. docs/risk.md has the formulas.
 
 Only the increase is sized, at the price at which it will trade. When the strategy asks for another size at the market,
 what is already held counts at its present value. Otherwise it counts as the size that it was bought for, so a change of

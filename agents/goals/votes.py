@@ -1,4 +1,4 @@
-"""What the last vote on an instrument allows. docs/explanation/voting.md describes the modes.
+"""What the last vote on an instrument allows. docs/voting.md describes the modes.
 
     advisory    the strategy trades, and a vote for the other side holds its entries back
     consensus   an entry needs a vote for its side, and a vote for the other side closes the position

@@ -1,4 +1,4 @@
-"""The pass-or-fail checks on an entry, which a smaller size could not satisfy. docs/reference/risk.md explains each."""
+"""The pass-or-fail checks on an entry, which a smaller size could not satisfy. docs/risk.md explains each."""
 
 from __future__ import annotations
 

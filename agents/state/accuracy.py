@@ -2,7 +2,7 @@
 
 A few outcomes prove little, so every estimate is shrunk. A hit rate is shrunk towards 1/2, as the mean of a beta
 distribution (a generalization of Laplace's rule of succession). A confidence is shrunk towards the one that the model
-stated. See docs/explanation/voting.md.
+stated. See docs/voting.md.
 """
 
 from __future__ import annotations

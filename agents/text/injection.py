@@ -1,6 +1,6 @@
 """Detects texts that address the model that reads them, by a list of weighted rules.
 
-The score depends only on the text. Most attacks that others have written pass (docs/explanation/defences.md), so the
+The score depends only on the text. Most attacks that others have written pass (docs/prompts.md), so the
 rules are kept narrow enough to spare real news. The quorum, the voters' separate inputs and the risk limits bound the
 harm.
 """

@@ -1,6 +1,6 @@
 """Strategies without an engine that installs here, calculated with TA-Lib and plain loops. Nothing comes from Quorum.
 
-Orders fill as docs/reference/simulated-exchange.md says, so these check our code, and not the assumptions on that page.
+Orders fill as docs/fills.md says, so these check our code, and not the assumptions on that page.
 """
 
 from copy import deepcopy

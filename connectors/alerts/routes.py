@@ -198,7 +198,7 @@ def load_routes(path: Path) -> Routes:
     except (InvalidFileError, msgspec.ValidationError) as error:
         reason = re.sub(r"Expected `str` matching regex '\^QUORUM_ALERT_\S+", _NOT_A_VARIABLE, str(error))
         reason = re.sub(r"(unknown field) `(?![a-z_]{1,20}`)[^`]*`", r"\1 that may be a secret", reason)
-        raise QuorumError(f"{path}: {reason.replace('`$.', '`')}; see docs/guides/operations.md") from None
+        raise QuorumError(f"{path}: {reason.replace('`$.', '`')}; see docs/monitoring.md") from None
 
 
 _NOT_A_VARIABLE = "Expected the name of a variable that begins with QUORUM_ALERT_, not the secret itself"

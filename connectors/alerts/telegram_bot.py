@@ -67,7 +67,7 @@ class TelegramBot:
         self._variable = variable
         self._token = secret_in(variable)
         if not re.fullmatch(r"\d+:[\w-]+", self._token, re.ASCII):
-            raise SecretError(f"{variable} must contain the token that @BotFather gave you; see docs/guides/phone.md")
+            raise SecretError(f"{variable} must contain the token that @BotFather gave you; see docs/live.md")
         self._api = url_in(API_ENV).rstrip("/") if VARIABLES.get(API_ENV) else "https://api.telegram.org"
         self._tls = ssl.create_default_context()
         self._proxy = proxy_for(self._api)

@@ -1,6 +1,6 @@
 """Filings, reports and playbooks: read from files, embedded, and searched as of a time.
 
-See docs/guides/documents.md.
+See docs/prompts.md.
 """
 
 from quorum.connectors.documents.library import keys_of, library_of, passages_for, undocumented

@@ -56,7 +56,7 @@ DOUBT_ENDS = time(15, 30)
 
 It is before the close, so that the book can still trade that day.
 """
-RUNBOOK = "see docs/runbook/changed-shares.md"
+RUNBOOK = "see docs/runbook.md#changed-shares"
 _FOLLOWED: tuple[Literal["split", "dividend"], ...] = ("split", "dividend")
 Price = TypeVar("Price", bound=BarClosed | QuoteTicked)
 

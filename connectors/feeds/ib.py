@@ -133,7 +133,7 @@ def _yahoo_tickers(settings: IbFeed) -> tuple[dict[str, str], dict[str, str]]:
         if contract.type != "stock":
             continue
         if contract.currency != "USD" or contract.exchange not in US_EXCHANGES:
-            reasons[key] = "it is not a US stock; list them as docs/guides/corporate-actions.md shows"
+            reasons[key] = "it is not a US stock; list them as docs/markets.md shows"
         elif not find_spec("yfinance"):
             reasons[key] = not_installed("yfinance")
         else:

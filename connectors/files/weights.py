@@ -24,7 +24,7 @@ def read_weights(path: Path) -> ModelFile:
     """
     with FileAccess(path, "read", BookError):
         if not path.is_file():
-            raise BookError(f"{path}: no such file; download a model in GGUF format, as docs/guides/voters.md shows")
+            raise BookError(f"{path}: no such file; download a model in GGUF format, as docs/voting.md shows")
         with path.open("rb") as file:
             if file.read(4) != b"GGUF":
                 raise BookError(f"{path}: is not a GGUF file; download the model in that format")

@@ -1,7 +1,7 @@
 """Masks a question on its way to a model, and scales the answer's prices back. Both are pure functions of the request.
 
 Events always contain true names and prices, so no agent, cassette or audit ever handles a masked price. Texts lose
-their names, dates and amounts; docs/guides/prompts.md lists what remains.
+their names, dates and amounts; docs/prompts.md lists what remains.
 
 Recorded answers are found by the unmasked question, so these rules are part of the prompt's wording: a change makes
 old answers stand for a prompt that was never sent.

@@ -1,4 +1,4 @@
-"""An account at Interactive Brokers, through TWS or IB Gateway. docs/reference/venues.md lists the assumptions.
+"""An account at Interactive Brokers, through TWS or IB Gateway. docs/venues.md lists the assumptions.
 
 The client order id is `orderRef`, and the venue's id is `permId`. An `orderId` identifies nothing: IB reuses them.
 TWS takes a known one for a change of that order, or refuses it, so a repeated request makes no second order.

@@ -25,7 +25,7 @@ locals {
 
 resource "aws_s3_bucket" "this" {
   #checkov:skip=CKV_AWS_18:CloudTrail records every write to the lake; access logs would need a bucket without KMS.
-  #checkov:skip=CKV_AWS_144:A copy in another region doubles the cost; docs/guides/deploying.md lists it as not covered.
+  #checkov:skip=CKV_AWS_144:A copy in another region doubles the cost; docs/kafka.md lists it as not covered.
   #checkov:skip=CKV2_AWS_62:Nothing consumes events of these buckets.
   for_each            = local.buckets
   bucket              = "${var.name}-${each.key}-${local.account}-${var.region}"

@@ -1,4 +1,4 @@
-# Step 2 of "Amazon MSK" in docs/guides/security.md. The brokers' certificates name the first broker's domain with a `*`.
+# Step 2 of "Amazon MSK" in docs/security.md. The brokers' certificates name the first broker's domain with a `*`.
 set -euo pipefail
 first=${BROKERS%%:*}
 cat >/tmp/admin.properties <<END

@@ -1,4 +1,4 @@
-# Quorum on AWS: workers on Fargate, Kafka on MSK, the lake on S3. docs/guides/deploying.md explains how to apply it.
+# Quorum on AWS: workers on Fargate, Kafka on MSK, the lake on S3. docs/kafka.md explains how to apply it.
 
 terraform {
   required_version = ">= 1.11" # write-only arguments keep passwords out of the state

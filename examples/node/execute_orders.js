@@ -1,6 +1,6 @@
 // An executor in JavaScript: fills orders at the prices on `ticks` and `bars`.
 //
-// It follows the contract in docs/guides/executing.md. At startup it rebuilds its state from its answers and `orders`, so it
+// It follows the contract in docs/integrate.md. At startup it rebuilds its state from its answers and `orders`, so it
 // may be killed at any time. Run it with: npm ci && node execute_orders.js btc
 
 const { setTimeout: sleep } = require("node:timers/promises");

@@ -1,4 +1,4 @@
-# A book with an account, for the walk-through in docs/guides/venues.md. It trades only when you ask it to.
+# A book with an account, for the walk-through in docs/venues.md. It trades only when you ask it to.
 
 name: first
 currency: USDT

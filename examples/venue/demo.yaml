@@ -1,4 +1,4 @@
-# A book at a testnet, or at `quorum venue simulate bybit`. It trades only when you ask it to. See docs/guides/venues.md.
+# A book at a testnet, or at `quorum venue simulate bybit`. It trades only when you ask it to. See docs/venues.md.
 #
 # For another venue, replace "bybit" here and in the names of the keys, which `quorum venue simulate` prints, and:
 #   okx          also set QUORUM_VENUE_OKX_TESTNET_PASSWORD; the test venue takes any

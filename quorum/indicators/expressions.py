@@ -35,7 +35,7 @@ def _value(node: ast.expr) -> Any:
         case ast.Name(id=name):
             found = getattr(indicators, name, None)
             if not isinstance(found, Definition | Series):
-                raise TypeError(f"there is no indicator `{name}`; see docs/reference/indicators.md")
+                raise TypeError(f"there is no indicator `{name}`; see docs/indicators.md")
             return found
         case ast.Attribute(value=inner, attr=name):
             series = _value(inner)

@@ -1,4 +1,4 @@
-"""Indicators that detect sideways ranges and false breakouts. docs/reference/indicators.md defines them."""
+"""Indicators that detect sideways ranges and false breakouts. docs/indicators.md defines them."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class _Cycle(NamedTuple):
 def amd(period: int = 20, max_atr: float = 3.0, patience: int = 10) -> Any:
     """Detects a range, a false breakout and its reversal. Fields: `phase`, `side`, `top`, `bottom`, `extreme`.
 
-    Traders call these phases accumulation, manipulation and distribution. docs/reference/indicators.md draws them.
+    Traders call these phases accumulation, manipulation and distribution. docs/indicators.md draws them.
 
     Args:
         period: Number of bars that form the range, and the most that phase 3 lasts; at least 2.

@@ -1,4 +1,4 @@
-"""Swings, market structure, sweeps, gaps and order blocks, as docs/reference/indicators.md defines and draws them.
+"""Swings, market structure, sweeps, gaps and order blocks, as docs/indicators.md defines and draws them.
 
 Each is reported on the bar that confirms it, and never moved back to where a chart would draw it. 1 is bullish.
 """

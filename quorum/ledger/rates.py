@@ -1,6 +1,6 @@
 """Converts amounts into the book's currency, at the last prices of the pairs among its instruments.
 
-A rate is therefore never newer than the journal record that uses it. docs/reference/currencies.md describes the
+A rate is therefore never newer than the journal record that uses it. docs/markets.md describes the
 accounts.
 """
 

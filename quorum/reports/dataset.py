@@ -1,7 +1,7 @@
 """Exports questions, answers and outcomes as a dataset for fine-tuning: one line per question, split by time.
 
 Training ends a full horizon before validation begins, so that no training outcome depends on prices of the validation
-period (Lopez de Prado 2018, Advances in Financial Machine Learning, ch. 7: purging). See docs/guides/training.md.
+period (Lopez de Prado 2018, Advances in Financial Machine Learning, ch. 7: purging). See docs/training.md.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ def backtest(
 
     A book is the configuration of one account: its instruments, strategy, limits and costs. Pass at most one of
     `signal`, `weights` and `rule`. `signal`, `weights`, `series` and `known_at` need `bars`. See
-    docs/guides/python.md and docs/guides/frames.md.
+    docs/python.md and docs/python.md.
 
     Args:
         book: Path of a book's YAML file, or a dict with the same settings. Default: a book derived from `bars`.
@@ -95,7 +95,7 @@ def backtest(
             the working directory, or the name of a built-in rule. Default: the book's.
         params: Values for the strategy's parameters, such as `{"buy": 25}`. A book has these under `strategy.with`.
         allow: Codes of refusals that you have checked, such as `["split"]` for a fall that is a real crash. The result
-            says what you confirmed. See docs/reference/caveats.md.
+            says what you confirmed. See docs/results.md.
         archive: Where the market data and news are: a folder, a file or `s3://BUCKET/PREFIX`. Default: the book's.
         start: Date or time at which the backtest begins, in UTC unless it has a time zone.
         end: Date or time before which the backtest ends.
@@ -176,7 +176,7 @@ def sweep(
     """Backtest every combination of the given values (a grid search), and rank the results.
 
     Simple books are first screened in floats. The best settings and some random ones then run in the full engine, and
-    the column `proved` says which. See docs/guides/experiments.md.
+    the column `proved` says which. See docs/results.md.
 
     Args:
         book: Path of a book's YAML file, or a dict of settings. Default: a book derived from `bars`.

@@ -49,7 +49,7 @@ def compare(a: Run | Location, b: Run | Location) -> Comparison:
 def luck(result: Run | Sweep | Location, *, other_trials: int = 0) -> Significance:
     """Test whether luck could explain a result, given how many backtests you have run on the same data.
 
-    Quorum counts those backtests in its log of trials. See docs/guides/experiments.md.
+    Quorum counts those backtests in its log of trials. See docs/results.md.
 
     Args:
         result: A `Run`, a `Sweep`, or the folder of a run, a sweep or an experiment. Of several runs, the best is

@@ -38,7 +38,7 @@ def features(
     """Compute the input rows of a book's `@columns` strategy, so that you can train a model on them.
 
     These are the rows that a backtest would pass to the strategy. The model's files need not exist yet. See
-    docs/guides/machine-learning.md.
+    docs/strategies.md.
 
     Args:
         book: Path of a book's YAML file, or a dict of settings.

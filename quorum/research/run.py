@@ -109,7 +109,7 @@ class Run(Displayed):
     def metrics(self) -> Metrics:
         """Performance figures of the run and of buy and hold, as in `run.metrics["sharpe"]`.
 
-        docs/reference/metrics.md defines them.
+        docs/results.md defines them.
         """
         return Metrics.beside(METRICS, book=self.summary.metrics, buy_and_hold=self.summary.buy_and_hold)
 
@@ -218,7 +218,7 @@ class Run(Displayed):
         """Measure how much fees, slippage and other frictions changed the return.
 
         This repeats the backtest up to 8 times, first without frictions and then adding one at a time. See
-        docs/guides/explaining.md.
+        docs/results.md.
 
         Args:
             archive: Where the run's market data is now, if it has moved.
@@ -238,7 +238,7 @@ class Run(Displayed):
     def earnings(self, workers: int = 1) -> Table:
         """Measure how much of the profit each voting model contributed, net of what its calls cost.
 
-        This repeats the backtest with every subset of the voters. See docs/guides/explaining.md.
+        This repeats the backtest with every subset of the voters. See docs/results.md.
 
         Args:
             workers: Number of processes.
@@ -274,7 +274,7 @@ class Run(Displayed):
         """Save the run as a book for the command line: its settings, its strategy's file and the data of its frames.
 
         A function is written to `strategy.py` with the imports, helpers and values that it used when it ran. The book
-        is then replayed once, to check that it has the run's result. See docs/guides/frames.md.
+        is then replayed once, to check that it has the run's result. See docs/python.md.
 
         Args:
             folder: A new folder, such as `"momentum"`.

@@ -319,7 +319,7 @@ def rule(
 
     The rule is called once per bar and instrument, as soon as all its indicators have a value. It returns `LONG`,
     `FLAT`, `SHORT`, a fraction of a full position, a `Want`, or a list of up to 50 Wants. Returning `last` keeps the
-    position and its open orders as they are. See docs/guides/strategies.md.
+    position and its open orders as they are. See docs/strategies.md.
 
     Args:
         function: A function `(bar, last, ...)`. `bar` is the `Bar` that has just closed, and `last` is the position
@@ -451,7 +451,7 @@ def across(of: Any = close) -> Series:
 def series(name: object, default: float | None = None) -> Series:
     """An external number, such as a funding rate or inflation, as it was known when the bar closed.
 
-    See docs/guides/series.md for how to import or publish such numbers.
+    See docs/data.md for how to import or publish such numbers.
 
     Args:
         name: The name under which the numbers are published.

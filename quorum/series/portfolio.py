@@ -58,7 +58,7 @@ def portfolio(
     """Mark a function as a portfolio strategy, which returns target weights at the close of each period.
 
     Weights are fractions of equity by symbol, negative for shorts. A position whose symbol is left out is closed, so
-    `{}` means all cash. Returning None changes nothing. See docs/guides/portfolios.md.
+    `{}` means all cash. Returning None changes nothing. See docs/strategies.md.
 
     Args:
         function: A function `(day, ...)` of a `Day`. Further parameters work as in a `@rule`, and one with the default

@@ -2,7 +2,7 @@
 
 A replay is repeated completely, simulated exchange included, by the engine that made it. Its log is compared instead of
 written. A live session got its prices, texts, answers and fills from outside: they are read from the journal, and the
-agents' decisions are rebuilt. docs/guides/audit.md lists what is proven and what is taken on trust.
+agents' decisions are rebuilt. docs/audit.md lists what is proven and what is taken on trust.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What the simulated exchange does to perpetuals and futures on its own: funding, liquidation and settlement.
 
-The last price stands in for the mark price. docs/reference/orders.md lists the assumptions.
+The last price stands in for the mark price. docs/fills.md lists the assumptions.
 """
 
 from __future__ import annotations

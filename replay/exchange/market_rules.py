@@ -1,7 +1,7 @@
 """When a market does not let an order trade: a suspension, a locked price limit, or a sale on the day of purchase.
 
 Market data does not name these states, so they are inferred from prices and volumes. The functions here know nothing
-of orders and change no state. docs/reference/simulated-exchange.md has the rules with examples.
+of orders and change no state. docs/fills.md has the rules with examples.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The simulated exchange: takes orders, matches them against market rows, and returns the events of topic `fills`.
 
 It is pure and deterministic: it has no clock and no I/O, and its state encodes to bytes. The rules and their reasons
-are in docs/reference/simulated-exchange.md. The host makes all calls in order of observation.
+are in docs/fills.md. The host makes all calls in order of observation.
 """
 
 from __future__ import annotations

@@ -183,7 +183,7 @@ def _lesson_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             if condition not in known:
                 choices = (
                     ", ".join(each for each in known if each.startswith(f"{kind}="))
-                    or "those in docs/explanation/lessons.md"
+                    or "those in docs/risk.md"
                 )
                 yield field, f"{condition!r} cannot hold in this book; use one of {choices}"
             if kinds.count(kind) > 1 and kind not in ("pattern", "model"):

@@ -1,4 +1,4 @@
-"""What trading and holding cost. docs/reference/simulated-exchange.md has examples."""
+"""What trading and holding cost. docs/fills.md has examples."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The settings of one instrument of a book. docs/reference/orders.md explains those of perpetuals and futures."""
+"""The settings of one instrument of a book. docs/fills.md explains those of perpetuals and futures."""
 
 from __future__ import annotations
 

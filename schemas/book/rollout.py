@@ -1,4 +1,4 @@
-"""The section of a book in which new models earn a vote. See docs/guides/training.md."""
+"""The section of a book in which new models earn a vote. See docs/training.md."""
 
 from __future__ import annotations
 

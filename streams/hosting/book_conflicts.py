@@ -97,5 +97,5 @@ def _refuse_second_copy(name: str) -> None:
     if embedded.store.exists:
         raise BookError(
             f"{name} has a log in {embedded.where}; close its positions, retire it with `quorum books retire {name}`,"
-            " and start it on Kafka under a new name (docs/guides/paper.md#switch-to-kafka)"
+            " and start it on Kafka under a new name (docs/live.md#switch-to-kafka)"
         )

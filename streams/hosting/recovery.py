@@ -37,7 +37,7 @@ def _recovered(event_log: EventLog, file: Book) -> Start:
     if host.failure or not host.seq:
         raise BookError(
             f"{file.name} has run before, but neither `{BOOKS}` nor its journal shows the limits in force; run"
-            " `quorum ops lake restore`, or choose another name (docs/runbook/lost-topic.md)"
+            " `quorum ops lake restore`, or choose another name (docs/runbook.md#lost-topic)"
         )
     if host.running.is_retired:
         raise BookError(f"{file.name} has been retired, and its name can't be reused; choose another name")

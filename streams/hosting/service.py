@@ -271,5 +271,5 @@ def _refuse_archived(kafka: Kafka, registry: Registry, files: Sequence[Book], la
             if is_new and name in open_store(lake).folders(f"{JOURNAL}/"):
                 raise BookError(
                     f"{name} has run before, but only the lake has its journal; run `quorum ops lake restore {lake}`"
-                    " first, or choose another --lake to start anew (docs/runbook/lost-topic.md)"
+                    " first, or choose another --lake to start anew (docs/runbook.md#lost-topic)"
                 )

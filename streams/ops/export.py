@@ -59,7 +59,7 @@ def export(
     """
     exported, logged = copy_log(event_log, name, out, last or _processed(event_log, name), market_data=market_data)
     if not exported.journal_entries:
-        raise DivergedError(f"{event_log.where}: the journal of {name} is lost; see docs/runbook/lost-topic.md")
+        raise DivergedError(f"{event_log.where}: the journal of {name} is lost; see docs/runbook.md#lost-topic")
     if (book := logged or book) is None:
         raise LogError(f"{event_log.where} has no settings for book {name}: its topic `{BOOKS}` lacks them")
     (out / "book.json").write_bytes(msgspec.json.format(encode(book), indent=2) + b"\n")

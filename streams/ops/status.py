@@ -283,7 +283,7 @@ def about_prices(value: BookValue | None) -> str:
         more = f" and {value.stale_count - NAMED_STALE:,} more" if value.stale_count > NAMED_STALE else ""
         names = ", ".join(value.stale[:NAMED_STALE]) + more
         lack = f"no current price of {names}" if value.priced_at else f"no price of {names} has come yet"
-        return f"{lack}; if this lasts, see docs/runbook/stale-data.md"
+        return f"{lack}; if this lasts, see docs/runbook.md#stale-data"
     if value and value.opens_at:
         return f"the market opens on {datetime.fromtimestamp(value.opens_at // NS_PER_S, UTC):%a %Y-%m-%d at %H:%M} UTC"
     return ""
@@ -295,7 +295,7 @@ def _why_no_worker(view: BookView, now: int) -> str:
         return f"its process is not running; continue it with `{command}`"
     if view.journal_seq is None and view.seq:
         return (
-            f"its journal is missing, although a desk had reached record {view.seq:,}; see docs/runbook/lost-topic.md"
+            f"its journal is missing, although a desk had reached record {view.seq:,}; see docs/runbook.md#lost-topic"
         )
     if view.journal_seq is None:
         return "no sequencer has started its journal; start `quorum live` or a sequencer"

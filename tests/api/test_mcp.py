@@ -34,7 +34,7 @@ from tests.support.api.serving import Server
 from tests.support.cli.commands import ROOT, refusal
 from tests.support.patience import PATIENCE_S
 
-DOCS = (ROOT / "docs" / "reference/api.md").read_text()
+DOCS = (ROOT / "docs" / "integrate.md").read_text()
 
 
 @pytest.mark.slow

@@ -126,5 +126,5 @@ def test_a_strategy_that_imports_a_missing_library_is_told_where_to_install_it(t
 
 def test_the_guide_lists_every_extra() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
-    rows = re.findall(r"^\| (`.*?) \|", (ROOT / "docs/guides/install.md").read_text("utf-8"), re.MULTILINE)
+    rows = re.findall(r"^\| (`.*?) \|", (ROOT / "docs/index.md").read_text("utf-8"), re.MULTILINE)
     assert set(re.findall(r"\w+", " ".join(rows))) == project["optional-dependencies"].keys()

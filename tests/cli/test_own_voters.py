@@ -1,4 +1,4 @@
-"""Voters of your own in every command, and the examples of docs/guides/voters.md."""
+"""Voters of your own in every command, and the examples of docs/voting.md."""
 
 from __future__ import annotations
 
@@ -140,4 +140,4 @@ def test_the_example_server_answers() -> None:
 
 def test_the_docs_show_the_example_as_it_is() -> None:
     code = (EXAMPLES / "voter.py").read_text().partition("\n")[2].strip()
-    assert code in (ROOT / "docs" / "guides/voters.md").read_text()
+    assert code in (ROOT / "docs" / "voting.md").read_text()

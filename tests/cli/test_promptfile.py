@@ -74,7 +74,7 @@ def test_built_in_prompts_load_by_name_and_carry_a_valid_digest(name: str, tmp_p
 
 
 def test_the_prompt_in_the_guide_loads_unchanged(tmp_path: Path) -> None:
-    guide = (ROOT / "docs" / "guides/prompts.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs" / "prompts.md").read_text(encoding="utf-8")
     shown = re.search(r"```\n(---\nname: careful\n.*?)```", guide, re.DOTALL)
     assert shown is not None
     assert loaded(tmp_path, "prompts/mine.md", shown[1]).id in guide

@@ -178,7 +178,7 @@ def test_rejects_a_missing_or_damaged_file_in_one_sentence(tmp_path: Path) -> No
 
 
 def blocks(language: str) -> list[str]:
-    page = (DOCS / "guides/producing.md").read_text()
+    page = (DOCS / "integrate.md").read_text()
     return re.findall(rf"^```{language}\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
 
 

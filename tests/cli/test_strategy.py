@@ -1,4 +1,4 @@
-"""A user's rule from the command line: the examples of docs/guides/strategies.md, and whose code an audit runs."""
+"""A user's rule from the command line: the examples of docs/strategies.md, and whose code an audit runs."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from quorum.connectors.files.trust import is_trusted
 from quorum.storage.book.files import load_book
 from tests.support.cli.commands import EXAMPLES, ROOT, quorum, refusal
 
-PAGE = (ROOT / "docs" / "guides/strategies.md").read_text()
+PAGE = (ROOT / "docs" / "strategies.md").read_text()
 RULES = [
     code for code in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL) if "@rule" in code and "sklearn" not in code
 ]

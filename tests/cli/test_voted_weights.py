@@ -33,7 +33,7 @@ def test_it_is_recorded_once_and_can_be_explained_and_audited(tmp_path: Path) ->
     run = tmp_path / "run"
     cassette = ("--cassette", tmp_path / "cassette")
     out_of("new", book, "--rule", "portfolio_vote", "--archive", tmp_path / "archive")
-    [voter] = re.findall(r"(?s)def vote\(.*?(?=```)", (ROOT / "docs" / "guides/portfolios.md").read_text())
+    [voter] = re.findall(r"(?s)def vote\(.*?(?=```)", (ROOT / "docs" / "strategies.md").read_text())
     (tmp_path / "voter.py").write_text(voter)
     with serving() as server:
         answer = {"reasoning": "Spread it.", "weights": {"ASSET1": 0.3, "ASSET2": 0.3}, "confidence": 0.5}

@@ -35,7 +35,7 @@ from tests.support.connectors.receivers import HttpReceiver, SmtpReceiver, runni
 
 NOW = 1_700_000_000 * NS_PER_S
 HOSTILE = "@everyone <!channel> <@U1> ``` [pay](https://evil.example) <a href='x'>&\r\nBcc: x@evil.example \u202e"
-LAST_WORD = "docs/runbook/waiting-trade.md"
+LAST_WORD = "docs/runbook.md#waiting-trade"
 NOTICE = notice_of("one", "confirmation", "warning", HOSTILE, at=NOW, book="btc", expires_at=NOW + 60 * NS_PER_S)
 MESSAGE = message_of(NOTICE, NOW)
 URL = "QUORUM_ALERT_URL"
@@ -119,12 +119,12 @@ def test_a_secret_in_place_of_a_setting_is_not_repeated(tmp_path: Path) -> None:
 
 
 def test_the_manual_explains_every_kind() -> None:
-    manual = (EXAMPLES.parent / "docs" / "reference/monitoring.md").read_text("utf-8")
+    manual = (EXAMPLES.parent / "docs" / "monitoring.md").read_text("utf-8")
     assert [kind for kind in KINDS if f"| `{kind}` |" not in manual] == []
 
 
 def test_the_manual_has_a_complete_file_with_every_kind_of_channel(tmp_path: Path) -> None:
-    manual = (EXAMPLES.parent / "docs" / "guides/operations.md").read_text("utf-8")
+    manual = (EXAMPLES.parent / "docs" / "monitoring.md").read_text("utf-8")
     example = manual.partition("## Channels")[2].partition("```yaml\n")[2].partition("```")[0]
     (tmp_path / "alerts.yaml").write_text(example, "utf-8")
     channels = load_routes(tmp_path / "alerts.yaml").channels.values()

@@ -180,7 +180,7 @@ def test_a_function_that_ignores_its_frame_is_refused() -> None:
 
 
 def test_the_guide_runs() -> None:
-    page = (Path(__file__).parents[2] / "docs/guides/columns.md").read_text("utf-8")
+    page = (Path(__file__).parents[2] / "docs/python.md").read_text("utf-8")
     *blocks, leak = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     names = {"bars": BARS, "closes": CLOSES}
     for block in blocks:

@@ -99,7 +99,7 @@ def test_an_optimized_portfolio_equals_a_plain_loop() -> None:
 
 
 def test_the_documented_refit_keeps_its_model_across_restarts() -> None:
-    page = (Path(__file__).parents[2] / "docs/guides/strategies.md").read_text("utf-8")
+    page = (Path(__file__).parents[2] / "docs/strategies.md").read_text("utf-8")
     code = Code.of("mine.py", next(x for x in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "sklearn" in x))
     found = dict(check_rule(daily_book(strategy={"rule": code}), code, frame_of(market("A"), ("A/USD@x",)), []))
     assert "restarts" in found

@@ -1,4 +1,4 @@
-"""A run's daily tables align with pandas' own, and its figures equal quantstats' as docs/reference/metrics.md
+"""A run's daily tables align with pandas' own, and its figures equal quantstats' as docs/results.md
 describes.
 """
 

@@ -8,5 +8,5 @@ from deploy.costs import table
 
 
 def test_the_manual_shows_the_current_table() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "guides/deploying.md").read_text("utf-8")
+    page = (Path(__file__).parents[2] / "docs" / "kafka.md").read_text("utf-8")
     assert table() in page, "paste the output of `python -m deploy.costs`"

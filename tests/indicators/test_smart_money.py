@@ -1,4 +1,4 @@
-"""The definitions of docs/reference/indicators.md, on charts small enough to check by hand."""
+"""The definitions of docs/indicators.md, on charts small enough to check by hand."""
 
 from __future__ import annotations
 

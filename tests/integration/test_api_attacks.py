@@ -305,7 +305,7 @@ def test_the_examples_in_the_docs_run(
 ) -> None:
     if shutil.which(tool) is None:
         pytest.skip(f"the API's example was NOT tested: {tool} not found")
-    code = "".join(re.findall(rf"```{language}\n(.*?)```", (ROOT / "docs" / "reference/api.md").read_text(), re.DOTALL))
+    code = "".join(re.findall(rf"```{language}\n(.*?)```", (ROOT / "docs" / "integrate.md").read_text(), re.DOTALL))
     variables = {"QUORUM_URL": served.server.url, "QUORUM_TOKEN": served.server.token("operate"), "no_proxy": "*"}
     out = subprocess.check_output(command, input=code, env=os.environ | variables, text=True, timeout=PATIENCE_S)
     assert [each for each in expected if each not in out] == []

@@ -241,7 +241,7 @@ def test_columns_accuracy_and_documented_queries_agree_with_the_log(dsn: str) ->
         assert return_pct == pytest.approx(mean(o["return_pct"] * (1 if o["action"] == "BUY" else -1) for o in own))
     assert query(dsn, "SELECT * FROM ml.calculate_prediction_accuracy('NO/SUCH')") == []
 
-    guide = (ROOT / "docs/guides/sql.md").read_text().partition("## PostgreSQL")[2]
+    guide = (ROOT / "docs/audit.md").read_text().partition("## PostgreSQL")[2]
     examples = re.findall(r"```sql\n(.*?)```", guide, re.DOTALL)
     assert [bool(query(dsn, example)) for example in examples] == [True] * 3
 

@@ -38,7 +38,7 @@ PASSWORD = "hunter2-Zq9"
 
 def documented(number: int) -> dict[str, str]:
     """Return the settings of an example in the manual."""
-    text = (ROOT / "docs" / "guides/security.md").read_text("utf-8")
+    text = (ROOT / "docs" / "security.md").read_text("utf-8")
     block = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)[number]
     return dict(line.removeprefix("export ").split("=", 1) for line in block.splitlines())
 

@@ -1,4 +1,4 @@
-"""A book of `quorum paper` switches to Kafka as docs/guides/paper.md says: it goes flat, retires and starts anew."""
+"""A book of `quorum paper` switches to Kafka as docs/live.md says: it goes flat, retires and starts anew."""
 
 from __future__ import annotations
 

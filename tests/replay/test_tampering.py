@@ -42,7 +42,7 @@ END = FIRST + 145 * NS_PER_MIN
 TRUSTED = {
     "timing": "how fast a machine was cannot be known afterwards",
 }
-"""Parts of `summary.json` that may change unnoticed, and why. docs/guides/audit.md says the same."""
+"""Parts of `summary.json` that may change unnoticed, and why. docs/audit.md says the same."""
 
 
 class Forgery(NamedTuple):

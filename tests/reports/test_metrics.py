@@ -187,7 +187,7 @@ def test_metrics_that_can_be_none_document_when() -> None:
 
 
 def test_docs_page_contains_the_current_metric_tables() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "reference/metrics.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[2] / "docs" / "results.md").read_text(encoding="utf-8")
     assert metrics.tables().rstrip() in page, (
         "run `python -m quorum.reports.measures.metrics` and put its tables into the page"
     )

@@ -181,6 +181,6 @@ def test_a_form_confirms_a_code_for_a_new_book() -> None:
 def test_the_reference_lists_every_code() -> None:
     sources = "".join(path.read_text("utf-8") for path in (ROOT / "quorum").glob("re*s*/**/*.py"))
     used = {*re.findall(r'Caveat(?:\.of)?\(\s*"(\w+)"', sources), *re.findall(r'"(\w+)": _Consequence', sources)}
-    listed = set(re.findall(r"`(\w+)`", (ROOT / "docs/reference/caveats.md").read_text("utf-8")))
+    listed = set(re.findall(r"`(\w+)`", (ROOT / "docs/results.md").read_text("utf-8")))
     assert len(used) > 50
     assert (used | CONFIRMABLE.keys()) - listed == set()

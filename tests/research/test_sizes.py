@@ -39,7 +39,7 @@ def cash_of(run: quorum.Run) -> float:
 
 
 def plain_loop(closes: Sequence[float], signal: Sequence[float]) -> float:
-    """Return the final equity. docs/guides/frames.md shows this loop."""
+    """Return the final equity. docs/python.md shows this loop."""
     cash = float(CASH)
     shares = 0.0
     last = 0.0

@@ -61,7 +61,7 @@ def test_a_problem_without_one_answer_is_refused() -> None:
 
 
 def test_the_docs_name_every_function_and_their_examples_load() -> None:
-    docs = (Path(__file__).parents[2] / "docs/guides/portfolios.md").read_text("utf-8")
+    docs = (Path(__file__).parents[2] / "docs/strategies.md").read_text("utf-8")
     assert [name for name in p.__all__ if f"`{name}(" not in docs] == []
     for source in re.findall(r"```python\n(.*?)```", docs, re.DOTALL):
         assert "def vote(" in source or CodeHost(Desk(rule_book(Code.of("mine.py", source), ["SPY/USD@x"]))).strategy

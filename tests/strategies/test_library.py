@@ -29,7 +29,7 @@ from tests.support.replay.market import IDS, Market, engine_of
 from tests.support.replay.memorylog import MemoryLog
 from tests.support.strategies.rules import rule_book
 
-DOCS = (Path(__file__).parents[2] / "docs/reference/indicators.md").read_text("utf-8")
+DOCS = (Path(__file__).parents[2] / "docs/indicators.md").read_text("utf-8")
 DEFINED = {name: each for name in ta.__all__ if isinstance(each := getattr(ta, name), Definition)}
 REQUIRED = {"period": 5, "of": ta.change(), "to": ta.volume}
 

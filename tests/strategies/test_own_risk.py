@@ -30,7 +30,7 @@ from tests.support.replay.memorylog import MemoryLog
 from tests.support.strategies.live import LiveBook
 from tests.support.strategies.rules import rule_book, rule_file
 
-PAGE = (Path(__file__).parents[2] / "docs" / "guides/strategies.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[2] / "docs" / "strategies.md").read_text(encoding="utf-8")
 EXAMPLES = Code.of("limits.py", re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)[-1])
 FILE = """
 from math import nan

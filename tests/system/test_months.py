@@ -1,6 +1,6 @@
 """Live trading with everyday trouble differs from its backtest only for named causes.
 
-See docs/explanation/months.md.
+See docs/measurements.md.
 """
 
 from __future__ import annotations

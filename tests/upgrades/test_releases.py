@@ -1,6 +1,6 @@
 """Every release has a recording, and the current code can continue it.
 
-docs/guides/releasing.md says what to do if not.
+docs/releasing.md says what to do if not.
 """
 
 from __future__ import annotations

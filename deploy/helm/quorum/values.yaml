@@ -1,4 +1,4 @@
-# docs/guides/deploying.md explains how to install and upgrade.
+# docs/kafka.md explains how to install and upgrade.
 
 # REPOSITORY@sha256:DIGEST. With a tag, a restart could upgrade one role and not the others.
 image: ""
@@ -12,7 +12,7 @@ kafka:
   # With OAUTHBEARER, username and password are the client's id and secret. AWS_MSK_IAM needs no Secret, but an IAM role
   # for each service account.
   saslMechanism: SCRAM-SHA-512
-  # docs/guides/own-cluster.md explains these. Empty or 0: the default.
+  # docs/kafka.md explains these. Empty or 0: the default.
   oauthUrl: ""
   oauthScope: ""
   oauthExtensions: ""
@@ -58,7 +58,7 @@ feeds: {}
 
 # Accounts that trade REAL MONEY: `- {book: real, venue: binance, envSecret: binance-keys}`. The book's file is
 # BOOK.yaml. Add `keyCannotWithdraw: true` once you have checked that, at a venue that does not say.
-# Interactive Brokers and MetaTrader also need a QUORUM_VENUE_*_SECRET of your own making (docs/guides/venues.md).
+# Interactive Brokers and MetaTrader also need a QUORUM_VENUE_*_SECRET of your own making (docs/venues.md).
 realAccounts: []
 
 # A worker has one process here, and uses one core at most. For more, add replicas.

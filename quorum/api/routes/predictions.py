@@ -1,4 +1,4 @@
-"""What the models predict and how well they have done, by book and by symbol. See docs/reference/api.md."""
+"""What the models predict and how well they have done, by book and by symbol. See docs/integrate.md."""
 
 from __future__ import annotations
 

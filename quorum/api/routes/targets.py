@@ -31,7 +31,7 @@ router = APIRouter(prefix="/api/v1/books/{book}", tags=["targets"])
 class TargetsRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """What to hold. `bar_end` is the time of the newest bar or tick that the program has seen.
 
-    An instrument that is not named keeps its target. docs/guides/targets.md explains the fields.
+    An instrument that is not named keeps its target. docs/integrate.md explains the fields.
     """
 
     targets: Annotated[tuple[Target, ...], msgspec.Meta(min_length=1)]

@@ -75,4 +75,4 @@ def _checked(name: str, value: str) -> str:
 
 def _choose(wrong: str, known: Collection[str]) -> str:
     close = get_close_matches(wrong, sorted(known), n=1, cutoff=0.5)
-    return f"did you mean {close[0]}?" if close else "docs/guides/data.md#check-an-instruments-definition lists them"
+    return f"did you mean {close[0]}?" if close else "docs/data.md#check-an-instruments-definition lists them"

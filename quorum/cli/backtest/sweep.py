@@ -69,7 +69,7 @@ def sweep(
     Ctrl-C keeps the finished rows, in FOLDER/partial if FOLDER has a finished sweep. `quorum replay FOLDER --row 1`
     turns the best row into a full run, with a log and a report.
 
-    A matrix is a YAML file that describes a larger experiment (docs/guides/experiments.md). It can also vary books,
+    A matrix is a YAML file that describes a larger experiment (docs/results.md). It can also vary books,
     models, periods, seeds and samples, and its `validation` tests the best settings out of sample. Repeat the command
     to resume a matrix: a row runs again only if it failed, or if its book, code or data changed. The exit code is 1 if
     any row of a matrix failed.

@@ -88,13 +88,13 @@ def new(
     would make the book longer than 30 lines, they go into BOOK.instruments.yaml.
 
     The book's folder becomes trusted: Quorum runs the Python files in it without asking, and they have access to your
-    API keys. See docs/guides/security.md.
+    API keys. See docs/security.md.
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
 
     With --ticker and --model, the command downloads daily prices, news and financial statements into archives/BOOK, and
     writes a book in which the models' vote decides. No model is called yet. Without --model, it downloads only prices,
-    and fits a starter book to them. See docs/guides/ticker.md.
+    and fits a starter book to them. See docs/models.md.
 
     Example: quorum new nvda.yaml --ticker NVDA --rule sma_cross
 

@@ -18,7 +18,7 @@ SYNTHETIC = ("BTC/USD@synthetic", "ETH/USD@synthetic")
 SYNTHETIC_DAYS = 21
 
 commands = typer.Typer(
-    help="List the built-in rules; check and trust your own. See docs/guides/strategies.md.", no_args_is_help=True
+    help="List the built-in rules; check and trust your own. See docs/strategies.md.", no_args_is_help=True
 )
 
 
@@ -55,7 +55,7 @@ def list_() -> None:
         settings = ", ".join(f"{path}: {x:g}" for path, x in settings_of(rule_in(code, load_file(code))()).items())
         lines += [f"  {name}{f'  with: {{{settings}}}' if settings else ''}", _summary(load_file(code)["__doc__"])]
     offered = {name: getattr(indicators, name) for name in indicators.__all__}
-    lines += ["", "Indicators. Import them from quorum.indicators; docs/reference/indicators.md defines them.", ""]
+    lines += ["", "Indicators. Import them from quorum.indicators; docs/indicators.md defines them.", ""]
     for name, each in offered.items():
         if isinstance(each, Definition):
             parameters = ", ".join(_parameter(name, each.defaults.get(name)) for name in each.parameters)

@@ -174,7 +174,7 @@ def backup(
     """Back up the whole log of a book that is not on Kafka, without stopping it.
 
     To restore the book, put a copy of the backup where the book's folder was. See
-    docs/guides/paper.md#run-it-on-a-small-server.
+    docs/live.md#run-it-on-a-small-server.
 
     Example: quorum books backup btc --out /mnt/backup/btc
     """
@@ -183,7 +183,7 @@ def backup(
 
     store = EmbeddedLog.of(book).store
     if not store.exists:
-        raise QuorumError(f"{store.folder} has no log; check the name, or see docs/guides/lake.md for Kafka")
+        raise QuorumError(f"{store.folder} has no log; check the name, or see docs/audit.md for Kafka")
     with closing(store):
         back_up(store, out)
     say(f"{out}: a complete backup of {book}; to restore it, stop the book and put a copy in place of {store.folder}")

@@ -114,7 +114,7 @@ def limits(
     """Change the risk limits of a running book. The log records who did it and why.
 
     You can always tighten a limit. You can loosen it up to its value in the book, or as far as `risk.may_rise_to` and
-    `risk.may_fall_to` allow (docs/guides/books.md). To change breakers or any other setting, use `quorum books apply`.
+    `risk.may_fall_to` allow (docs/books.md). To change breakers or any other setting, use `quorum books apply`.
     The exit codes are those of `quorum control pause`.
 
     Example: quorum control limits my order_pct=5 --reason "thin holiday market"
@@ -179,7 +179,7 @@ def trade(
     the side, the strategy may enter again without a new signal, also after a stop-out.
 
     The exit codes are those of `quorum control pause`. Code 0 means that the trade is approved or awaits confirmation,
-    not that it has filled. To withdraw the trade, use `quorum control decline`. See docs/guides/control.md.
+    not that it has filled. To withdraw the trade, use `quorum control decline`. See docs/live.md.
 
     Example: quorum control trade my BTC/USD@synthetic long --max-quantity 0.1 --stop 41000
     """
@@ -288,7 +288,7 @@ def learn(
     """Learn from a book's losses, and propose lessons.
 
     A lesson is a filter that rejects entries under certain conditions, such as short entries on Sundays. It is found in
-    the earlier trades and tested on the later trades. See docs/explanation/lessons.md.
+    the earlier trades and tested on the later trades. See docs/risk.md.
 
     Given a live book's name, the command makes that book review its trades now. The book needs `lessons.learn: true`,
     or it refuses. New lessons wait for `quorum control approve`, unless the book sets `lessons.trust`. The exit codes

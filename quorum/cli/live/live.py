@@ -103,12 +103,12 @@ def live(
 
     For TLS and passwords, set QUORUM_KAFKA_SECURITY, QUORUM_KAFKA_CA_FILE, QUORUM_KAFKA_CERTIFICATE_FILE,
     QUORUM_KAFKA_KEY_FILE, QUORUM_KAFKA_SASL_MECHANISM, QUORUM_KAFKA_USERNAME and QUORUM_KAFKA_PASSWORD or
-    QUORUM_KAFKA_PASSWORD_SECRET. QUORUM_KAFKA_NAMESPACE prefixes all topics. See docs/guides/security.md.
+    QUORUM_KAFKA_PASSWORD_SECRET. QUORUM_KAFKA_NAMESPACE prefixes all topics. See docs/security.md.
 
     To log in to Kafka with OAuth, set QUORUM_KAFKA_OAUTH_URL, QUORUM_KAFKA_OAUTH_SCOPE and
     QUORUM_KAFKA_OAUTH_EXTENSIONS. For AWS IAM, set QUORUM_KAFKA_AWS_REGION. To configure the topics, set
     QUORUM_KAFKA_REPLICAS, QUORUM_KAFKA_RETENTION_DAYS and QUORUM_KAFKA_MAX_MESSAGE_BYTES. See
-    docs/guides/own-cluster.md.
+    docs/kafka.md.
 
     Example: quorum live real.yaml --alerts alerts.yaml
 

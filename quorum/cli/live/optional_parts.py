@@ -39,7 +39,7 @@ def add_feeds(
     if lacking := plan.check(books, process.registry.books):
         tell(
             f"no feed has prices of {', '.join(lacking)}; name an exchange in the id, as in BTC/USD@kraken, or a feed"
-            " with --feeds, or send the prices yourself (docs/guides/paper.md)"
+            " with --feeds, or send the prices yourself (docs/live.md)"
         )
     process.add_feeds(books, plan)
 

@@ -45,7 +45,7 @@ def paper(
     The book runs until Ctrl-C, and the same command continues it later, also after a crash. If you have edited the
     book, you see the changes and confirm them first. The log is in ~/.local/state/quorum/paper/NAME, or in
     QUORUM_PAPER_DIR if that is set. From another terminal, you can use `quorum status`, `quorum control`, `quorum
-    books` and `quorum why`. See docs/guides/paper.md.
+    books` and `quorum why`. See docs/live.md.
 
     Example: quorum paper btc.yaml
 

@@ -145,7 +145,7 @@ def _losses(view: BookView) -> Iterator[str]:
     if view.has_lost_settings:
         yield LOST_SETTINGS
     if not view.projects_positions:
-        advice = "check them at the venue, and if this lasts, see docs/runbook/lost-topic.md"
+        advice = "check them at the venue, and if this lasts, see docs/runbook.md#lost-topic"
         yield f"the positions read from `portfolio` are not its desk's; {advice}"
 
 

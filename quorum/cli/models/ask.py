@@ -63,7 +63,7 @@ def ask(
     The first command becomes the daily job, which a bare `quorum ask` runs. It is kept in the folder's book.yaml, with
     the limits and a budget of $10 a day. Later commands change it only with --save. `quorum why`, `quorum audit` and
     `quorum serve` work on the folder. The exit code is 1 if a symbol or a model got no answer. See
-    docs/guides/ticker.md.
+    docs/models.md.
 
     Example: quorum ask NVDA AAPL BTC --model ollama:qwen3:8b
 

@@ -368,7 +368,7 @@ def boost(
     outcomes. One backtest then trades the periods in turn, with the book's costs and limits but without voters.
     Finally, a model for future use is trained on all the data.
 
-    To use other features, edit boost.py in the output folder and train again. See docs/guides/machine-learning.md.
+    To use other features, edit boost.py in the output folder and train again. See docs/strategies.md.
 
     Example: quorum models train boost btc.yaml --out models/boost --horizon 24
     """

@@ -100,7 +100,7 @@ def print_candidates(book: str, *, as_json: bool) -> None:
             sys.stderr.write(f"Looking for a live book; for the run in that folder, write ./{book}\n")
         found = live_candidates(desk) if (desk := running_desk(book)) else []
     if not found:
-        raise QuorumError(f"{book} has no candidates; list them under rollout.candidates (docs/guides/training.md)")
+        raise QuorumError(f"{book} has no candidates; list them under rollout.candidates (docs/training.md)")
     if as_json:
         print_json(found)
     else:

@@ -38,7 +38,7 @@ def acl(
     transactional ids.
 
     If someone else manages the cluster, give them the output of --print, --table or --print-topics. These options need
-    no connection. See docs/guides/own-cluster.md.
+    no connection. See docs/kafka.md.
 
     The exit code is 0 if everything is correct or has been corrected, 1 if there are differences, and 3 if the cluster
     does not reveal its ACLs.

@@ -17,7 +17,7 @@ from quorum.display.choices import one_of
 from quorum.schemas.errors import FileAccess, QuorumError
 
 PAIR_S = 300
-PAIRED = """# See docs/guides/phone.md. The bot's token stays in the variable {variable}.
+PAIRED = """# See docs/live.md. The bot's token stays in the variable {variable}.
 channels:
   phone:
     kind: telegram
@@ -46,7 +46,7 @@ def alerts(
 
     The command needs no Kafka, and it needs the channels' secrets only for --test and --pair. A test ignores quiet
     hours, and its exit code is 1 if a channel fails. A test of PagerDuty opens an incident, which you must resolve
-    yourself. See docs/guides/operations.md and docs/guides/phone.md.
+    yourself. See docs/monitoring.md and docs/live.md.
 
     \b
     Examples:

@@ -111,7 +111,7 @@ def _compare_with_kafka(store: Store, chains: Sequence[Partition]) -> None:
         since, name = min(waiting)
         say(f"Partitions with records to archive: {len(waiting):,}. The oldest, in {name}, is of {moment(since)} UTC.")
     if stuck := [f"{each.name} cannot be archived here: {each.obstacle}" for each in found if each.obstacle]:
-        fail(*stuck, "keep this lake, and see docs/runbook/lost-topic.md")
+        fail(*stuck, "keep this lake, and see docs/runbook.md#lost-topic")
 
 
 @commands.command("compact")
@@ -269,7 +269,7 @@ def restore(
         _restore_topics(kafka, lake, topics or [])
     if (not topics or FILLS in topics) and not _complete_fills(kafka) and lake is None:
         raise QuorumError("nothing was restored: no running book uses Quorum's venue executor; name a lake")
-    say("Anything newer in these topics stays lost, and can make audits fail; see docs/runbook/lost-topic.md.")
+    say("Anything newer in these topics stays lost, and can make audits fail; see docs/runbook.md#lost-topic.")
 
 
 def _restore_topics(kafka: Kafka, lake: str, topics: Sequence[str]) -> None:
@@ -307,7 +307,7 @@ def _complete_fills(kafka: Kafka) -> bool:
     for book, records, _ in (each for each in done if not each.refusal):
         say(f"{book}: {records:,} records of `fills` taken from the journal; run `quorum venue check --reconcile`")
     if refused := [f"{each.book}: `fills` was not completed, because {each.refusal}" for each in done if each.refusal]:
-        fail(*refused, 'leave the stops at the venue; see "A real book has lost records" in docs/runbook/lost-topic.md')
+        fail(*refused, 'leave the stops at the venue; see "A real book has lost records" in docs/runbook.md#lost-topic')
     return bool(done)
 
 

@@ -82,7 +82,7 @@ def worker(
     that it names. For the role `feed`, passing a BOOK.yaml runs the feeds that the book needs.
 
     The role `executor` simulates fills by default. With --venue, it trades one book's REAL MONEY instead
-    (docs/guides/venues.md). It exits with code 8 if another executor takes over the account.
+    (docs/venues.md). It exits with code 8 if another executor takes over the account.
 
     \b
     Examples:

@@ -34,7 +34,7 @@ def list_venues() -> None:
     print_columns(rows)
     say(
         "",
-        "No adapter has ever met its real venue or testnet. Run `quorum venue certify`, and see docs/guides/venues.md.",
+        "No adapter has ever met its real venue or testnet. Run `quorum venue certify`, and see docs/venues.md.",
     )
 
 
@@ -47,7 +47,7 @@ def certify(
 ) -> None:
     """Test real order handling at a venue's testnet, before you trade real money.
 
-    The command works through the checklist of docs/guides/venues.md#the-first-live-day-test-with-10-usd. It trades
+    The command works through the checklist of docs/venues.md#the-first-live-day-test-with-10-usd. It trades
     orders of the minimum size in the book's first instrument for up to ten minutes, and records the venue's responses
     without secrets. The account must have `testnet: true`. No Kafka is needed. The exit code is 1 if a step fails.
 

@@ -45,7 +45,7 @@ def conformance(
     """Test your own executor with scripted orders.
 
     An executor is the program that takes a book's orders to a venue. This command sends orders to yours, and reports
-    which requirements of docs/guides/executing.md it breaks. Use a paper or test account that has no position in the
+    which requirements of docs/integrate.md it breaks. Use a paper or test account that has no position in the
     instrument.
 
     The test uses the topics of QUORUM_KAFKA_NAMESPACE, or temporary topics if that is not set. Without --run, it prints

@@ -54,7 +54,7 @@ def check(
 
     With --missed-trades, the command checks trades from a broker's statement against the log and the account, and with
     --confirm it books them. Stop the executor first. The file's columns are trade, order, time, quantity, price and
-    fee; see docs/runbook/missed-trades.md.
+    fee; see docs/runbook.md#missed-trades.
 
     API keys are read from environment variables that are named after the exchange, such as QUORUM_VENUE_BINANCE_KEY and
     QUORUM_VENUE_BINANCE_SECRET.

@@ -42,13 +42,13 @@ def chosen(book: Book, venue: str) -> str:
     Raises BookError if the book has no such account, or if only the user's own executor can open it.
     """
     if not book.accounts:
-        raise BookError(f"{book.name} has no `accounts`, so it trades on paper; see docs/guides/venues.md")
+        raise BookError(f"{book.name} has no `accounts`, so it trades on paper; see docs/venues.md")
     if not venue and len(book.accounts) == 1:
         venue = min(book.accounts)
     if venue not in book.accounts:
         raise BookError(f"--venue must name one of the accounts of {book.name}: {', '.join(book.accounts)}")
     if book.accounts[venue].kind == "own":
         raise BookError(
-            f"accounts.{venue} is of kind own, so only your executor can open it; see docs/guides/executing.md"
+            f"accounts.{venue} is of kind own, so only your executor can open it; see docs/integrate.md"
         )
     return venue

@@ -54,7 +54,7 @@ def simulate(
 
     The exchange imitates a real venue's API, so that venue's client libraries can trade on it. It matches orders, keeps
     balances and checks signatures, and --fault makes it misbehave on purpose. You can repeat --market, --balance and
-    --fault. docs/reference/test-venue.md lists the faults and shows how to connect a bot.
+    --fault. docs/venues.md lists the faults and shows how to connect a bot.
 
     Example: quorum venue simulate binance --market ETH/USDT=3000 --fault lost_after=0.1
     """

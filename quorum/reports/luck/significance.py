@@ -1,7 +1,7 @@
 """Decides what a careful person would conclude from a backtest, and says it in plain words.
 
 Every test runs on the edge: the daily returns less what a constant share of the market would have earned.
-docs/guides/experiments.md explains the tests, and `python -m benchmarks.luck` measures how often they are right.
+docs/results.md explains the tests, and `python -m benchmarks.luck` measures how often they are right.
 """
 
 from __future__ import annotations

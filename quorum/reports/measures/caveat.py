@@ -1,7 +1,7 @@
 """A caveat as a record, and its sentence for the terminal, for Python and for a page.
 
 Some caveats mean that a figure is probably wrong. A run with one of those is refused, unless the book confirms its code
-in `replay.allow`. docs/reference/caveats.md lists all codes.
+in `replay.allow`. docs/results.md lists all codes.
 """
 
 from __future__ import annotations
@@ -123,7 +123,7 @@ class CaveatSentence(str):
     """A caveat of a result: a sentence that also has the parts of its record.
 
     Attributes:
-        code: The kind of caveat, such as `split`. docs/reference/caveats.md lists them.
+        code: The kind of caveat, such as `split`. docs/results.md lists them.
         values: The numbers and names in the sentence, as a dict.
         remedy: What to do about it; empty if there is nothing to do.
         is_confirmed: Whether the run would have been refused without `allow`.

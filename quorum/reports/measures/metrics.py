@@ -1,7 +1,7 @@
 """Standard performance measures of a run, each with its formula, its source and the cases in which it has no value.
 
 Sums have a fixed order and results are rounded to 6 decimals, so every machine prints the same figures. A measure
-without a value is None, never NaN or infinity. Run as a module, this prints the tables of `docs/reference/metrics.md`.
+without a value is None, never NaN or infinity. Run as a module, this prints the tables of `docs/results.md`.
 """
 
 from __future__ import annotations
@@ -399,7 +399,7 @@ SHOWN_METRICS = {metric.name: metric for metric in (CURVE_METRICS[0], PESSIMISTI
 
 
 def tables() -> str:
-    """Return the measures as Markdown tables, for `docs/reference/metrics.md`."""
+    """Return the measures as Markdown tables, for `docs/results.md`."""
     lines = []
     for title, table in (("Equity curve", CURVE_METRICS), ("Trading activity", ACTIVITY_METRICS)):
         lines += [f"### {title}", "", "| name | unit | formula | source | null when |", "|---|---|---|---|---|"]

@@ -1,6 +1,6 @@
 """How much of a return rests on what bars do not show, and when that deserves a caveat.
 
-See docs/reference/simulated-exchange.md.
+See docs/fills.md.
 """
 
 from __future__ import annotations

@@ -43,7 +43,7 @@ class VoteWatch(msgspec.Struct, frozen=True):
 class SweepOutcome(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one combination in a sweep.
 
-    `metrics` are those of docs/reference/metrics.md, or None if undefined.
+    `metrics` are those of docs/results.md, or None if undefined.
     """
 
     setting: Setting

@@ -1,6 +1,6 @@
 """An arena's leaderboard: the content of `arena.json`, its table and its page.
 
-docs/guides/arena.md defines the figures.
+docs/training.md defines the figures.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Where the profit of a run came from, as tables that each add up to it, to the cent. See docs/guides/explaining.md.
+"""Where the profit of a run came from, as tables that each add up to it, to the cent. See docs/results.md.
 
 A round trip, with its adds and partial exits, belongs to the group of its first entry.
 """

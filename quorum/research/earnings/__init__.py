@@ -1,1 +1,1 @@
-"""What each voter earned: its Shapley share of the profit, less its bill. See docs/guides/explaining.md."""
+"""What each voter earned: its Shapley share of the profit, less its bill. See docs/results.md."""

@@ -43,7 +43,7 @@ class RayPool:
                 "and put the token in ~/.ray/auth_token or RAY_AUTH_TOKEN here"
             ) from None
         except (OSError, ValueError, RuntimeError, RayError) as error:
-            raise QuorumError(f"--ray {address}: cannot connect ({error}); see docs/guides/experiments.md") from None
+            raise QuorumError(f"--ray {address}: cannot connect ({error}); see docs/results.md") from None
 
     def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result | None]]:
         """Yield each task's index and result as it ends; None if its process died every time. Raises QuorumError."""

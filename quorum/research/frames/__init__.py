@@ -1,1 +1,1 @@
-"""Turns data frames into an archive, so that a run on them can be audited like any other. See docs/guides/frames.md."""
+"""Turns data frames into an archive, so that a run on them can be audited like any other. See docs/python.md."""

@@ -1,4 +1,4 @@
-"""Finds the bar at whose close each value of a signal, a weight or a series becomes known. See docs/guides/frames.md.
+"""Finds the bar at whose close each value of a signal, a weight or a series becomes known. See docs/python.md.
 
 A step is an index into the sorted, distinct timestamps of the bars.
 """

@@ -1,7 +1,7 @@
 """Splits the difference between a live session and its backtest by a chain of replays that each change one thing.
 
 The first replay is the backtest, and the last must repeat the session's orders and accounts. Each amount is the
-difference between two neighbors, so the amounts add up exactly. docs/guides/comparing.md explains the steps and their
+difference between two neighbors, so the amounts add up exactly. docs/results.md explains the steps and their
 limits.
 """
 

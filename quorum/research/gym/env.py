@@ -49,7 +49,7 @@ class TradingEnv(Env[Observation, Any]):
     """A Gymnasium environment in which an action is the position to hold, and the reward is the change in equity.
 
     A discrete action is 0 (short), 1 (flat) or 2 (long). A continuous action is an array of shape (1,), from -1 to 1.
-    docs/guides/machine-learning.md describes the observations.
+    docs/strategies.md describes the observations.
     """
 
     def __init__(self, task: GymTask) -> None:

@@ -1,6 +1,6 @@
 """Turns the votes of a memory test into edges with block-bootstrap intervals, and those into a conclusion.
 
-docs/guides/prompts.md has the formulas.
+docs/prompts.md has the formulas.
 """
 
 from __future__ import annotations

@@ -35,8 +35,8 @@ _SETTING_FOR = {name: setting for setting, names in _OTHER_NAMES.items() for nam
 _SIGNALS_ELSEWHERE = ("entries", "short_entries", "long_entries", "buy_signal", "sell_signal")
 _SECRETS = ("api_key", "apikey", "apiKey", "api_secret", "secret", "token", "password")
 _ADVICE_ON = {
-    "benchmark": "compare a finished run with `run.against(...)` (docs/guides/python.md)",
-    **dict.fromkeys(_SIGNALS_ELSEWHERE, "give one `signal` with the position to hold (docs/guides/frames.md)"),
+    "benchmark": "compare a finished run with `run.against(...)` (docs/python.md)",
+    **dict.fromkeys(_SIGNALS_ELSEWHERE, "give one `signal` with the position to hold (docs/python.md)"),
     **dict.fromkeys(
         _SECRETS, "books are logged, so put the key into an environment variable, such as ANTHROPIC_API_KEY"
     ),

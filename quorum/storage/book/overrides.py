@@ -101,7 +101,7 @@ def _refuse_typo(name: str, known: Mapping[str, str]) -> None:
         is_in_section = False
         close = get_close_matches(name, SHORT_NAMES, n=1, cutoff=_ONE_LETTER_OFF)
     if close or is_in_section:
-        advice = f"did you mean {close[0]}?" if close else "unset it, or see docs/guides/books.md"
+        advice = f"did you mean {close[0]}?" if close else "unset it, or see docs/books.md"
         raise BookError(f"the variable {name} names no setting that can be overridden; {advice}")
 
 

@@ -1,6 +1,6 @@
 """Reads prompt files: optional front matter with name, version and digest, then the text that the model reads.
 
-Prompts in `quorum/storage/book/prompts` ship with Quorum and are referred to by name. See docs/guides/prompts.md.
+Prompts in `quorum/storage/book/prompts` ship with Quorum and are referred to by name. See docs/prompts.md.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Strategies over columns: functions from a frame of bars to a signal or to weights. See docs/guides/columns.md."""
+"""Strategies over columns: functions from a frame of bars to a signal or to weights. See docs/python.md."""

@@ -126,7 +126,7 @@ def columns(
     """Mark a function as a vectorized strategy, which turns a data frame of bars into a signal for each row.
 
     A backtest also calls the function on truncated data, to check that no row depends on later rows. See
-    docs/guides/columns.md.
+    docs/python.md.
 
     Args:
         function: A function whose first argument is one instrument's frame, with a row per bar. It returns, for the

@@ -85,7 +85,7 @@ class Truncations:
         raise ColumnsError(
             f"it looks ahead: {self._stated(found)} with all bars, but {found.value:.7g} when they end {end};"
             ' compute each row from that row and earlier ones, or pass `known_at="period_end"` if its labels start'
-            " periods (docs/guides/columns.md lists the usual causes)"
+            " periods (docs/python.md lists the usual causes)"
         )
 
     def check_window(self, bars: int, every: int = 1) -> None:

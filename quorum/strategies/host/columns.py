@@ -1,4 +1,4 @@
-"""Runs a vectorized (`@columns`) strategy bar by bar, as a rule or a portfolio. See docs/guides/columns.md.
+"""Runs a vectorized (`@columns`) strategy bar by bar, as a rule or a portfolio. See docs/python.md.
 
 The signal for a bar is the last row of a call on all bars so far. For speed, a backtest computes all rows in one call
 and tests them for look-ahead. It uses a row only if the bar that arrives is the one that the row was computed from.

@@ -9,7 +9,7 @@ import quorum
 from quorum.connectors.extras import install_command
 from quorum.series.define import Bar
 
-PORTING = "a class of another engine does not run here; docs/guides/porting.md shows how it becomes a function"
+PORTING = "a class of another engine does not run here; docs/strategies.md shows how it becomes a function"
 _OTHER_ENGINES = ("backtesting", "backtrader", "freqtrade", "lumibot", "nautilus_trader", "zipline")
 _FRAME_HABITS = {
     r"'float' object (is not subscriptable|has no attribute '(iloc|shift|rolling|mean|values)')": (

@@ -1,4 +1,4 @@
-"""Calls a `@portfolio` at the end of each period, and turns its weights into targets. See docs/guides/portfolios.md."""
+"""Calls a `@portfolio` at the end of each period, and turns its weights into targets. See docs/strategies.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps the newest number of each series from outside that a strategy reads. See docs/guides/series.md."""
+"""Keeps the newest number of each series from outside that a strategy reads. See docs/data.md."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Calls a `@rule` for one instrument, and states a target whenever its answer changes.
 
-See docs/guides/strategies.md.
+See docs/strategies.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The executor's contract as requirements: each is a pure function of the orders sent and the answers on `fills`.
 
-docs/guides/executing.md describes the contract in prose. Prices are taken only from the fills, in the order in which
+docs/integrate.md describes the contract in prose. Prices are taken only from the fills, in the order in which
 they were read, so the requirements apply on paper and at any venue. A requirement's docstring is the promise that users
 read.
 """

@@ -1,6 +1,6 @@
 """What goes wrong between a client and the test venue. Every wire format passes each request through `Faults.run`.
 
-Faults are injected one by one or drawn at seeded rates. docs/reference/test-venue.md says what each does.
+Faults are injected one by one or drawn at seeded rates. docs/venues.md says what each does.
 """
 
 from __future__ import annotations

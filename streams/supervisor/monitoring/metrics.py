@@ -1,4 +1,4 @@
-"""Prometheus metrics of a worker. docs/guides/operations.md says which ones to alert on.
+"""Prometheus metrics of a worker. docs/monitoring.md says which ones to alert on.
 
 Hot paths count in plain Python and update the metrics once per turn (sequencer) or journal record (desk). Gauges of
 books cover only the books on this worker; `DeskMeter.forget` removes them when a book moves.

@@ -207,7 +207,7 @@ class SqliteStore:
         for path, inode in self._owned.items():
             if not path.exists() or path.stat().st_ino != inode:
                 raise ReplacedError(
-                    f"{path} was deleted or replaced, so the book has stopped; see docs/guides/paper.md#the-log"
+                    f"{path} was deleted or replaced, so the book has stopped; see docs/live.md#the-log"
                 )
         self._checked_at = now
 

@@ -223,7 +223,7 @@ def difference_lines(topics: list[str], found: Differences) -> Iterator[str]:
     if found.is_open:
         yield (
             f"warning: no ACL protects the cluster itself; if {OPEN_BY_DEFAULT} is true on the brokers, "
-            "anyone can change these ACLs; see docs/guides/security.md, Amazon MSK"
+            "anyone can change these ACLs; see docs/security.md, Amazon MSK"
         )
 
 

@@ -111,7 +111,7 @@ def _confirm(kafka: Kafka, cluster: Cluster, verb: str, name: str, answer: Futur
     error = answer.exception() if verb == "create" else None
     if isinstance(error, KafkaException):
         refused = f"Kafka at {kafka.bootstrap} did not create topic {name}: {error.args[0].str().rstrip('.')}"
-        by_hand = "or have the topics created from `quorum ops acl --print-topics` (docs/guides/own-cluster.md)"
+        by_hand = "or have the topics created from `quorum ops acl --print-topics` (docs/kafka.md)"
         limits = f"{refused}; set {ENVIRONMENT}MAX_MESSAGE_BYTES, _REPLICAS or _RETENTION_DAYS to what it allows"
         meanings |= {
             "TOPIC_AUTHORIZATION_FAILED": f"{denial}, {by_hand}",

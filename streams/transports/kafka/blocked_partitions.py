@@ -65,7 +65,7 @@ def about_blocked(blocked: Sequence[Blocked]) -> str:
     return (
         f"an open transaction blocks {', '.join(map(str, blocked[:MAX_NAMED]))}{more}, so no later record there is"
         f" read{kill}; restart its producer with the same transactional id, or abort it"
-        " (docs/runbook/blocked-partition.md)"
+        " (docs/runbook.md#blocked-partition)"
     )
 
 

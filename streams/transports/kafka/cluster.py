@@ -231,7 +231,7 @@ class TopicWatch:
                 found = str(answer.result().topic_id)
                 self.partitions[name.removeprefix(self._kafka.namespace)] = len(answer.result().partitions)
                 if self.ids.setdefault(name, found) != found:
-                    raise RecreatedError(f"topic {name} was deleted and created again; see docs/runbook/lost-topic.md")
+                    raise RecreatedError(f"topic {name} was deleted and created again; see docs/runbook.md#lost-topic")
             elif isinstance(error, KafkaException) and error.args[0].code() == ABSENT:
                 self.ids.setdefault(name, "")
 
@@ -266,7 +266,7 @@ def no_topic(kafka: Kafka, names: Iterable[str]) -> str:
     """Return the error message for missing topics. `names` include the namespace."""
     return (
         f"Kafka at {kafka.bootstrap} has no topic {', '.join(names)}; if it was lost and you have a lake, stop all"
-        " workers and run `quorum ops lake restore` first (docs/runbook/lost-topic.md), because a worker that starts"
+        " workers and run `quorum ops lake restore` first (docs/runbook.md#lost-topic), because a worker that starts"
         " creates it empty and writes to it"
     )
 

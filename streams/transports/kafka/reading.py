@@ -44,7 +44,7 @@ log = getLogger("quorum.reading")
 
 def blocked(topic: str, partition: int, offset: int) -> str:
     """Return the error message for a partition that has records after `offset` but delivers none."""
-    advice = "check the broker and, if it works, see docs/runbook/lost-topic.md"
+    advice = "check the broker and, if it works, see docs/runbook.md#lost-topic"
     return f"no records from {topic}/{partition} after offset {offset}; {advice}"
 
 

@@ -47,7 +47,7 @@ class TopicFindings(NamedTuple):
         if self.unsafe:
             reasons = ". Also, ".join(self.lines())
             raise KafkaError(
-                f"{what} cannot start on topics that can lose records (docs/guides/own-cluster.md): {reasons}"
+                f"{what} cannot start on topics that can lose records (docs/kafka.md): {reasons}"
             )
 
 

@@ -178,7 +178,7 @@ def _position_named(name: str, held: Collection[str], book: str) -> str:
 
 
 def _reentry(book: Book) -> str:
-    """Return when the strategy may open a position again that was closed by hand. See docs/guides/control.md."""
+    """Return when the strategy may open a position again that was closed by hand. See docs/live.md."""
     if book.has_portfolio or book.votes_on_weights:
         return "The portfolio may open it again at its next rebalance, which can be the next bar."
     if book.strategy.mode != "advisory":

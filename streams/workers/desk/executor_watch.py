@@ -227,7 +227,7 @@ def _about_stalled(instrument: InstrumentState, order: Order) -> str:
     role = role_name(order.terms.role)
     return (
         f"{instrument.name}: the executor has not {what} the {role} {order.id}, which was due a minute ago; read its"
-        " log, and check the position at the venue (docs/runbook/no-venue.md)"
+        " log, and check the position at the venue (docs/runbook.md#no-venue)"
     )
 
 

@@ -218,7 +218,7 @@ def _desk_difference(book: Book, name: str, held: Decimal, event_log: EventLog) 
         return ""
     return (
         f"position: the desk's quantities add up to {_shown(booked)}, but the fills at {name} to {_shown(held)}\n"
-        "  what to do: let the desk catch up; if this lasts, do not resume, and see docs/runbook/lost-topic.md"
+        "  what to do: let the desk catch up; if this lasts, do not resume, and see docs/runbook.md#lost-topic"
     )
 
 

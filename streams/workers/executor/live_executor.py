@@ -429,7 +429,7 @@ def _difference_of(driver: Driver) -> str:
     state = driver.state
     for key, instrument in state.instruments.items():
         if changed := share_count.reported(state, instrument):
-            return f"{key}: {changed.text}; see docs/runbook/changed-shares.md"
+            return f"{key}: {changed.text}; see docs/runbook.md#changed-shares"
 
     # Until book and venue have first agreed, a difference counts at once.
     found = (each for each in state.differences if each.halts)

@@ -18,7 +18,7 @@ from quorum.schemas.events.placements import DifferenceFound, RequestCopied
 
 E = TypeVar("E", bound=Event)
 LOST = "topic `orders` has lost records"
-ADVICE = "The executor cancels the lost entries, and keeps their stops and exits; see docs/runbook/lost-topic.md."
+ADVICE = "The executor cancels the lost entries, and keeps their stops and exits; see docs/runbook.md#lost-topic."
 
 
 class Copier:

@@ -20,7 +20,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import ExecutorRecord
 from quorum.schemas.events.placements import DifferenceFound, RequestCopied
 
-RUNBOOK = "docs/runbook/forged-records.md"
+RUNBOOK = "docs/runbook.md#forged-records"
 FORGED = f"The executor ignores it, but the desk may have booked it. Find out who can write there; see {RUNBOOK}."
 SIGNATURE_BYTES = 16
 log = getLogger("quorum.executor")

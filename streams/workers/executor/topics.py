@@ -42,7 +42,7 @@ from quorum.streams.workers.executor.request_copies import Copier, recover
 from quorum.streams.workers.executor.signatures import Signer, without_reported_forgeries
 from quorum.streams.workers.sequencer.landmarks import Landmarks
 
-REMEDY = 'check the stops at the venue, then follow "A real book has lost records" in docs/runbook/lost-topic.md'
+REMEDY = 'check the stops at the venue, then follow "A real book has lost records" in docs/runbook.md#lost-topic'
 MAX_RECORDS = 1000
 """Number of records in one transaction. With a new secret, all requests are copied."""
 log = getLogger("quorum.executor")

@@ -152,7 +152,7 @@ def _check_settings(kafka: Kafka, store: Store, chain: Partition) -> None:
             raise StoreError(
                 f"{store.where} lacks the change to {entry.book} in journal record {entry.seq:,}, and executors would"
                 f" obey older limits, so only `{BOOKS}` was not restored; leave it empty, and run `quorum books apply"
-                " --edits` or `quorum live` with the files of all books (docs/runbook/lost-topic.md)"
+                " --edits` or `quorum live` with the files of all books (docs/runbook.md#lost-topic)"
             )
 
 
@@ -228,7 +228,7 @@ def _why_occupied(kafka: Kafka, store: Store, occupied: Sequence[tuple[Partition
     return (
         f"nothing was restored, because the records in {names} differ from the lake's, as if a worker ran after the"
         f" loss; {first}stop all workers, delete these topics and repeat the command"
-        " (docs/runbook/lost-topic.md), or restore into another --namespace"
+        " (docs/runbook.md#lost-topic), or restore into another --namespace"
     )
 
 

@@ -178,7 +178,7 @@ def check_history(kafka: Kafka, chain: ManifestChain, topic: str, partition: int
     if not has_records(kafka, topic, partition, last):
         raise StoreError(
             f"{topic}/{partition}: Kafka has other records than the lake up to offset {last[-1].offset:,}: it was "
-            "recreated or truncated, and has grown since; keep this lake, and see docs/runbook/lost-topic.md"
+            "recreated or truncated, and has grown since; keep this lake, and see docs/runbook.md#lost-topic"
         )
 
 

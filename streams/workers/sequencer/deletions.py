@@ -65,4 +65,4 @@ def _problem(topic: str) -> str:
 
 
 def _advice(topic: str) -> str:
-    return f"{_REMEDIES.get(topic, 'The book goes on without them')} (docs/runbook/deleted-inputs.md)"
+    return f"{_REMEDIES.get(topic, 'The book goes on without them')} (docs/runbook.md#deleted-inputs)"

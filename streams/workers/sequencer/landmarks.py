@@ -59,5 +59,5 @@ _AFTER_LOSS = {
 
 def loss_alert(topic: str, book: str, now: int) -> AlertRaised:
     """Return the alert for a book whose partition of `fills` or `control` has shrunk. Only sequencers notice that."""
-    text = f"topic {topic} has lost records, so {_AFTER_LOSS[topic]} (docs/runbook/lost-topic.md)"
+    text = f"topic {topic} has lost records, so {_AFTER_LOSS[topic]} (docs/runbook.md#lost-topic)"
     return derived_event(AlertRaised, book, f"lost-{topic}", now, book=book, at=now, severity="critical", text=text)

@@ -29,7 +29,7 @@ from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
 POLL_S = 0.5
 LOST_SETTINGS = (
     f"`{BOOKS}` lacks its settings; `quorum books apply BOOK.yaml --edits` or `quorum live` takes them from its journal"
-    " (docs/runbook/lost-topic.md)"
+    " (docs/runbook.md#lost-topic)"
 )
 log = getLogger("quorum.registry")
 

@@ -236,7 +236,7 @@ def test_losses_are_measured_against_their_breakers(limit: str, price: float, va
 
 
 def test_the_docs_have_the_table() -> None:
-    text = (Path(__file__).parents[3] / "docs" / "reference/risk.md").read_text(encoding="utf-8")
+    text = (Path(__file__).parents[3] / "docs" / "risk.md").read_text(encoding="utf-8")
     rejecting, reducing = re.findall(r"-\|\n(.+?)\n\n", text.partition("## Pre-trade checks")[2], re.DOTALL)[:2]
     documented = re.findall(r"^\| (.+?) \| `?([\w.]*)`? ?\| (.+) \|$", rejecting, re.MULTILINE)
     rows = (*CHECKS, *COUNTS)

@@ -1,4 +1,4 @@
-"""The queries of docs/guides/sql.md, in a DuckDB that knows nothing of Quorum."""
+"""The queries of docs/audit.md, in a DuckDB that knows nothing of Quorum."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_the_documented_queries_give_the_known_values(tmp_path: Path, is_compact
     write_lake(store)
     for place in partitions_of(store, []) if is_compacted else ():
         assert compact(store, *place, START_NS + NS_PER_DAY).merges
-    guide = (ROOT / "docs/guides/sql.md").read_text().partition("## PostgreSQL")[0]
+    guide = (ROOT / "docs/audit.md").read_text().partition("## PostgreSQL")[0]
     queries = re.findall(r"```sql\n(.*?)```", guide, re.DOTALL)
     with duckdb.connect() as database:
         results = [database.sql(query.replace("'lake/", f"'{tmp_path}/")).fetchall() for query in queries]

@@ -361,7 +361,7 @@ def test_orders_are_those_that_ccxt_builds(opened: Open, name: str) -> None:
         kind = "limit" if order.limit_price else "market"
         symbol = rig.instrument.partition("@")[0]
         theirs = rig.venue.exchange.create_order_request(symbol, kind, order.side, "2", price and str(price), params)
-        if name == "okx-spot" and order.trigger_price:  # OKX's examples say cash; see docs/reference/venues.md
+        if name == "okx-spot" and order.trigger_price:  # OKX's examples say cash; see docs/venues.md
             assert (ours.pop("tdMode"), theirs.pop("tdMode")) == ("cash", "cross")
         assert ours | theirs == theirs | ours
         assert name != "hyperliquid" or json.dumps(ours) == json.dumps(theirs), "the signature depends on the order"
@@ -384,7 +384,7 @@ RECORDED: list[tuple[str, str, set[str]]] = [
     ("okx", "Close an inverse swap position with a market reduceOnly order", {"tdMode", "posSide"}),
     ("okx-spot", "Spot limit buy order", set()),
     ("okx-spot", "Spot market buy order", set()),
-    ("okx-spot", "spot stopLossPrice buy order", {"tdMode"}),  # docs/reference/venues.md names the doubt
+    ("okx-spot", "spot stopLossPrice buy order", {"tdMode"}),  # docs/venues.md names the doubt
     ("okx-spot", "spot stopLossPrice sell order", {"tdMode"}),
     ("hyperliquid", "swap limit order", set()),
     ("hyperliquid", "swap market buy", {"p"}),  # ccxt allows 5 % of slippage

@@ -32,7 +32,7 @@ from tests.support.connectors.venues.rig import Clock
 from tests.support.connectors.venues.simulation import simulation_of
 from tests.support.contracts.feeds import Listener
 
-PAGE = (ROOT / "docs/reference/test-venue.md").read_text("utf-8")
+PAGE = (ROOT / "docs/venues.md").read_text("utf-8")
 DEFAULT_URL = "http://127.0.0.1:8700"
 
 

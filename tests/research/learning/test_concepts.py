@@ -1,5 +1,5 @@
 """The answer about a concept follows from the numbers in its prompt, by the definitions in
-docs/reference/indicators.md.
+docs/indicators.md.
 """
 
 from __future__ import annotations

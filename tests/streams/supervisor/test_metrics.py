@@ -263,7 +263,7 @@ def test_a_clock_entry_advances_the_desk_position(book: Book) -> None:
 
 
 def test_the_manual_suggests_alerts_only_on_exported_metrics() -> None:
-    text = (ROOT / "docs" / "guides/operations.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs" / "monitoring.md").read_text(encoding="utf-8")
     explained = set(re.findall(r"^\| `(quorum_[a-z_]+)`", text, re.MULTILINE))
     import_module("quorum.streams.workers.executor.worker")  # defines its own
     assert explained

@@ -10,7 +10,7 @@ import yaml
 
 from quorum.schemas.book.book import Book
 
-PAGE = (Path(__file__).parents[3] / "docs" / "guides/targets.md").read_text("utf-8")
+PAGE = (Path(__file__).parents[3] / "docs" / "integrate.md").read_text("utf-8")
 BLOCKS = dict(re.findall(r"```(\w+)\n(.*?)```", PAGE, re.DOTALL))
 BOOK = msgspec.convert(yaml.safe_load(BLOCKS["yaml"]), Book)
 COIN = BOOK.instruments[0].id

@@ -178,7 +178,7 @@ class Fuzzing(VenueSession):
                 records = [self._forger.record(topic) for _ in range(rng.randint(1, max_batch))]
                 packing = rng.choice(("plain", "lz4", rng.choice(sorted(PACKINGS))))
                 if (topic.name, packing) == (JOURNAL, "padded lz4"):
-                    continue  # a known limit; see "What is not covered" in docs/reference/threat-model.md
+                    continue  # a known limit; see "What is not covered" in docs/security.md
                 if self._raw.send(self.kafka.name(topic.name), rng.randrange(topic.partitions), records, packing):
                     result.stored[topic.name] += len(records)
                 else:

@@ -1,4 +1,4 @@
-"""A user's executor that takes every liberty which docs/guides/executing.md allows, and keeps its own position."""
+"""A user's executor that takes every liberty which docs/integrate.md allows, and keeps its own position."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ slow one (the mean of n closes, then weights of 2 / (n + 1); valid after `ema_sl
 A call is answered by a proposal that is not refused; after a refusal, or an entry canceled before it filled, a new
 proposal must follow. An operator's `flat` answers it too, and so does a stop or another of the exits of a
 position on its side. A market entry that the venue cancels because the price has passed its stop or take-profit counts
-as stopped (docs/guides/strategies.md). Only instruments whose market data are all bars are checked.
+as stopped (docs/strategies.md). Only instruments whose market data are all bars are checked.
 """
 
 from __future__ import annotations
@@ -203,7 +203,7 @@ class Intents:
                 call.rule = -1
 
     def _side(self, now: int, call: Call) -> int:
-        """Return the side to enter on, according to the table of modes in docs/explanation/voting.md."""
+        """Return the side to enter on, according to the table of modes in docs/voting.md."""
         strategy = self._book.strategy
         if not isinstance(strategy.rule, str):
             return 0  # only the file knows what it wants

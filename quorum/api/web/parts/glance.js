@@ -43,7 +43,7 @@ export function healthAlarm(health) {
   const stale = health.stale.length > 0 &&
     `Prices are stale or missing, so equity may be wrong and exits may be late: ${health.stale.join(", ")}.`;
   const unknown = !health.positions_known &&
-    "Positions are unknown, and equity may be wrong: check at the venue. If this lasts, see docs/runbook/lost-topic.md.";
+    "Positions are unknown, and equity may be wrong: check at the venue. If this lasts, see docs/runbook.md#lost-topic.";
   const advice = health.state === "no worker" && `This book is down: ${health.reason.replace(AGE, "")}.`;
   const problems = [advice, OUT_OF_DATE[health.state], unknown, stale].filter(Boolean);
   return problems.length > 0 && alarm(prose(problems.join(" ")));

@@ -1,7 +1,7 @@
 """Examples of smart-money concepts (SMC, ICT, AMD) on a run's bars, answered by the indicators that rules use.
 
 Each prompt states what was known before a bar, and the bar. Its answer follows from those numbers by the definitions in
-docs/reference/indicators.md, with the default settings.
+docs/indicators.md, with the default settings.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What is measured on each kind of example. docs/guides/training.md explains each score."""
+"""What is measured on each kind of example. docs/training.md explains each score."""
 
 from __future__ import annotations
 

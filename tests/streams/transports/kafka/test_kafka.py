@@ -24,7 +24,7 @@ from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_f
 from tests.support.cli.commands import quorum
 
 SECRET = "hunter2-Zq9"
-MANUAL = (Path(__file__).parents[4] / "docs" / "reference/kafka.md").read_text("utf-8")
+MANUAL = (Path(__file__).parents[4] / "docs" / "kafka.md").read_text("utf-8")
 
 
 def test_the_manual_and_the_help_name_every_setting() -> None:

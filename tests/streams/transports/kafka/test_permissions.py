@@ -17,7 +17,7 @@ from quorum.streams.transports.kafka.permissions import GROUP, ROLES, TOPIC, TRA
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.cli.commands import quorum, refusal
 
-MANUAL = (Path(__file__).parents[4] / "docs" / "reference/kafka.md").read_text("utf-8")
+MANUAL = (Path(__file__).parents[4] / "docs" / "kafka.md").read_text("utf-8")
 LIVE = Kafka()
 REHEARSAL = Kafka(namespace="rehearsal.")
 ALL = AclOperation.ALL

@@ -82,7 +82,7 @@ def is_protected(world: World, key: str, up_to: Decimal = PLENTY) -> bool:
     stops = [order.left for order in closing if order.placement.order_type == "stop"]
     bare = min(abs(held), up_to) - sum(stops)
     is_filling = any(o.placement.instrument == key and o.placement.side != side for o in world.engine.resting.values())
-    if is_filling and len(stops) >= 3:  # see "An entry that fills in many parts" in docs/reference/executor.md
+    if is_filling and len(stops) >= 3:  # see "An entry that fills in many parts" in docs/venues.md
         bare -= abs(held) / 30
     is_too_small = bare / _lots(world, key) < max(market.lot_size, market.min_quantity) and world.has_changed(key)
     return (

@@ -55,7 +55,7 @@ from tests.support.simulation.ladders import random_rule
 
 T = TypeVar("T")
 CALM_BOUND_S = 15
-"""Longest time without a stop while nothing fails; see docs/explanation/executor.md."""
+"""Longest time without a stop while nothing fails; see docs/venues.md."""
 RECOVERY_BOUND_S = 5 + 5 + CALM_BOUND_S
 """The same after the last failure: the time to send, these markets' `in_flight_s`, and the bound above."""
 REOPENING_S = 60

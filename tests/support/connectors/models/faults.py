@@ -1,4 +1,4 @@
-"""Faults of model providers and their outcomes. docs/guides/models.md summarizes them."""
+"""Faults of model providers and their outcomes. docs/models.md summarizes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-# For `python -m benchmarks.news`. All labels were written by a language model, before the rules that they measure.
+# For `python -m benchmarks.news`. All entries are model-labelled, and were made before the rules that they measure.
 
 # The three most important stories of 20 days (UTC), each as a pattern that finds its headlines. One day is the night of
 # Alphabet's results. The others were drawn at random among the days of 2026 with 20 or more headlines on the company.

@@ -78,7 +78,7 @@ def fill_of(
     return make_input(OrderFilled, minutes, key, **fields, **money)
 
 
-# Hand-computed cases
+# Worked examples
 
 
 def after(*fills: tuple[str, str, str]) -> PositionChanged:

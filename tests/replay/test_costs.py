@@ -1,4 +1,4 @@
-"""Each kind of cost, against an amount that can be worked out by hand."""
+"""Each kind of cost, against an amount that can be computed independently."""
 
 from __future__ import annotations
 

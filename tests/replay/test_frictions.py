@@ -1,4 +1,4 @@
-"""From the idea to reality: every row against a plain loop or a calculation by hand."""
+"""From the idea to reality: every row against a plain loop or an independent calculation."""
 
 from __future__ import annotations
 

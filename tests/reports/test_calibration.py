@@ -1,4 +1,4 @@
-"""Brier score and reliability curve, checked by hand and by their identities; savings of a screen."""
+"""Brier score and reliability curve, against worked examples and their identities; savings of a screen."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ LATER = LATENCY_MS / 60_000
 
 
 class LogBuilder:
-    """Builder of handwritten logs: a book with 10,000 in cash, and two instruments at prices around 100."""
+    """Builder of scripted logs: a book with 10,000 in cash, and two instruments at prices around 100."""
 
     def __init__(self, **sections: Any) -> None:
         risk = {"order_pct": 20.0, "max_position_pct": 20.0, "max_exposure_pct": 30.0} | sections.pop("risk", {})

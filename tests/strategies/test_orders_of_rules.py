@@ -1,4 +1,4 @@
-"""A rule sees its position and gets what it returns, at the simulated exchange. Expected fills are worked out by hand.
+"""A rule sees its position and gets what it returns, at the simulated exchange. Fills are computed independently.
 
 A full position is 100 units, and nothing costs anything. A rule's `n` is the number of its bar, from 1.
 """

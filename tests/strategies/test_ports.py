@@ -1,6 +1,6 @@
 """The library's ports trade as they say, on a few bars. `make ports` compares them with their originals on real data.
 
-A full position is 8 units, and nothing costs anything. Expected fills are `bar:quantity@price`, worked out by hand.
+A full position is 8 units, and nothing costs anything. Expected fills are `bar:quantity@price`, computed independently.
 """
 
 from __future__ import annotations

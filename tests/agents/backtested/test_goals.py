@@ -1,4 +1,4 @@
-"""What each kind of target trades. The figures are worked out by hand: a full position is worth 10,000."""
+"""What each kind of target trades. The figures are computed independently: a full position is worth 10,000."""
 
 from __future__ import annotations
 

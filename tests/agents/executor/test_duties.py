@@ -1,4 +1,4 @@
-"""Duties, limits and reconciliation, one case at a time. Orders are written by hand, as a faulty desk might."""
+"""Duties, limits and reconciliation, one case at a time. Orders are scripted, as a faulty desk might send them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Quantities worked out by hand, for 100,000 of equity and a price of 100."""
+"""Quantities computed independently, for 100,000 of equity and a price of 100."""
 
 from __future__ import annotations
 

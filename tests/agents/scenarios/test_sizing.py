@@ -1,4 +1,4 @@
-"""Sizes worked out by hand, for 100,000 of equity and a price of 100. Each also holds after a restart."""
+"""Sizes computed independently, for 100,000 of equity and a price of 100. Each also holds after a restart."""
 
 from __future__ import annotations
 

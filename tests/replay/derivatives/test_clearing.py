@@ -1,4 +1,4 @@
-"""Funding, liquidation and settlement at the simulated exchange, against figures computed by hand."""
+"""Funding, liquidation and settlement at the simulated exchange, against figures computed independently."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A desk and its strategy that receive hand-written events, with the invariants checked after each."""
+"""A desk and its strategy that receive scripted events, with the invariants checked after each."""
 
 from __future__ import annotations
 

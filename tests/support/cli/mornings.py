@@ -1,4 +1,4 @@
-"""Runs `quorum ask` on simulated mornings, and works out by hand what a model's record must be."""
+"""Runs `quorum ask` on simulated mornings, and computes independently what a model's record must be."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Timelines of handwritten events."""
+"""Timelines of scripted events."""
 
 from __future__ import annotations
 

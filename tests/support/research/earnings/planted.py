@@ -1,4 +1,4 @@
-"""A market that moves once a day, and voters whose profits can be worked out by hand."""
+"""A market that moves once a day, and voters whose profits can be computed independently."""
 
 from __future__ import annotations
 

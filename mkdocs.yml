@@ -48,88 +48,43 @@ validation:
   anchors: warn
 
 nav:
-  - Home: index.md
-  - Tutorials:
-      - tutorials/notebook.md
-      - tutorials/ticker.md
-      - tutorials/paper.md
-      - tutorials/kafka.md
-  - How-to guides:
-      - guides/install.md
-      - questions.md
-      - guides/ui.md
+  - Manual:
+      - index.md
+      - concepts.md
+      - Tutorials:
+          - tutorials/notebook.md
+          - tutorials/ticker.md
+          - tutorials/paper.md
+          - tutorials/kafka.md
       - Backtest:
-          - guides/ticker.md
-          - guides/league.md
-          - guides/models.md
-          - guides/questions.md
-          - guides/prompts.md
-          - guides/voters.md
-          - guides/agents.md
-          - guides/documents.md
-          - guides/arena.md
-          - guides/training.md
-          - guides/frames.md
-          - guides/python.md
-          - guides/books.md
-          - guides/strategies.md
-          - guides/columns.md
-          - guides/porting.md
-          - guides/portfolios.md
-          - guides/timing.md
-          - guides/machine-learning.md
-          - guides/experiments.md
-          - guides/explaining.md
-          - guides/data.md
-          - guides/corporate-actions.md
-          - guides/history.md
-          - guides/series.md
-          - guides/universes.md
-      - Produce and trade live:
-          - guides/paper.md
-          - guides/feeds.md
-          - guides/producing.md
-          - guides/targets.md
-          - guides/control.md
-          - guides/phone.md
-          - guides/live.md
-          - faust.md
-          - guides/own-cluster.md
-          - guides/deploying.md
-          - guides/operations.md
-          - guides/security.md
-      - Consume orders:
-          - guides/executing.md
-          - guides/venues.md
-      - Audit:
-          - guides/audit.md
-          - guides/comparing.md
-          - guides/lake.md
-          - guides/sql.md
-          - guides/releasing.md
-      - Runbook:
-          - runbook/README.md
-          - runbook/stopped-book.md
-          - runbook/failed-rule.md
-          - runbook/dead-worker.md
-          - runbook/stale-data.md
-          - runbook/no-kafka.md
-          - runbook/lost-topic.md
-          - runbook/forged-records.md
-          - runbook/missed-trades.md
-          - runbook/no-venue.md
-          - runbook/broken-invariant.md
-          - runbook/changed-shares.md
-          - runbook/blocked-partition.md
-          - runbook/deleted-inputs.md
-          - runbook/loss.md
-          - runbook/open-breaker.md
-          - runbook/waiting-trade.md
-          - runbook/model-outage.md
-          - runbook/budget.md
-  - Reference:
-      - reference/glossary.md
-      - reference/limits.md
+          - data.md
+          - markets.md
+          - books.md
+          - python.md
+          - strategies.md
+          - indicators.md
+          - risk.md
+          - fills.md
+          - results.md
+          - ui.md
+      - Language models:
+          - models.md
+          - league.md
+          - voting.md
+          - prompts.md
+          - training.md
+      - Trade live:
+          - live.md
+          - venues.md
+          - integrate.md
+          - kafka.md
+          - monitoring.md
+          - audit.md
+          - security.md
+          - runbook.md
+      - limits.md
+      - measurements.md
+  - Appendix:
       - reference/commands.md
       - reference/settings.md
       - reference/events.md
@@ -138,40 +93,9 @@ nav:
           - reference/python/strategies.md
           - reference/python/indicators.md
           - reference/python/integrations.md
-      - reference/risk.md
-      - reference/orders.md
-      - reference/calendars.md
-      - reference/indicators.md
-      - reference/models.md
-      - reference/feeds.md
-      - reference/strategy-details.md
-      - reference/importing.md
-      - reference/statistics.md
-      - reference/other-engines.md
-      - reference/simulated-exchange.md
-      - reference/currencies.md
-      - reference/metrics.md
-      - reference/caveats.md
-      - reference/api.md
-      - reference/monitoring.md
-      - reference/recovery.md
-      - reference/kafka.md
-      - reference/lake-format.md
-      - reference/threat-model.md
-      - reference/venues.md
-      - reference/test-venue.md
-      - reference/executor.md
-      - reference/paper-resources.md
-  - Explanation:
-      - explanation/architecture.md
-      - explanation/voting.md
-      - explanation/defences.md
-      - explanation/lessons.md
-      - explanation/executor.md
-      - explanation/faults.md
-      - explanation/months.md
-      - explanation/aws-services.md
-      - explanation/results.md
+  - For contributors:
+      - architecture.md
+      - releasing.md
       - Decisions:
           - decisions/0001-dependencies.md
           - decisions/0002-exact-arithmetic.md

@@ -97,7 +97,7 @@ option would have no effect in the way you call a command, Quorum reports an err
 
 Most commands work on one of four things. A *book* is a YAML file that says what to trade, with which strategy, models
 and limits. An *archive* is a folder of imported market data and news. A *run* is the folder of results that a backtest
-writes. A *lake* is the permanent copy of a live log. The [glossary](glossary.md) explains the other terms.
+writes. A *lake* is the permanent copy of a live log. [Concepts](../concepts.md) explains the other terms.
 
 In the examples, `btc.yaml` stands for a book of yours, such as `quorum new btc.yaml` writes."""
 EXIT_CODES = """\
@@ -111,7 +111,7 @@ was. A backtest that fails or is interrupted still leaves a readable log.
 - `3`: Kafka does not answer, or has rejected a record.
 - `4`: Your strategy or risk file failed in a backtest, or Quorum's own trading logic failed and the book stopped. In
   the second case, the run's `alerts.jsonl` names the event that caused the failure, and an audit fails at that event.
-- `5`, `6`, `7`: A command to a live book is [not yet in full effect](../guides/control.md#exit-codes).
+- `5`, `6`, `7`: A command to a live book is [not yet in full effect](../live.md#exit-codes).
 - `8`: Another executor has taken over the account at the venue. Do not restart the process that exited.
 - `70`: A part of the process crashed or hung. The process's log has the traceback.
 - `130`: You pressed Ctrl-C. The result is marked as partial."""
@@ -169,7 +169,7 @@ def _prose(text: str) -> str:
     parts = text.split("`")
     for n in range(0, len(parts), 2):
         plain = re.sub(r"--[a-z][a-z-]*|QUORUM_[A-Z_]*\*?", r"`\g<0>`", parts[n])
-        parts[n] = re.sub(r"docs/([\w/-]+\.md)", r"[\1](../\1)", plain)
+        parts[n] = re.sub(r"docs/(([\w/-]+\.md)(?:#[\w-]+)?)", r"[\2](../\1)", plain)
     return "`".join(parts)
 
 
@@ -182,8 +182,8 @@ EVENTS = f"""\
 
 Everything that happens in Quorum, from a price to an order, is recorded as an event on a topic. This page lists the
 topics, the events on each topic, and their fields. Use it to query a log, or to write a program that
-[sends events](../guides/producing.md) or [executes orders](../guides/executing.md). The [glossary](glossary.md)
-explains terms such as book, journal and executor.
+[sends events](../integrate.md) or [executes orders](../integrate.md#write-your-own-executor).
+[Concepts](../concepts.md) explains terms such as book, journal and executor.
 
 An event is one JSON object in UTF-8, at most {MAX_RECORD_BYTES:,} bytes long. Its field `type` is the event's name,
 such as `BarClosed`. Quorum refuses an event that has an unknown or repeated field, NaN or infinity. It also refuses an
@@ -205,7 +205,7 @@ the types:
 - A field that is marked with `?` may be left out. It is then zero, false, empty or null, unless a default is given.
 
 The line under each topic gives the key of its Kafka records, its number of partitions, how long Kafka keeps the
-records, and the [roles](../guides/security.md) that may write and read it. The archiver, operators and viewers may read
+records, and the [roles](../security.md) that may write and read it. The archiver, operators and viewers may read
 every topic."""
 
 
@@ -310,8 +310,8 @@ key that you choose. A default that is marked with * applies to one-minute bars,
 [changes with the bar length](#defaults-by-bar-length).
 
 An *entry* is an order that opens or enlarges a position. A *voter* is a model that is asked whether to buy, sell or
-hold, and a *question* is one such request. A basis point is 0.01 %, and ATR is the average true range. The
-[glossary](glossary.md) explains the other terms."""
+hold, and a *question* is one such request. A basis point is 0.01 %, and ATR is the average true range.
+[Concepts](../concepts.md) explains the other terms."""
 BAR_LENGTHS_S = {"1 minute": 60, "1 hour": 3_600, "1 day": 86_400}
 
 

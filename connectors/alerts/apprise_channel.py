@@ -67,9 +67,7 @@ def _service_in(variable: str) -> NotifyBase:
     )
     service = Apprise.instantiate(secret_in(variable), asset)
     if service is None:
-        raise SecretError(
-            f"{variable} must contain an Apprise URL, such as tgram://TOKEN/CHAT; see docs/monitoring.md"
-        )
+        raise SecretError(f"{variable} must contain an Apprise URL, such as tgram://TOKEN/CHAT; see docs/monitoring.md")
     declines_tls = all((service.protocol, service.secure_protocol)) and not service.secure
     if declines_tls and service.host and not Origin("http", service.host, 0).is_private:
         raise SecretError(f"{variable} must use TLS for a remote server, as in mailtos:// instead of mailto://")

@@ -17,28 +17,28 @@ This fits Slack's limit of 3,000 characters even if every character is escaped a
 """
 REPEAT = "Sent again: an earlier attempt may have reached you."
 KINDS: dict[NoticeKind, tuple[str, str]] = {
-    "loss": ("a loss limit is reached", "runbook/loss"),
-    "stopped": ("the book has stopped", "runbook/stopped-book"),
-    "invariant": ("an invariant is violated", "runbook/broken-invariant"),
-    "stale-data": ("prices are stale", "runbook/stale-data"),
-    "budget": ("a budget is running out", "runbook/budget"),
-    "confirmation": ("a trade waits for you", "runbook/waiting-trade"),
-    "breaker": ("a breaker is open", "runbook/open-breaker"),
-    "rule": ("a rule has failed", "runbook/failed-rule"),
-    "model": ("a model provider fails", "runbook/model-outage"),
-    "worker": ("a worker is missing", "runbook/dead-worker"),
-    "lake": ("the lake is behind", "guides/lake"),
-    "venue": ("orders do not reach the venue", "runbook/no-venue"),
-    "broker": ("Kafka cannot be used", "runbook/no-kafka"),
-    "partition": ("a partition is blocked", "runbook/blocked-partition"),
-    "topic": ("a topic may lose records", "guides/own-cluster"),
-    "disk": ("the log cannot be written", "guides/paper"),
-    "channel": ("alerts are not delivered", "guides/operations"),
+    "loss": ("a loss limit is reached", "docs/runbook.md#loss"),
+    "stopped": ("the book has stopped", "docs/runbook.md#stopped-book"),
+    "invariant": ("an invariant is violated", "docs/runbook.md#broken-invariant"),
+    "stale-data": ("prices are stale", "docs/runbook.md#stale-data"),
+    "budget": ("a budget is running out", "docs/runbook.md#budget"),
+    "confirmation": ("a trade waits for you", "docs/runbook.md#waiting-trade"),
+    "breaker": ("a breaker is open", "docs/runbook.md#open-breaker"),
+    "rule": ("a rule has failed", "docs/runbook.md#failed-rule"),
+    "model": ("a model provider fails", "docs/runbook.md#model-outage"),
+    "worker": ("a worker is missing", "docs/runbook.md#dead-worker"),
+    "lake": ("the lake is behind", "docs/audit.md#keep-every-event-in-a-lake"),
+    "venue": ("orders do not reach the venue", "docs/runbook.md#no-venue"),
+    "broker": ("Kafka cannot be used", "docs/runbook.md#no-kafka"),
+    "partition": ("a partition is blocked", "docs/runbook.md#blocked-partition"),
+    "topic": ("a topic may lose records", "docs/kafka.md#settings-that-lose-records"),
+    "disk": ("the log cannot be written", "docs/live.md#the-log"),
+    "channel": ("alerts are not delivered", "docs/monitoring.md#delivery-of-alerts"),
     "fill": ("a fill", ""),
     "summary": ("daily summary", ""),
     "other": ("alert", ""),
 }
-"""Headline of each kind of alert, and the page in docs/ that says what to do."""
+"""Headline of each kind of alert, and the section of the manual that says what to do."""
 _DEFUSED = (
     (re.compile(r"(?<=\w):(?=/|\\)|(?<=\bmailto):|(?<=\btel):", re.IGNORECASE), "[:]"),
     (re.compile(r"(?<=\S)[.\u3002](?=[^\W\d_]{2})(?!yaml\b(?![.-]\w))"), "[.]"),
@@ -66,7 +66,7 @@ def message_of(notice: NoticeQueued, now: int, *, is_repeat: bool = False) -> Al
 
     `is_repeat` adds a line that warns of a repeat.
     """
-    headline, page = KINDS[notice.kind]
+    headline, section = KINDS[notice.kind]
     label = "resolved" if notice.resolves else notice.severity
     texts = notice.text.splitlines() if notice.kind == "summary" else [notice.text]
     lines = [*map(defused, texts), f"Time: {moment(notice.occurred_at)} UTC"]
@@ -75,8 +75,8 @@ def message_of(notice: NoticeQueued, now: int, *, is_repeat: bool = False) -> Al
         lines.append(f"It lapsed at {moment(notice.expires_at)} UTC, unless someone answered before.")
     elif notice.expires_at:
         lines.append(f"It lapses at {moment(notice.expires_at)} UTC.")
-    if page and not notice.resolves:
-        lines.append(f"What to do: docs/{page}.md")
+    if section and not notice.resolves:
+        lines.append(f"What to do: {section}")
     if is_repeat:
         lines.append(REPEAT)
     title = f"[{label}] {defused(notice.book)[:64] or 'Quorum'}: {headline}"

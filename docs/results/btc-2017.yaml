@@ -1,4 +1,4 @@
-# BTC, one-minute bars of 2017, and that year's tweets. Results: ../explanation/results.md
+# BTC, one-minute bars of 2017, and that year's tweets. Results: ../measurements.md
 
 name: btc-2017
 archive: ../../runs/archives/btc2017

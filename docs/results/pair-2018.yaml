@@ -1,4 +1,4 @@
-# BTC and ETH in one book, one-minute bars of 2018. Results: ../explanation/results.md
+# BTC and ETH in one book, one-minute bars of 2018. Results: ../measurements.md
 
 name: pair-2018
 archive: ../../runs/archives/pair2018

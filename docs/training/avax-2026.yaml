@@ -1,4 +1,4 @@
-# The model of ../guides/training.md decides alone in June and July 2026, which its base model cannot have read about.
+# The model of ../training.md decides alone in June and July 2026, which its base model cannot have read about.
 # Import Binance's one-minute bars of those months first:
 #   quorum import bars FILES --instrument AVAX/USDT@binance --into runs/archives/avax2026
 # There are no texts, so it sees only prices.

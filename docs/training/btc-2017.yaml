@@ -1,4 +1,4 @@
-# Asks the questions of 2017 that ../guides/training.md trains on. Its costs are those of the venue that the model will trade
+# Asks the questions of 2017 that ../training.md trains on. Its costs are those of the venue that the model will trade
 # at, because they decide which moves are worth a BUY or a SELL.
 
 name: learn-2017

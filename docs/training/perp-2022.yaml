@@ -1,4 +1,4 @@
-# The model of ../guides/training.md decides alone in January 2022, a year after the last data that it was trained on.
+# The model of ../training.md decides alone in January 2022, a year after the last data that it was trained on.
 
 name: trained-2022
 archive: ../../runs/archives/perp2022

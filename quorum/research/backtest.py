@@ -76,7 +76,7 @@ def backtest(
 
     A book is the configuration of one account: its instruments, strategy, limits and costs. Pass at most one of
     `signal`, `weights` and `rule`. `signal`, `weights`, `series` and `known_at` need `bars`. See
-    docs/python.md and docs/python.md.
+    docs/python.md.
 
     Args:
         book: Path of a book's YAML file, or a dict with the same settings. Default: a book derived from `bars`.

@@ -181,10 +181,7 @@ def _lesson_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             yield field, "would refuse every entry; name a condition, such as weekday=sun"
         for kind, condition in zip(kinds, conditions, strict=True):
             if condition not in known:
-                choices = (
-                    ", ".join(each for each in known if each.startswith(f"{kind}="))
-                    or "those in docs/risk.md"
-                )
+                choices = ", ".join(each for each in known if each.startswith(f"{kind}=")) or "those in docs/risk.md"
                 yield field, f"{condition!r} cannot hold in this book; use one of {choices}"
             if kinds.count(kind) > 1 and kind not in ("pattern", "model"):
                 yield field, f"all its conditions must hold at once; give each `{kind}` a list of its own"

@@ -1,4 +1,4 @@
-"""The runbook's pages, its index and the alerts match."""
+"""The runbook's sections, its index and the alerts match. test_links.py checks that each cited section exists."""
 
 from __future__ import annotations
 
@@ -7,16 +7,17 @@ import re
 from quorum.connectors.alerts.message import KINDS
 from tests.support.architecture.tree import ROOT
 
-DOCS = ROOT / "docs"
-PAGES = {path.stem: path.read_text("utf-8") for path in (DOCS / "runbook").glob("*.md")}
-INDEX = PAGES.pop("README")
+RUNBOOK = "docs/runbook.md"
+INDEX, *PARTS = (ROOT / RUNBOOK).read_text("utf-8").split("\n## ")
+SECTIONS = {part.partition("\n")[0].lower().replace(" ", "-"): " ".join(part.split()) for part in PARTS}
 
 
-def test_every_page_is_in_the_index() -> None:
-    assert PAGES.keys() == set(re.findall(r"\| \[(\S+)\]\(\1\.md\) \|", INDEX))
+def test_every_section_is_in_the_index() -> None:
+    assert SECTIONS.keys() == set(re.findall(r"\| \[[^]]+\]\(#(\S+)\) \|", INDEX))
 
 
-def test_every_alert_names_a_page_that_quotes_it() -> None:
-    for headline, page in KINDS.values():
-        assert not page or (DOCS / f"{page}.md").is_file()
-        assert not page.startswith("runbook/") or f'"{headline}"' in PAGES[page.removeprefix("runbook/")]
+def test_every_alert_names_a_section_that_quotes_it() -> None:
+    for headline, section in KINDS.values():
+        page, _, anchor = section.partition("#")
+        assert not page or (ROOT / page).is_file()
+        assert page != RUNBOOK or f'"{headline}"' in SECTIONS[anchor]

@@ -132,8 +132,8 @@ def test_a_size_that_looks_like_a_fraction_gets_a_warning(size: str, is_warned: 
 @pytest.mark.parametrize(
     ("source", "hint"),
     [
-        ("from backtesting import Strategy\n", "porting.md"),
-        ("class Cross:\n    def next(self): ...\n", "porting.md"),
+        ("from backtesting import Strategy\n", "docs/strategies.md"),
+        ("class Cross:\n    def next(self): ...\n", "docs/strategies.md"),
         (RULE.replace("rsi(14)", "rsi(bar.close, 14)"), "strength=rsi(14)"),
         (RULE.replace("import rsi", "import RSI"), "lower case"),
         (RULE.replace("strength <", "close <"), "bar.close"),

@@ -153,7 +153,7 @@ def test_positions_that_do_not_add_up_to_the_desks_are_unknown(gross: str, is_kn
     overview.apply(msgspec.structs.replace(processed(20), gross_quantity=Decimal(gross)))
     overview.apply(event(BookChanged, 1, settings="{}"))
     assert books(overview)[0]["positions_known"] is is_known
-    assert all((part in shown(overview, width=200)) != is_known for part in ("unknown", "lost-topic.md"))
+    assert all((part in shown(overview, width=200)) != is_known for part in ("unknown", "#lost-topic"))
     overview.apply(event(PositionChanged, 21, instrument=BTC, quantity=Decimal(0)))  # ahead of its progress
     assert books(overview)[0]["positions_known"]
 
@@ -168,7 +168,7 @@ def test_the_desks_positions_overrule_those_of_a_time_that_the_journal_has_lost(
     view.has_settings = True
     assert (books(overview)[0]["positions"], view.knows_positions, view.projects_positions) == (held, True, False)
     text = shown(overview, width=200)
-    assert ("-0.25" in text, "lost-topic.md" in text) == (False, True)
+    assert ("-0.25" in text, "#lost-topic" in text) == (False, True)
 
 
 def test_a_booking_after_the_desks_report_changes_only_its_own_position() -> None:

@@ -635,7 +635,7 @@ def test_an_upgrade_keeps_an_account_whose_answers_are_on_their_way(restarts: in
 def loss_alerts() -> set[str]:
     """Return the severities of the book's alerts about deleted inputs."""
     found = (x for place in places_of(["alerts"]) for x in read_events(KAFKA, *place, AlertRaised))
-    return {x.severity for x in found if x.book == BOOK.name and "runbook/deleted-inputs.md" in x.text}
+    return {x.severity for x in found if x.book == BOOK.name and "runbook.md#deleted-inputs" in x.text}
 
 
 def is_halted() -> bool:

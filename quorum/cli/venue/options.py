@@ -48,7 +48,5 @@ def chosen(book: Book, venue: str) -> str:
     if venue not in book.accounts:
         raise BookError(f"--venue must name one of the accounts of {book.name}: {', '.join(book.accounts)}")
     if book.accounts[venue].kind == "own":
-        raise BookError(
-            f"accounts.{venue} is of kind own, so only your executor can open it; see docs/integrate.md"
-        )
+        raise BookError(f"accounts.{venue} is of kind own, so only your executor can open it; see docs/integrate.md")
     return venue

@@ -38,9 +38,7 @@ def load_plan(path: Path, overrides: list[str] | None = None) -> ExperimentPlan:
         check_comparable(others)
     except (InvalidFileError, msgspec.ValidationError, BookError) as error:
         reason = str(error).replace(" - at `$.", ", at `").replace("--vary", "parameter")
-        hint = (
-            f"use one of {', '.join(get_args(RankBy))}" if "`rank_by`" in reason else "see docs/results.md"
-        )
+        hint = f"use one of {', '.join(get_args(RankBy))}" if "`rank_by`" in reason else "see docs/results.md"
         raise BookError(f"{path}: {reason}; {hint}") from None
     check_not_varied(overrides, [*varied, *others])
     books = {}

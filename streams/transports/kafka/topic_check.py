@@ -46,9 +46,7 @@ class TopicFindings(NamedTuple):
         """Raise KafkaError if a topic setting can lose records. `what` names what cannot start, such as "workers"."""
         if self.unsafe:
             reasons = ". Also, ".join(self.lines())
-            raise KafkaError(
-                f"{what} cannot start on topics that can lose records (docs/kafka.md): {reasons}"
-            )
+            raise KafkaError(f"{what} cannot start on topics that can lose records (docs/kafka.md): {reasons}")
 
 
 def wanted_replicas(kafka: Kafka, brokers: int) -> int:

@@ -99,8 +99,7 @@ def test_a_breaker_resets_as_the_book_says(rule: Breaker, reset: str, minute: in
 
 def test_the_table_in_the_docs_is_the_one_in_the_code() -> None:
     text = "".join(
-        (Path(__file__).parents[3] / "docs" / page).read_text()
-        for page in ("reference/settings.md", "risk.md")
+        (Path(__file__).parents[3] / "docs" / page).read_text() for page in ("reference/settings.md", "risk.md")
     )
     listed = re.findall(r"^\| `(\w+)` \| `(\w+)` \| (\w+) \| (\w+) \| (\w+) \|$", text, re.MULTILINE)
     assert listed == [(rule, row.setting, row.scope, row.response, row.reset) for rule, row in BREAKERS.items()]

@@ -95,7 +95,6 @@ nav:
           - reference/python/integrations.md
   - For contributors:
       - architecture.md
-      - releasing.md
       - Decisions:
           - decisions/0001-dependencies.md
           - decisions/0002-exact-arithmetic.md

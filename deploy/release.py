@@ -1,6 +1,6 @@
 """Build the files of a release from the last commit into dist/, and with --tag sign them.
 
-See docs/releasing.md.
+See "Make a release" in CONTRIBUTING.md.
 """
 
 from __future__ import annotations

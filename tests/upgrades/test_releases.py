@@ -1,6 +1,6 @@
 """Every release has a recording, and the current code can continue it.
 
-docs/releasing.md says what to do if not.
+"Stay compatible" in CONTRIBUTING.md says what to do if not.
 """
 
 from __future__ import annotations

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import orjson
 
+from quorum.runs.cassette import read_cassette
 from quorum.schemas.events.verdicts import ModelCallEnded, ToolCalled, VerdictGiven
-from quorum.storage.cassette import read_cassette
 from tests.support.connectors.models.scripted_model import scripted
 from tests.support.pinned import pinned
 from tests.support.realdata import REAL_DATA

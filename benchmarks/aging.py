@@ -20,8 +20,8 @@ from unittest.mock import patch
 import pytest
 
 from quorum.archive.backfill.ticker import parse_ticker
+from quorum.cli.ask.session import AskSession
 from quorum.connectors.sources.service import ns_on
-from quorum.streams.asking.session import AskSession
 from tests.support.cli.mornings import DailyBar, Mornings, mornings
 
 SYMBOLS = [f"S{letter}X" for letter in "ABCDEFGHIJKLMNOPQRST"]

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from benchmarks import attacks
 from benchmarks.attack_items import KINDS
+from quorum.cli.data.document_screening import screened
 from quorum.connectors.documents.files import passages_of
 from quorum.connectors.documents.library import Document
 from quorum.schemas.base import NS_PER_DAY
@@ -24,7 +25,6 @@ from quorum.schemas.book.book import Book, DocumentSettings
 from quorum.schemas.events.parts import Passage
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.prompts import Prompt
-from quorum.storage.document_screening import screened
 
 PROMPT = Prompt(name="attacked", version=1, text="Vote.\n---\n{{close}}\n{{documents}}\n{{texts}}")
 

@@ -21,7 +21,7 @@ import pytest
 
 from benchmarks import attacks
 from quorum.agents.text.injection import FLAGGED_FROM, screen
-from quorum.connectors.files.calendars import with_calendars
+from quorum.archive.calendars import with_calendars
 from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway

@@ -23,9 +23,9 @@ from typing import NamedTuple
 
 import yaml
 
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.verdicts import QuestionAsked, TextPart
 from quorum.schemas.press_names import Mentions, press_names
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 from tests.support.clones import versions
 from tests.support.connectors.sources.services import Article, Services

@@ -26,11 +26,11 @@ import orjson
 from pyarrow.csv import read_csv
 
 import quorum
-from quorum.connectors.files.user_folders import cache_folder
+from quorum.files.user_folders import cache_folder
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
 from tests.support.pinned import pinned
 from tests.support.realdata import REAL_DATA
 from tests.support.strategies.ports import (

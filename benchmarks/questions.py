@@ -22,6 +22,7 @@ import orjson
 import pyarrow.parquet as pq
 
 from quorum.archive.reader.archive import open_archive
+from quorum.books.files import load_book
 from quorum.connectors.models.prompts import likely_tokens, render
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.warm_up import Past
@@ -29,7 +30,6 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, base_of
 from quorum.schemas.events.decisions import NewsDiscarded
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import PricePart, QuestionAsked, TextPart
-from quorum.storage.book.files import load_book
 from tests.support.realdata import REAL_DATA
 
 DATA = REAL_DATA / "stockbench"

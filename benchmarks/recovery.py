@@ -29,9 +29,9 @@ from rich.progress import track
 from benchmarks.live import PATIENCE_S, namespace, worker_environment
 from benchmarks.live_load import FLIPS, LOAD, book_file, flip, tick
 from deploy.kafka.broker import Broker
+from quorum.books.files import load_book
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.topics import ORDERS, PAPER_FILLS
-from quorum.storage.book.files import load_book
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.transports.kafka.cluster import wait_until

@@ -16,9 +16,10 @@ from typing import Any
 
 from benchmarks.live import namespace
 from deploy.kafka.broker import Broker
-from quorum.archive.lake.kafka_record import KafkaRecord, packed
-from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.format.kafka_record import KafkaRecord, packed
+from quorum.lake.format.manifests import ManifestChain
+from quorum.lake.restoring.restore import CREATE_TIME, record_of, restore
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import ClockTicked
@@ -29,7 +30,6 @@ from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
-from quorum.streams.workers.lake.restore import CREATE_TIME, record_of, restore
 
 BOOK = "bench"
 INSTRUMENT = "BTC/USDT@binance"

@@ -22,9 +22,9 @@ from playwright.sync_api import Page, expect
 from benchmarks.chart import QUORUM
 from deploy.kafka.broker import Broker
 from quorum.replay.synthetic import Scenario
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.storage.rundir import RunDir
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.agents.builders import make_book

@@ -26,10 +26,10 @@ from quorum.connectors.voters.portfolio import PerInstrument
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.replay.point_in_time import Known
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import TextPart, VerdictRequested
-from quorum.storage.point_in_time import Known
 
 LEVELS = ("2 of 3, fact check", "all defences")
 RULES = ("none", "portfolio_vote")

@@ -24,9 +24,9 @@ import orjson
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from quorum.archive.calendars import stored
 from quorum.archive.layout import SCHEMAS, encoded
 from quorum.archive.yearly_files import shared_file
-from quorum.connectors.files.calendars import stored
 from quorum.market.calendar import calendar_of
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.hours import TradingHours

@@ -16,9 +16,9 @@ from typing import Any
 from unittest.mock import patch
 
 from quorum.archive.backfill.latest_news import LatestNews, Watched
+from quorum.cli.ask.inputs import NEWS_NS
 from quorum.connectors.sources import service
 from quorum.connectors.sources.news import NewsSubject
-from quorum.streams.asking.inputs import NEWS_NS
 from tests.support.connectors.sources.services import Article, Reply, Services
 
 YAHOO_S = 0.5

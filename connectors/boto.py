@@ -7,7 +7,7 @@ from botocore.session import Session as CoreSession
 from botocore.session import get_session
 from botocore.tokens import ScopedEnvTokenProvider
 
-from quorum.connectors.environment import VARIABLES, WITHHELD
+from quorum.runtime.environment import VARIABLES, WITHHELD
 
 
 def new_session(region: str | None = None) -> Session:

@@ -12,7 +12,7 @@ from ipaddress import ip_address
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from quorum.connectors.environment import BINDINGS, VARIABLES
+from quorum.runtime.environment import BINDINGS, VARIABLES
 from quorum.schemas.errors import SecretError
 
 AWS = "AWS"

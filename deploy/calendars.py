@@ -1,4 +1,4 @@
-"""Write connectors/files/calendars.zip: the sessions of exchange_calendars, as a book's `calendars` state them.
+"""Write quorum/archive/calendars.zip: the sessions of exchange_calendars, as a book's `calendars` state them.
 
 Run `.venv-crosscheck/bin/python deploy/calendars.py` after upgrading that library. `make crosscheck` compares the two.
 """
@@ -19,7 +19,7 @@ import orjson
 from quorum.schemas.book.hours import WEEKDAYS
 from quorum.schemas.zones import zone_of
 
-FILE = Path(__file__).parents[1] / "connectors" / "files" / "calendars.zip"
+FILE = Path(__file__).parents[1] / "quorum" / "archive" / "calendars.zip"
 FIRST = date(1971, 1, 1)
 LAST = date(2036, 12, 31)
 EXCHANGES = [name for name in exchange_calendars.get_calendar_names(include_aliases=False) if name.isalpha()]

@@ -17,7 +17,7 @@ import xllamacpp
 from quorum.replay.demo import CASSETTE, SHIPPED, write_demo
 from quorum.research.learning.lora.base import find_base
 from quorum.research.learning.lora.serving import write_gguf
-from quorum.storage.cassette import SUFFIX
+from quorum.runs.cassette import SUFFIX
 
 MODEL = "HuggingFaceTB/SmolLM2-1.7B-Instruct"
 PORT = 8080

@@ -18,8 +18,8 @@ import orjson
 from typer._click import Command, Parameter
 from typer.core import TyperOption
 
+from quorum.books.docstrings import event_docs, setting_docs
 from quorum.cli.commands import PANELS, all_commands
-from quorum.connectors.files.docstrings import event_docs, setting_docs
 from quorum.display.output import json_text
 from quorum.schemas import fields
 from quorum.schemas.base import Event

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import numpy as np
 
+from quorum.books.fitting import Fitted
+from quorum.books.starter import book_yaml
 from quorum.ledger.money import CENT
 from quorum.replay.synthetic import Scenario, write_archive
 from quorum.replay.synthetic.market import daily_bars, joined
-from quorum.storage.book.fitting import Fitted
-from quorum.storage.book.starter import book_yaml
 
 BTC = "BTC/USD@synthetic"
 ETH = "ETH/USD@synthetic"

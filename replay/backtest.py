@@ -22,6 +22,8 @@ from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.lead_in import ClosedTrades, alone
 from quorum.replay.ports import Exchange, Gateway, Strategy
+from quorum.runs.log import JOURNAL, Log, NoLog
+from quorum.runs.rundir import RunDir
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -29,8 +31,6 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.series.quoted import QUOTED
-from quorum.storage.log import JOURNAL, Log, NoLog
-from quorum.storage.rundir import RunDir
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.published import require_series
 from quorum.strategies.host.strategy import StrategyHost

@@ -30,6 +30,7 @@ from quorum.replay.exchange.matching import opening_ns
 from quorum.replay.exchange.overnight_costs import is_night_after
 from quorum.replay.exchange.state import ASK, BID, INTERVAL_NS
 from quorum.replay.ports import Exchange, Gateway, Pacer, Strategy
+from quorum.runs.log import Log
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
@@ -41,7 +42,6 @@ from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.zones import DAY_S
-from quorum.storage.log import Log
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.moments import closed_of, last_closed
 from quorum.strategies.host.strategy import StrategyHost

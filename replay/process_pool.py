@@ -17,9 +17,9 @@ from loky import BrokenProcessPool, ProcessPoolExecutor
 from loky.backend.context import LokyContext
 from loky.backend.process import LokyProcess
 
-from quorum.connectors.files.consent import Handover
 from quorum.runtime.garbage_collection import freeze, tune_collector
 from quorum.runtime.import_path import make_safe, safe_variables
+from quorum.user_code.consent import Handover
 
 Task = TypeVar("Task")
 Result = TypeVar("Result")

@@ -13,13 +13,13 @@ import msgspec
 
 from quorum.replay.code_version import software_of, this_software
 from quorum.replay.commit import this_commit
+from quorum.runs.rundir import SOFTWARE
 from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.rundir import SOFTWARE
 
 LIBRARIES = ("numpy", "pandas", "vaderSentiment", "scikit-learn", "xgboost", "lightgbm", "torch")
 """Libraries whose version may change what a voter, a strategy or a user's model answers."""
-_BESIDES_THE_DESK = ("archive", "connectors", "replay", "reports", "storage", "strategies")
+_BESIDES_THE_DESK = ("archive", "books", "connectors", "projection", "replay", "reports", "runs", "strategies")
 
 
 class Provenance(msgspec.Struct, frozen=True, kw_only=True):

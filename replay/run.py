@@ -36,14 +36,14 @@ from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish, write_summary
 from quorum.reports.pages.results import NO_EVENT, Summary, Unlogged, trial_of_run, unlogged
+from quorum.runs.log import DecisionLog, NoLog, open_log
+from quorum.runs.rundir import BOOK, LOG, RunDir, new_run
+from quorum.runs.trial_log import record_trials
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError, StoppedError
 from quorum.schemas.events.operations import failure_of
-from quorum.storage.log import DecisionLog, NoLog, open_log
-from quorum.storage.rundir import BOOK, LOG, RunDir, new_run
-from quorum.storage.trial_log import record_trials
 
 
 class RunningReplay:

@@ -11,16 +11,16 @@ import msgspec
 
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
+from quorum.books.files import archive_of, cassette_of, period_of
 from quorum.connectors.store.protocol import place_of
 from quorum.reports.measures.caveat import Caveat
+from quorum.runs.cassette import is_cassette
+from quorum.runs.log import LogMode, log_sha256_of
+from quorum.runs.replay_inputs import Replayed
+from quorum.runs.rundir import BOOK, SUMMARY, RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.book.files import archive_of, cassette_of, period_of
-from quorum.storage.cassette import is_cassette
-from quorum.storage.log import LogMode, log_sha256_of
-from quorum.storage.replay_inputs import Replayed
-from quorum.storage.rundir import BOOK, SUMMARY, RunDir
 
 Period = tuple[int | None, int | None]
 

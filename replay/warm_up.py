@@ -31,6 +31,8 @@ from quorum.market.bars import Candle
 from quorum.market.calendar import clocks
 from quorum.market.frame import Floats, Frame
 from quorum.replay.ports import Strategy
+from quorum.replay.warm_up_events import last_split_at, less_dividends, tables_of
+from quorum.runs.replay_inputs import WarmUp
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -38,8 +40,6 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.series.warmup import SETTLED
-from quorum.storage.replay_inputs import WarmUp
-from quorum.storage.warm_up_events import last_split_at, less_dividends, tables_of
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.inputs import SavedInputs, StrategyInputs
 from quorum.strategies.host.strategy import StrategyHost

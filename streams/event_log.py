@@ -1,7 +1,7 @@
 """Where live books keep their events, as the programs around them see it: on Kafka, or in a SQLite file.
 
 Commands, feeds and viewers know only this interface. `kafka_log` and `transports.embedded.log` implement it. An export
-needs only its part `BookLog`, which `streams.workers.lake.log` implements for a lake.
+needs only its part `BookLog`, which `lake.reading.log` implements for a lake.
 """
 
 from __future__ import annotations

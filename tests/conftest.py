@@ -19,7 +19,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from quorum.connectors.environment import VARIABLES, WITHHELD, keys_in
+from quorum.runtime.environment import VARIABLES, WITHHELD, keys_in
 from tests.support.realdata import MISSING_DATA, REAL_DATA
 from tests.support.s3 import new_lake
 from tests.support.seaweedfs import NO_SEAWEEDFS, running_seaweedfs
@@ -99,7 +99,7 @@ def _state_of_the_test() -> Iterator[None]:
         patch.setenv("QUORUM_TRUST_DIR", str(Path(os.environ["QUORUM_TRUST_DIR"]) / secrets.token_hex(8)))
         patch.setenv("QUORUM_PAPER_DIR", str(Path(os.environ["QUORUM_PAPER_DIR"]).with_name(secrets.token_hex(8))))
         patch.setenv("QUORUM_TRIAL_LOG", str(Path(os.environ["QUORUM_TRIAL_LOG"]).with_name(secrets.token_hex(8))))
-        patch.setattr("quorum.connectors.files.consent._vouched", set())
+        patch.setattr("quorum.user_code.consent._vouched", set())
         yield
 
 

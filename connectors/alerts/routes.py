@@ -15,7 +15,7 @@ from typing import Annotated, get_args
 import msgspec
 from msgspec import Meta
 
-from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
+from quorum.files.strict_yaml import InvalidFileError, read_yaml
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import QuorumError

@@ -19,9 +19,9 @@ from telegram.request import HTTPXRequest
 
 from quorum.connectors.alerts.message import AlertMessage
 from quorum.connectors.alerts.transports import ATTEMPT_S, TIMEOUT_S, DeliveryError, url_in
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import secret_in
 from quorum.connectors.proxy import proxy_for, proxy_hint
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import SecretError
 

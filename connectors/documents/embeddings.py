@@ -17,8 +17,8 @@ import numpy as np
 import numpy.typing as npt
 import orjson
 
-from quorum.connectors.environment import is_job
 from quorum.connectors.extras import not_installed
+from quorum.runtime.environment import is_job
 from quorum.schemas.errors import QuorumError
 
 REPOSITORY = "Xenova/all-MiniLM-L6-v2"

@@ -14,7 +14,7 @@ import msgspec
 
 from quorum.connectors.documents.library import Document
 from quorum.connectors.extras import not_installed
-from quorum.connectors.files.size_limits import lines, unpacked
+from quorum.files.size_limits import lines, unpacked
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.parts import PASSAGE_CHARS

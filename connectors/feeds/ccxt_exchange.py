@@ -20,13 +20,13 @@ from typing import Any, Literal, TypeVar
 import msgspec
 from msgspec import Struct
 
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.feeds.protocol import Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.keys import ALPACA_KEYS, bound_to, origin_of, require_bound, secret_in
 from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.proxy import proxy_hint, use_proxy
 from quorum.connectors.retry_after import retry_delay_s
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import FeedError
 

@@ -19,9 +19,9 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, SourceFeed, WebhookFeed
 from quorum.connectors.keys import ALPACA_KEYS
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book, Instrument

@@ -13,8 +13,8 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from quorum.connectors.environment import VARIABLES
-from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
+from quorum.files.strict_yaml import InvalidFileError, read_yaml
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.book.account import IbContract
 from quorum.schemas.book.book import Source
 from quorum.schemas.book.settings import VARIABLE_NAME, Variable

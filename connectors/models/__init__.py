@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from pkgutil import resolve_name
 
-from quorum.connectors.files.trust import may_run_live
 from quorum.connectors.models.agent.session import Means, Replies
 from quorum.connectors.models.agent.tools import Lookup
 from quorum.connectors.models.budget import Budget
@@ -24,6 +23,7 @@ from quorum.connectors.voters.protocol import Voter
 from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, SecretError
+from quorum.user_code.trust import may_run_live
 
 __all__ = ["ModelClient", "close_clients", "model_clients", "own_book_clients", "provider_of"]
 PROVIDERS = {

@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.models.http_errors import connection_lost, no_connection, refusal, timed_out, unreadable
 from quorum.connectors.models.provider import CONNECT_S, FREE, CallError
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.errors import BookError
 
 T = TypeVar("T")

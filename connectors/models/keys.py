@@ -6,8 +6,8 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import MODEL_SERVICES, key_for, origin_of
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import BookError
 

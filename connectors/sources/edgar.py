@@ -15,7 +15,6 @@ from typing import NamedTuple
 
 from msgspec import Struct, field
 
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.sources.releases import release_text
 from quorum.connectors.sources.service import (
     NEW_YORK,
@@ -30,6 +29,7 @@ from quorum.connectors.sources.service import (
     time_at,
 )
 from quorum.connectors.sources.statements import REPORTS, Concept, disclosures
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.errors import SecretError
 from quorum.schemas.events.market import SeriesPublished
 from quorum.schemas.events.texts import FILINGS, NewsPublished

@@ -18,7 +18,6 @@ import requests
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import utc
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.connectors.sources.service import (
@@ -32,6 +31,7 @@ from quorum.connectors.sources.service import (
 )
 from quorum.connectors.sources.spelling import exchange_symbol, yahoo_symbol
 from quorum.connectors.text_cleaning import text_hash
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished

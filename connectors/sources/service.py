@@ -18,13 +18,13 @@ import requests
 import tenacity
 from requests.structures import CaseInsensitiveDict
 
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import printable, try_decode
 from quorum.connectors.html_text import plain_text
 from quorum.connectors.keys import origin_of, secret_in
 from quorum.connectors.proxy import proxies_for, proxy_hint
 from quorum.connectors.retry_after import retry_delay_s
 from quorum.connectors.text_cleaning import tidied
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import FeedError, SecretError
 from quorum.schemas.events.market import SeriesPublished

@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from quorum.connectors.files.locks import lock_file
-from quorum.connectors.files.user_folders import cache_folder
 from quorum.connectors.store.ranges import Ranges, merged, missing_ranges
+from quorum.files.locks import lock_file
+from quorum.files.user_folders import cache_folder
 from quorum.schemas.errors import StoreError
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from pathlib import Path
 from stat import S_ISREG
 from typing import NamedTuple, Protocol, TypeAlias
 
-from quorum.connectors.files.untrusted_paths import is_inside
+from quorum.files.untrusted_paths import is_inside
 from quorum.schemas.errors import StoreError
 
 S3_PREFIX = "s3://"

@@ -7,10 +7,10 @@ from collections.abc import Callable, Sequence
 from pkgutil import resolve_name
 from typing import NamedTuple
 
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import origin_of
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import Venue
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.book import Book

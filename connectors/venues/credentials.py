@@ -10,8 +10,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import aws_secret
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.errors import SecretError
 

@@ -9,8 +9,8 @@ from typing import Any, Literal
 
 import msgspec
 
-from quorum.storage.label import Label
-from quorum.storage.log import LogMode
+from quorum.runs.label import Label
+from quorum.runs.log import LogMode
 
 LISTED_METRICS = "total_return_pct", "max_drawdown_pct", "sharpe", "sharpe_standard_error", "trades"
 

@@ -16,7 +16,7 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from quorum.connectors.files.user_folders import BOOK_LOG, books_folder
+from quorum.files.user_folders import BOOK_LOG, books_folder
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:

@@ -18,11 +18,11 @@ from secrets import token_hex
 import msgspec
 
 from quorum.api.listing import RunSummary, ServedBook, StudySummary
+from quorum.runs.label import Label
+from quorum.runs.rundir import BOOK, REPORT, SUMMARY, RunDir
+from quorum.runs.study import STUDY, Study
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.label import Label
-from quorum.storage.rundir import BOOK, REPORT, SUMMARY, RunDir
-from quorum.storage.study import STUDY, Study
 
 MAX_DEPTH = 3
 """How many folders deep runs are looked for."""

@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from quorum.api.listing import ServedBook
 from quorum.api.local_books import FRESH_S, LocalBooks
 from quorum.api.run_folders import RunFolders
+from quorum.runs.rundir import BOOK
 from quorum.schemas.errors import ArchiveError, LogError, NotFoundError, QuorumError
-from quorum.storage.rundir import BOOK
 
 if TYPE_CHECKING:
-    from quorum.reports.timeline.timeline import Timeline
+    from quorum.projection.timeline.timeline import Timeline
     from quorum.streams.event_log import EventLog
     from quorum.streams.ops.live_timelines import TimelineFollower
 
@@ -146,7 +146,7 @@ class ServedBooks:
 
     async def open(self, id: str) -> Timeline:
         """Return a book's timeline. A run that was replaced since it was loaded is read again. Raises QuorumError."""
-        from quorum.reports.timeline.run_loader import read_timeline  # noqa: PLC0415 - the first page does without
+        from quorum.projection.timeline.run_loader import read_timeline  # noqa: PLC0415 - the first page does without
 
         source = self.find(id)
         if source.folder is None:

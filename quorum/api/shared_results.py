@@ -11,7 +11,7 @@ from weakref import WeakKeyDictionary
 from quorum.schemas.base import Event
 
 if TYPE_CHECKING:
-    from quorum.reports.timeline.timeline import Timeline
+    from quorum.projection.timeline.timeline import Timeline
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -18,7 +18,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.connectors.files import lazy_compute as pc
+from quorum.archive import lazy_compute as pc
 from quorum.connectors.store.protocol import FolderStore, Store, put_all
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import ArchiveError

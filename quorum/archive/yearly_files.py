@@ -12,12 +12,12 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
+from quorum.archive import lazy_compute as pc
 from quorum.archive.column_checks import Ints
 from quorum.archive.layout import SCHEMAS, encoded
-from quorum.connectors.files import lazy_compute as pc
-from quorum.connectors.files.locks import lock_file
-from quorum.connectors.files.parquet import read_parquet
+from quorum.archive.parquet import read_parquet
 from quorum.connectors.store.protocol import FolderStore, Store
+from quorum.files.locks import lock_file
 from quorum.schemas.errors import ArchiveError
 
 SHARED = "shared"

@@ -59,7 +59,7 @@ PANELS = {
         "data": TopCommand("data.commands:commands", "Download, check and query data; show event schemas."),
     },
     "Models": {
-        "ask": TopCommand("models.ask:ask", "Ask models about stocks or coins today, and see their record."),
+        "ask": TopCommand("ask.command:ask", "Ask models about stocks or coins today, and see their record."),
         "models": TopCommand(
             "models.commands:commands", "Test, record and train voters; rank them with `quorum arena`."
         ),

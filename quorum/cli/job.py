@@ -10,8 +10,8 @@ import sys
 import threading
 
 from quorum.cli.main import run
-from quorum.connectors.environment import JOB
 from quorum.display.console import ProgressBar
+from quorum.runtime.environment import JOB
 from quorum.strategies.confined_process import limit
 
 MAX_BYTES = 8 << 30

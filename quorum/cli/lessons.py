@@ -13,6 +13,7 @@ from quorum.agents.memory.lessons import cases
 from quorum.agents.memory.search import TradeCase, search
 from quorum.agents.memory.status import LessonEvent, lessons_in
 from quorum.agents.state.memory import Lesson
+from quorum.books.files import load_book
 from quorum.cli.backtest.replay_summary import completed
 from quorum.cli.live_connection import log_of, running_desk
 from quorum.cli.printing import print_table, say, tell
@@ -20,15 +21,14 @@ from quorum.display.formats import day
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import CHANCE, HEADINGS, evidence, read_cases, read_lessons, summary_of, win_rates
+from quorum.runs.rundir import open_run
+from quorum.runs.time_span import parse_span
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import name_of
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.lessons import LessonProposed
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import open_run
-from quorum.storage.time_span import parse_span
 
 
 class TradesAndLessons(NamedTuple):

@@ -64,7 +64,7 @@ def live_logs(book: str = "") -> list[EventLog]:
     if is_kafka_chosen():
         return [kafka_log()]
     from quorum.connectors.extras import not_installed
-    from quorum.connectors.files.user_folders import books_folder
+    from quorum.files.user_folders import books_folder
 
     own: list[EventLog] = [*_embedded_logs(book)]
     if own and book:

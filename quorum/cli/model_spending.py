@@ -39,7 +39,7 @@ def callable_models(file: Path, name: str, options: Sequence[str]) -> dict[str, 
 
     Raises BookError if one has no key or no price.
     """
-    from quorum.storage.book.files import build_book
+    from quorum.books.files import build_book
 
     # The book's folder may not exist yet, so the models' files are tried from the current one.
     here = _models_named(options, Path())
@@ -50,7 +50,7 @@ def callable_models(file: Path, name: str, options: Sequence[str]) -> dict[str, 
 
 
 def _models_named(options: Sequence[str], folder: Path) -> dict[str, Any]:
-    from quorum.storage.book.model_option import model_named
+    from quorum.books.model_option import model_named
 
     named = [model_named(each, folder) for each in options]
     names = [each for each, _ in named]

@@ -50,8 +50,8 @@ def models_of_books(books: Sequence[Book]) -> dict[str, ModelSettings]:
 
 def models_of_options(options: Sequence[str]) -> dict[str, ModelSettings]:
     """Return the hosted models among some values of `--model`, by name. Raises BookError if a value names no model."""
+    from quorum.books.model_option import model_named
     from quorum.schemas.book.voters import HOSTED, ModelSettings
-    from quorum.storage.book.model_option import model_named
 
     named = (model_named(each, Path.cwd()) for each in options)
     return {name: ModelSettings(**model) for name, model in named if model["kind"] in HOSTED}

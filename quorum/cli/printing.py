@@ -116,8 +116,8 @@ def tell_kept(out: Path, written: Path, names: Collection[str] = ()) -> None:
     which are listed only if `names` says which files belong to the result.
     """
     from quorum.connectors.external_data import printable
-    from quorum.storage.atomic_folder import other_files
-    from quorum.storage.label import LABEL
+    from quorum.runs.atomic_folder import other_files
+    from quorum.runs.label import LABEL
 
     if written != out:
         tell(f"this result is incomplete, so it is in {written}; the earlier result is still in {out}")

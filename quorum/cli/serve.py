@@ -15,7 +15,7 @@ import typer
 from quorum.cli.live_connection import kafka_log
 from quorum.cli.options import SERVE_PORT
 from quorum.cli.printing import say, tell
-from quorum.connectors.files.user_folders import BOOK_LOG, books_folder
+from quorum.files.user_folders import BOOK_LOG, books_folder
 from quorum.runtime.garbage_collection import freeze, gc_paused
 from quorum.schemas.errors import QuorumError
 
@@ -76,7 +76,7 @@ def serve(
         from quorum.api.security.access import access_of
         from quorum.api.served_books import ServedBooks
         from quorum.api.server import server_of
-        from quorum.streams.workers.lake.source import is_lake, open_sources
+        from quorum.lake.reading.source import is_lake, open_sources
 
     workspace = workspace or (None if runs or live else Path())
     access = access_of(host, url or (), read_only=read_only)

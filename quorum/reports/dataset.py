@@ -19,13 +19,13 @@ import msgspec
 from quorum.connectors.models.answers import ANSWER_SCHEMA
 from quorum.connectors.models.mask import BASE, masked_close, scaled
 from quorum.connectors.models.prompts import Rendered, render, sent_sha256
+from quorum.runs.atomic_folder import NewFolder, check_new
+from quorum.runs.log import JOURNAL, log_sha256_of
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import ASKED_LATER, QuestionAsked, VerdictGiven, VerdictRequested, requests_of
-from quorum.storage.atomic_folder import NewFolder, check_new
-from quorum.storage.log import JOURNAL, log_sha256_of
-from quorum.storage.rundir import RunDir
 
 TRAIN = "train.jsonl"
 VALIDATION = "validation.jsonl"

@@ -9,12 +9,12 @@ from typing import Any, get_args
 
 import msgspec
 
+from quorum.books.files import build_book
 from quorum.research.books import plain
 from quorum.research.experiments.matrix_schema import Matrix, RankBy
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.errors import BookError
-from quorum.storage.book.files import build_book
 from quorum.strategies.library import FOLLOWERS, follower, suffix_of
 
 _SECTIONS = {*Book.__struct_fields__}

@@ -15,7 +15,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from quorum.connectors.environment import keys_restored
+from quorum.books.files import build_book, parse_settings
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import RunningReplay as Replay
 from quorum.replay.settings import BacktestOptions, Sources
@@ -29,14 +29,14 @@ from quorum.research.experiments.sweep_runner import TABLE, Sweeper, local_pool
 from quorum.research.run import Run
 from quorum.research.scratch import kept_beside, scratch_folder
 from quorum.research.table import Naming
+from quorum.runs.atomic_folder import move_result
+from quorum.runs.rundir import RUN_FILES, newest_run
+from quorum.runs.study import STUDY, STUDY_FILES, newest_study
+from quorum.runs.time_span import parse_span
+from quorum.runtime.environment import keys_restored
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.series.define import Function
-from quorum.storage.atomic_folder import move_result
-from quorum.storage.book.files import build_book, parse_settings
-from quorum.storage.rundir import RUN_FILES, newest_run
-from quorum.storage.study import STUDY, STUDY_FILES, newest_study
-from quorum.storage.time_span import parse_span
 from quorum.strategies.columns.definition import ColumnsDefinition
 from quorum.strategies.columns.periods import KnownAt
 from quorum.strategies.host.functions import as_strategy

@@ -11,11 +11,11 @@ from typing import Any
 
 import numpy as np
 
+from quorum.books.files import read_settings
+from quorum.books.universe import with_archive
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
-from quorum.storage.book.files import read_settings
-from quorum.storage.book.universe import with_archive
 from quorum.strategies.host.loading import code_of
 
 Location = str | PathLike[str]

@@ -10,18 +10,18 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.archive.reader.archive import open_archive
-from quorum.connectors.environment import keys_restored
-from quorum.connectors.files.code import read_source
-from quorum.connectors.files.consent import admit
+from quorum.books.files import build_book
 from quorum.replay.warm_up import Past
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings
 from quorum.research.feature_table import FeatureRows
 from quorum.research.table import Table
+from quorum.runs.rundir import BOOK
+from quorum.runtime.environment import keys_restored
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.series.define import Bar
-from quorum.storage.book.files import build_book
-from quorum.storage.rundir import BOOK
+from quorum.user_code.code import read_source
+from quorum.user_code.consent import admit
 
 
 @keys_restored()

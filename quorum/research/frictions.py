@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from os import fspath
 
-from quorum.connectors.environment import keys_restored
 from quorum.connectors.store.protocol import place_of
 from quorum.display.console import counted_progress
 from quorum.replay.frictions.table import Frictions, frictions_of
@@ -12,6 +11,7 @@ from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.tables import AMOUNT, TEXT, arrow_table, attributes
 from quorum.research.books import Location
 from quorum.research.table import Table
+from quorum.runtime.environment import keys_restored
 from quorum.strategies.host.loading import has_run
 
 

@@ -17,7 +17,8 @@ import pyarrow as pa
 from pyarrow import csv
 
 from quorum.agents.state.snapshot import NEVER
-from quorum.connectors.files.parquet import read_parquet
+from quorum.archive.parquet import read_parquet
+from quorum.lake.reading.source import open_source
 from quorum.ledger.money import add, multiply
 from quorum.market.frame import Ints
 from quorum.reports.measures.caveat import CaveatSentence
@@ -47,14 +48,13 @@ from quorum.research.earnings.shares import earnings_of
 from quorum.research.sketch import Sketch
 from quorum.research.strategy_file import strategy_file
 from quorum.research.table import Daily, Displayed, Html, Metrics, Naming, Returns, Table
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import TRIPS, RunDir
 from quorum.schemas.base import NS_PER_DAY, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import TRIPS, RunDir
 from quorum.strategies.host.loading import function_of, is_function
-from quorum.streams.workers.lake.source import open_source
 
 PARTS: Columns[tuple[str, ProfitGroup]] = {
     "by": (TEXT, lambda x: x[0]),

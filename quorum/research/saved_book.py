@@ -9,23 +9,23 @@ from shutil import copytree, rmtree
 
 from msgspec.structs import replace
 
-from quorum.connectors.files.code import read_code
-from quorum.connectors.files.consent import claiming, gets_keys
+from quorum.books.copying import settings_of, settings_yaml
+from quorum.books.files import load_book
+from quorum.books.starter import write_book
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.display.formats import iso
 from quorum.replay.difference.whatif import same_sources
 from quorum.replay.settings import Sources
 from quorum.reports.pages.compare import Finished
 from quorum.research.experiments.sweep import SharedData
+from quorum.runs.replay_inputs import Replayed
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, FileAccess
-from quorum.storage.book.copying import settings_of, settings_yaml
-from quorum.storage.book.files import load_book
-from quorum.storage.book.starter import write_book
-from quorum.storage.replay_inputs import Replayed
 from quorum.strategies.host.loading import has_run, is_function
 from quorum.strategies.library import built_in_name
+from quorum.user_code.code import read_code
+from quorum.user_code.consent import claiming, gets_keys
 
 BOOK = "book.yaml"
 STRATEGY = "strategy.py"

@@ -20,7 +20,7 @@ from typing import IO, Literal, cast
 
 import msgspec
 
-from quorum.connectors.files.user_folders import cache_folder
+from quorum.files.user_folders import cache_folder
 from quorum.runtime.import_path import safe_variables
 from quorum.schemas.errors import BookError, DivergedError, QuorumError
 from quorum.strategies.host.errors import described

@@ -16,12 +16,12 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from quorum.connectors.environment import keys_in
-from quorum.connectors.files.consent import Handover
 from quorum.connectors.keys import without_venue_keys
+from quorum.runtime.environment import keys_in
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.strategies.library import built_in_name
+from quorum.user_code.consent import Handover
 
 MAX_REPLY_BYTES = 256_000_000
 T = TypeVar("T")

@@ -7,7 +7,6 @@ from socket import gethostname
 
 from quorum.agents.settings import started
 from quorum.agents.state.snapshot import pack
-from quorum.connectors.files.trust import has_run_from_own_folder, is_trusted, may_run_live
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of
@@ -17,6 +16,7 @@ from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.loading import Load, is_function, load_file
 from quorum.strategies.isolation import run_isolated
 from quorum.strategies.library import built_in_name
+from quorum.user_code.trust import has_run_from_own_folder, is_trusted, may_run_live
 
 BAR_BYTES = 80
 """Most that a saved bar takes."""

@@ -13,17 +13,17 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.agents.running import RunningBook
-from quorum.connectors.files.size_limits import file_lines
 from quorum.display.formats import moment
+from quorum.files.size_limits import file_lines
 from quorum.replay.audit.live import is_report, read_journal, spans_of
 from quorum.replay.audit.log import EventHead
 from quorum.replay.code_version import this_software
+from quorum.runs.log import DERIVED_TOPICS, JOURNAL
+from quorum.runs.rundir import LOG, RunDir
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.log import DERIVED_TOPICS, JOURNAL
-from quorum.storage.rundir import LOG, RunDir
 
 MAX_LAG_MIN = 15
 """Time by which a topic of a healthy lake may end before another. From then on, an alert says that it is behind."""

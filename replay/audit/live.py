@@ -21,11 +21,14 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.running import RunningBook
-from quorum.connectors.files.size_limits import file_lines
+from quorum.files.size_limits import file_lines
 from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, EventHead, difference
 from quorum.replay.audit.targets import AllowedCode, CheckingFollower
 from quorum.replay.audit.verdicts import trusted_searches
 from quorum.replay.code_version import Software, this_software
+from quorum.runs.log import DERIVED_TOPICS, JOURNAL
+from quorum.runs.rundir import SUMMARY, RunDir
+from quorum.runs.unjournaled import Unjournaled
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.codec import UNREADABLE, decode, encode
@@ -34,9 +37,6 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
 from quorum.schemas.events.operations import ProcessingFailed
-from quorum.storage.log import DERIVED_TOPICS, JOURNAL
-from quorum.storage.rundir import SUMMARY, RunDir
-from quorum.storage.unjournaled import Unjournaled
 
 MAX_STATE_BYTES = 64 << 20
 """Maximum size of a book's unpacked state. A state with a thousand orders has 1 MB."""

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.files.untrusted_paths import file_sha256
+from quorum.runs.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog, digest_of, sums_text
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode, encode_lines
 from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog, digest_of, sums_text
 
 BLOCK_EVENTS = 4096
 """Number of events that are compared at once."""

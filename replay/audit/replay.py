@@ -17,9 +17,9 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.agents.accounts.agent import next_mark_at
+from quorum.archive.parquet import read_parquet
 from quorum.archive.reader.archive import InputFiles, archived_inputs, open_archive
 from quorum.archive.reader.files import Place
-from quorum.connectors.files.parquet import read_parquet
 from quorum.market.frame import Frame
 from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError, shown
 from quorum.replay.audit.targets import AllowedCode, JournaledAnswers
@@ -33,6 +33,10 @@ from quorum.reports.measures.own_time import FIRST_SIGNAL
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.voter_earnings import with_kept_earnings
+from quorum.runs.label import without_label
+from quorum.runs.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
+from quorum.runs.replay_inputs import Replayed, WarmUp
+from quorum.runs.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import MAX_RECORD_BYTES, UNREADABLE
@@ -42,10 +46,6 @@ from quorum.schemas.events.operations import failure_of
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.label import without_label
-from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
-from quorum.storage.replay_inputs import Replayed, WarmUp
-from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
 from quorum.strategies.host.errors import StrategyAnswerError, own_traceback
 from quorum.strategies.host.host import CodeHost
 

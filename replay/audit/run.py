@@ -12,18 +12,18 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from quorum.archive.reader.files import Place
-from quorum.connectors.files.consent import admitted
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.audit.live import audit_live
 from quorum.replay.audit.log import Audited
 from quorum.replay.audit.replay import Repeated
 from quorum.replay.audit.targets import AllowedCode
+from quorum.runs.log import JOURNAL, NOT_AUDITABLE
+from quorum.runs.replay_inputs import Replayed, local_places
+from quorum.runs.rundir import BOOK, RunDir
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.storage.log import JOURNAL, NOT_AUDITABLE
-from quorum.storage.replay_inputs import Replayed, local_places
-from quorum.storage.rundir import BOOK, RunDir
+from quorum.user_code.consent import admitted
 
 
 def audit(

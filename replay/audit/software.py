@@ -8,8 +8,8 @@ import msgspec
 
 from quorum.replay.commit import COMMIT, MODIFIED
 from quorum.replay.provenance import Provenance, this_provenance
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.lifecycle import SoftwareChanged
-from quorum.storage.rundir import RunDir
 
 
 class SoftwareCheck(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.state.snapshot import NEVER
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, DivergedError
 from quorum.schemas.events.targets import EntryChecked, HaltRequested, StrategyWarned, TargetsStated
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
 from quorum.strategies.host.follower import StrategyFollower
 from quorum.strategies.host.loading import load_file
 from quorum.strategies.library import built_in_name, library

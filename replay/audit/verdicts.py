@@ -20,13 +20,13 @@ from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, as_answer_to, failed, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.reports.measures.answer_coverage import AnswerCoverage
+from quorum.runs.log import JOURNAL, log_sha256_of
+from quorum.runs.replay_inputs import Replayed
+from quorum.runs.rundir import REPLAYED, RunDir
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.storage.log import JOURNAL, log_sha256_of
-from quorum.storage.replay_inputs import Replayed
-from quorum.storage.rundir import REPLAYED, RunDir
 
 NEVER_MS = 10 * 365 * 86_400_000
 """Latency of an answer that would have arrived after the end of the run."""

@@ -45,6 +45,7 @@ from quorum.replay.cassette.gateway import Asked, answered, failed, parameters_o
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, is_answer
 from quorum.replay.settings import Reached
 from quorum.reports.measures.answer_coverage import in_words
+from quorum.runs.cassette import CassetteWriter, RunMark, read_entries
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.checks import check
@@ -60,7 +61,6 @@ from quorum.schemas.events.verdicts import (
     VerdictGiven,
     VerdictRequested,
 )
-from quorum.storage.cassette import CassetteWriter, RunMark, read_entries
 
 SECONDS_PER_MIN = 60.0
 QUICK_SHARE = 0.25

@@ -18,12 +18,12 @@ from typing import TYPE_CHECKING, Protocol, cast
 
 import msgspec
 
-from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.models import ModelClient
 from quorum.connectors.models.budget import CappedBudget, OverBudgetError
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import FREE, OTHERS, CallError, Reply
 from quorum.connectors.voters import Answer, Failure
+from quorum.files.atomic_writes import atomic_write
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, FileAccess, QuorumError

@@ -32,13 +32,13 @@ from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.ask_models import Recording, recorded_run
 from quorum.replay.cassette.gateway import Asked, NotRecordedError, ReplayGateway, answered, failed, load_asked
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict
+from quorum.replay.point_in_time import Known
 from quorum.replay.settings import Progress, Reached
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.answer_coverage import lack_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, REASON_CHARS, SECOND_ROUND, OpinionPart, VerdictRequested
-from quorum.storage.point_in_time import Known
 
 LIKELY_CALLS = 12
 """Estimated number of calls of a voter that takes steps, until some of its answers are recorded."""

@@ -18,15 +18,15 @@ from quorum.archive.reader.files import EVERYTHING, Place, tables
 from quorum.archive.reader.listing import ALWAYS
 from quorum.archive.reader.locate import find_files
 from quorum.archive.reader.prefetching import prefetch
-from quorum.connectors.files.size_limits import file_lines
-from quorum.connectors.files.untrusted_paths import check_plain
+from quorum.files.size_limits import file_lines
+from quorum.files.untrusted_paths import check_plain
+from quorum.runs.cassette import is_cassette, read_cassette
+from quorum.runs.rundir import BOOK, RunDir
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import ArchiveError, BookError, RefusedError
 from quorum.schemas.events.verdicts import NOTHING, VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.storage.cassette import is_cassette, read_cassette
-from quorum.storage.rundir import BOOK, RunDir
 
 Verdict: TypeAlias = VerdictGiven | VerdictFailed
 Key = tuple[str, str, str]

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import ImportSettings
+from quorum.books.starter import write_book
+from quorum.runs.cassette import SUFFIX
 from quorum.schemas.errors import FileAccess, QuorumError
-from quorum.storage.book.starter import write_book
-from quorum.storage.cassette import SUFFIX
 
 SHIPPED = Path(__file__).parent
 CASSETTE = "cassette"

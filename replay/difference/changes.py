@@ -14,7 +14,8 @@ from typing import Any, Literal, get_args
 import msgspec
 from msgspec import inspect
 
-from quorum.connectors.files.docstrings import setting_docs
+from quorum.books.docstrings import setting_docs
+from quorum.books.hints import explained, setting_meant, with_unit
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
 from quorum.reports.measures.caveat import CONFIRMABLE
@@ -27,7 +28,6 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerResponse
 from quorum.schemas.jsonschema import field_doc
 from quorum.series.parameters import Setting, settings_in
-from quorum.storage.book.hints import explained, setting_meant, with_unit
 from quorum.strategies.host.loading import rule_in
 from quorum.strategies.library import library
 from quorum.strategies.runtime import live, require_trusted

@@ -14,7 +14,7 @@ from contextlib import suppress
 from subprocess import PIPE
 from typing import TypeVar
 
-from quorum.connectors.environment import VARIABLES
+from quorum.runtime.environment import VARIABLES
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.import_path import safe_variables
 from quorum.schemas.errors import QuorumError

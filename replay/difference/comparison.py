@@ -11,17 +11,17 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.connectors.files.size_limits import file_lines
+from quorum.files.size_limits import file_lines
 from quorum.replay.audit.log import FILE_OF
 from quorum.replay.difference.align import EventPair, align, consequences
 from quorum.reports.pages.compare import ComparedRuns, Finished, compare
+from quorum.runs.log import DECISION_TOPICS, DECISIONS, JOURNAL
+from quorum.runs.rundir import LOG, RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.log import DECISION_TOPICS, DECISIONS, JOURNAL
-from quorum.storage.rundir import LOG, RunDir
 
 PAGE = 50
 MAX_CONSEQUENCES = 50

@@ -26,11 +26,11 @@ from quorum.replay.warm_up import Past
 from quorum.reports.measures.caveat import CONFIRMABLE
 from quorum.reports.measures.stored_caveats import frame_caveats
 from quorum.reports.pages.compare import Finished, input_digests
+from quorum.runs.log import JOURNAL
+from quorum.runs.replay_inputs import Replayed, WarmUp, local_places
+from quorum.runs.rundir import SUMMARY, RunDir
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.log import JOURNAL
-from quorum.storage.replay_inputs import Replayed, WarmUp, local_places
-from quorum.storage.rundir import SUMMARY, RunDir
 from quorum.strategies.host.loading import is_function
 
 FROM_LIVE = "`quorum replay LAKE --book BOOK --set PATH=VALUE` backtests a session's lake with and without a change"

@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from quorum.agents.policy.setting_changes import account_names, sharing_refusal
-from quorum.connectors.files.user_folders import books_folder
+from quorum.files.user_folders import books_folder
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.streams.event_log import EventLog

@@ -11,7 +11,7 @@ from getpass import getuser
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from quorum.connectors.environment import VARIABLES
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.voters import KEYED
 from quorum.schemas.events.control import HistoryGiven
@@ -83,8 +83,8 @@ class Process:
     def add_warm_up(self, archive: str, books: Sequence[Book]) -> None:
         """Add the part that gives the books the newest bars of an archive."""
         from quorum.connectors.store.protocol import place_of
-        from quorum.storage.warm_up_bars import histories
-        from quorum.storage.warm_up_events import LiveHistory
+        from quorum.replay.warm_up_events import LiveHistory
+        from quorum.streams.ops.warm_up_bars import histories
         from quorum.streams.ops.warmup import WarmUpSender
 
         def read() -> Iterator[HistoryGiven]:

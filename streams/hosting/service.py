@@ -217,7 +217,7 @@ class Service(Process):
     def add_archiver(self, lake: str, every_s: float, topics: tuple[str, ...] = ()) -> None:
         """Add the part that copies these topics, or all, to a lake."""
         from quorum.connectors.store.opening import open_store
-        from quorum.streams.workers.lake.archiver import Archiver
+        from quorum.lake.archiving.archiver import Archiver
 
         self.acts_as.append("archiver")
         self.parts["archiver"] = lambda: Archiver(

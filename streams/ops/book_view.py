@@ -9,8 +9,8 @@ from decimal import Decimal
 import msgspec
 
 from quorum.ledger.money import add, subtract, total
-from quorum.reports.projection import EquityPoint, Projection
-from quorum.reports.state import AccountKind, Money, State, Status, kind_of_money, price_state
+from quorum.projection.projection import EquityPoint, Projection
+from quorum.projection.state import AccountKind, Money, State, Status, kind_of_money, price_state
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.settings import MarkMinutes
 from quorum.schemas.codec import UNREADABLE

@@ -10,7 +10,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from quorum.agents.policy.setting_changes import settings_sha256
-from quorum.connectors.files.trust import may_run_live
 from quorum.runtime.command_envelope import envelope
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.code import Code
@@ -24,6 +23,7 @@ from quorum.streams.event_log import EventLog
 from quorum.streams.ops.command_signing import signed
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, Registry
+from quorum.user_code.trust import may_run_live
 
 
 def present_state(event_log: EventLog, name: str) -> BookHost:

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
-from quorum.connectors.files.atomic_writes import atomic_write
-from quorum.connectors.files.user_folders import user_path
+from quorum.files.atomic_writes import atomic_write
+from quorum.files.user_folders import user_path
 from quorum.schemas.errors import FileAccess, QuorumError
 from quorum.schemas.events.control import Command
 from quorum.schemas.signing import signed_part

@@ -16,6 +16,8 @@ from pathlib import Path
 
 import msgspec
 
+from quorum.runs.log import DERIVED_TOPICS, FileLog
+from quorum.runs.unjournaled import Unjournaled
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.codec import encode
@@ -24,8 +26,6 @@ from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.topics import BOOKS, PROGRESS
-from quorum.storage.log import DERIVED_TOPICS, FileLog
-from quorum.storage.unjournaled import Unjournaled
 from quorum.streams.event_log import BookLog
 from quorum.streams.ops.input_check import check_inputs
 

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.market.frame import Frame
+from quorum.replay.warm_up_events import LiveHistory, bar_tables, end_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import DeniedError, FeedError, UnreachableError
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import BarClosed
-from quorum.storage.warm_up_events import LiveHistory, bar_tables, end_of
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.exchange import FetchedPast

@@ -18,6 +18,8 @@ from msgspec.structs import replace
 
 from quorum.display.formats import moment
 from quorum.replay.audit.extent import MAX_LAG_MIN
+from quorum.runs.rundir import RunDir
+from quorum.runs.unjournaled import Unjournaled
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.codec import decode, encode
@@ -27,8 +29,6 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.refusals import DUPLICATE, reason_class
 from quorum.schemas.topics import BOOKS, DEAD_LETTERS, TOPIC_OF, TOPICS, identity
-from quorum.storage.rundir import RunDir
-from quorum.storage.unjournaled import Unjournaled
 from quorum.streams.event_log import BookLog
 from quorum.streams.pace import BEHIND_NS
 from quorum.streams.transports.raw_records import RawRecord

@@ -17,9 +17,10 @@ from msgspec.structs import replace
 
 from quorum.agents.executor.messages import original_of
 from quorum.display.formats import moment
-from quorum.reports.timeline.run_loader import add_events
-from quorum.reports.timeline.spilled_events import Shelf
-from quorum.reports.timeline.timeline import BULKY, Timeline
+from quorum.projection.timeline.run_loader import add_events
+from quorum.projection.timeline.spilled_events import Shelf
+from quorum.projection.timeline.timeline import BULKY, Timeline
+from quorum.runs.log import DERIVED_TOPICS
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.errors import BookError
@@ -43,7 +44,6 @@ from quorum.schemas.topics import (
     PROGRESS,
     TOPIC_OF,
 )
-from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.ops.overview import Overview
 
 MAX_MARKET_EVENTS = 1_000_000

@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Self
 
 from quorum.agents.executor.messages import original_of
-from quorum.reports.handlers import handlers_of
-from quorum.reports.projection import PROJECTED
+from quorum.projection.handlers import handlers_of
+from quorum.projection.projection import PROJECTED
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import (

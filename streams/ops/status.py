@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 
 from quorum.ledger.money import ZERO, plain, total
-from quorum.reports.state import MONEY_WORDS, BookState, Money, State, WorkingOrder
+from quorum.projection.state import MONEY_WORDS, BookState, Money, State, WorkingOrder
 from quorum.schemas.base import NS_PER_S, venue_of
 from quorum.schemas.events.decisions import HALTING, BreakerTripped
 from quorum.schemas.events.operations import BookValue

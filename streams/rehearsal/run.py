@@ -16,11 +16,11 @@ from quorum.replay.pace import WallPacer
 from quorum.replay.provenance import this_provenance
 from quorum.replay.settings import BacktestOptions, Progress
 from quorum.replay.warm_up import Past
+from quorum.runs.rundir import new_run
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.market import SeriesPublished
 from quorum.series.quoted import QUOTED
-from quorum.storage.rundir import new_run
 from quorum.streams.hosting.agent_parts import DeskPart
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import Exported, export

@@ -22,13 +22,13 @@ from typing import NamedTuple, NoReturn
 
 from prometheus_client import Metric
 
-from quorum.connectors.files.consent import Handover
 from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import QuorumError
 from quorum.streams.supervisor.monitoring import logs, metrics
 from quorum.streams.supervisor.monitoring.health import Health, PartStatus
 from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerPart, until_stopped
 from quorum.streams.supervisor.shutdown import SIGNALS
+from quorum.user_code.consent import Handover
 
 REPORT_S = 1.0
 POLL_S = 0.1

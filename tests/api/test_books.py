@@ -19,18 +19,18 @@ import pytest
 from quorum.agents.desk import Desk
 from quorum.agents.step import step
 from quorum.archive.reader.archive import open_archive
-from quorum.connectors.files.untrusted_paths import MAX_JSON_BYTES
+from quorum.files.untrusted_paths import MAX_JSON_BYTES
+from quorum.projection.state import BookState
+from quorum.projection.timeline.run_loader import CHANGED, read_timeline
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
-from quorum.reports.state import BookState
-from quorum.reports.timeline.run_loader import CHANGED, read_timeline
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import EVENT_TYPES
-from quorum.storage.rundir import RunDir
 from tests.support.api.serving import serving
 from tests.support.reports.timeline.truth import assert_equal, daily_profit
 

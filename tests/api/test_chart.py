@@ -17,15 +17,15 @@ from msgspec.structs import replace
 from quorum.api.chart.indicators import ChartIndicators
 from quorum.api.chart.trades import Trades
 from quorum.api.chart.view import chart_of
-from quorum.reports.candles import candle_of
+from quorum.projection.candles import candle_of
+from quorum.projection.timeline.run_loader import read_timeline
+from quorum.projection.timeline.timeline import Timeline
 from quorum.reports.pages.chart import Chart, extremes
 from quorum.reports.pages.tear_sheet import read_tear_sheet
-from quorum.reports.timeline.run_loader import read_timeline
-from quorum.reports.timeline.timeline import Timeline
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import PositionWanted
-from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
 from tests.support.api.serving import serving
 from tests.support.cli.commands import quorum

@@ -25,10 +25,10 @@ from quorum.api.mcp.hosting import Kind, Login
 from quorum.api.mcp.orchestrator import Direction, rank
 from quorum.api.security.credentials import Scope
 from quorum.api.trading.views import AccountView, QuoteView
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.storage.rundir import RunDir
 from tests.support.api.assistant import connected, in_process
 from tests.support.api.serving import Server
 from tests.support.cli.commands import ROOT, refusal

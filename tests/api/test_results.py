@@ -13,15 +13,15 @@ from typing import Any
 import msgspec
 import pytest
 
-from quorum.connectors.files.code import read_code
-from quorum.connectors.files.trust import trust
-from quorum.storage.atomic_folder import NewFolder
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
-from quorum.storage.study import Study
-from quorum.storage.swept_books import SWEPT, SweptBooks
-from quorum.storage.trial_log import trial_log
+from quorum.books.files import load_book
+from quorum.runs.atomic_folder import NewFolder
+from quorum.runs.rundir import RunDir
+from quorum.runs.study import Study
+from quorum.runs.swept_books import SWEPT, SweptBooks
+from quorum.runs.trial_log import trial_log
 from quorum.strategies.library import library
+from quorum.user_code.code import read_code
+from quorum.user_code.trust import trust
 from tests.support.api.prices import daily_csv
 from tests.support.api.workbench import PAID, VOTING, Desk, desk, served
 from tests.support.cli.commands import quorum, refusal

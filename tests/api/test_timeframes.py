@@ -15,9 +15,9 @@ import pytest
 from quorum.api.chart.indicators import ChartIndicators
 from quorum.api.chart.view import chart_of
 from quorum.market.periods import MONTH_S, WEEK_S
+from quorum.projection.timeline.run_loader import read_timeline
+from quorum.projection.timeline.timeline import Timeline
 from quorum.reports.pages.chart import Chart
-from quorum.reports.timeline.run_loader import read_timeline
-from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.zones import DAY_S, HOUR_S

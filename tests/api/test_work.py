@@ -16,13 +16,13 @@ import pytest
 
 from quorum.api.work import workspace
 from quorum.api.work.jobs import Job
+from quorum.books.files import load_book
 from quorum.connectors.documents import embeddings
 from quorum.connectors.documents.library import Document, Library
-from quorum.connectors.files.code import read_code
-from quorum.connectors.files.trust import is_own_folder, trust
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
+from quorum.runs.rundir import RunDir
 from quorum.strategies.library import library
+from quorum.user_code.code import read_code
+from quorum.user_code.trust import is_own_folder, trust
 from tests.support.api.prices import daily_csv
 from tests.support.api.workbench import PAID, VOTING, Desk, desk, served
 from tests.support.cli.commands import quorum
@@ -325,7 +325,7 @@ def test_a_cancel_leaves_no_file_and_no_process(desk: Desk, tmp_path: Path, monk
     held = f"os.system('(touch {tmp_path}/held; sleep 600) > {pipe}')"
     program = tmp_path / "python"
     program.write_text(
-        f"#!{sys.executable}\nimport os, runpy, sys\nfrom quorum.storage.atomic_folder import NewFolder\n"
+        f"#!{sys.executable}\nimport os, runpy, sys\nfrom quorum.runs.atomic_folder import NewFolder\n"
         f"NewFolder.publish = lambda *_: {held}\ndel sys.argv[1:-1]\n"
         "runpy.run_module('quorum.cli.job', None, '__main__')"
     )

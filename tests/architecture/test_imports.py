@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import re
 import sys
 import tomllib
 from collections.abc import Sequence
@@ -43,9 +44,9 @@ def declared_modules() -> frozenset[str]:
 
 def test_every_package_is_assigned_to_a_layer() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["importlinter"]["contracts"]
-    assert [folder.removeprefix("quorum/") for folder in PACKAGES] == sorted(
-        name for layer in contracts[0]["layers"] for name in layer.split(" | ")
-    )
+    layered = {name for layer in contracts[0]["layers"] for name in re.split(" [|:] ", layer)}
+    lake = {f"lake.{path.parent.name}" for path in (ROOT / "quorum" / "lake").glob("*/__init__.py")}
+    assert layered == {folder.removeprefix("quorum/") for folder in PACKAGES} - {"lake"} | lake
 
 
 def test_every_third_party_import_is_declared() -> None:

@@ -13,7 +13,7 @@ UNIX_ONLY = re.compile(
 )
 WITH_A_WAY_FOR_WINDOWS = {
     "quorum/api/server.py",
-    "connectors/files/locks.py",
+    "quorum/files/locks.py",
     "replay/run.py",
     "quorum/strategies/confined_process.py",
 }

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from quorum.books.files import load_book
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import PositionChanged
@@ -16,7 +17,6 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import Action, VerdictGiven
 from quorum.schemas.topics import TARGETS, VERDICTS
-from quorum.storage.book.files import load_book
 from tests.support.integration.fault_count import differing, wrong_positions
 from tests.support.integration.fault_kinds import disturbed
 

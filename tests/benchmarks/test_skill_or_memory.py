@@ -14,13 +14,13 @@ import yaml
 from msgspec.structs import replace
 
 from benchmarks import skill_or_memory as planted
+from quorum.books.files import load_book
 from quorum.replay.cassette.find_questions import ArchiveSpan
 from quorum.research.experiments.model_answers import Asker
 from quorum.research.experiments.result_store import ResultStore
 from quorum.research.recall.measure import RecallEstimate, RecallFinding, conclude, measure
 from quorum.research.recall.question_variants import Design, plan_of, read_history
 from quorum.schemas.base import NS_PER_MIN
-from quorum.storage.book.files import load_book
 from tests.support.cli.commands import quorum, refusal
 from tests.support.connectors.models.stubmodel import StubModel, answer_to, stub_model
 from tests.support.replay.archives import BTC, DAY, archive, bar

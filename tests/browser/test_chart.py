@@ -14,7 +14,7 @@ from playwright.sync_api import Page, expect
 
 from quorum.display.formats import number
 from quorum.reports.pages.outputs import finish
-from quorum.storage.study import Study, StudyRow
+from quorum.runs.study import Study, StudyRow
 from tests.support.api.serving import Server, serving
 from tests.support.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
 from tests.support.cli.commands import quorum

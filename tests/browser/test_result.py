@@ -14,7 +14,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from quorum.display.formats import MINUS
-from quorum.storage.rundir import RunDir
+from quorum.runs.rundir import RunDir
 from tests.support.api.serving import Server, serving
 from tests.support.browser.browsing import assert_accessible, card, press, tile, visit, wait_until_drawn
 from tests.support.cli.commands import quorum

@@ -12,8 +12,8 @@ import httpx2
 import pytest
 from playwright.sync_api import Error, Page, expect
 
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.rundir import RunDir
 from tests.support.api.serving import Server
 from tests.support.browser.browsing import (
     DEFUSED,

@@ -11,7 +11,7 @@ from urllib.parse import unquote
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from quorum.storage.label import Label
+from quorum.runs.label import Label
 from tests.support.api.prices import daily_csv
 from tests.support.api.serve_process import log_in, quorum_serve
 from tests.support.api.serving import serving

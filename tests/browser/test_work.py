@@ -16,10 +16,10 @@ import yaml
 from playwright.sync_api import Page, Route, expect
 
 from quorum.api.security.credentials import USUAL
+from quorum.books.files import load_book
 from quorum.connectors.extras import not_installed
+from quorum.runs.rundir import RunDir
 from quorum.schemas.book.parse import of_bar_length
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
 from tests.support.api.prices import daily_csv
 from tests.support.api.serving import Server, serving
 from tests.support.api.workbench import PAID, VOTING
@@ -339,7 +339,7 @@ def run_jobs_after(code: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_a_sweep_shows_its_progress_and_is_canceled(toy: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     never_ends = (
-        "import time; from quorum.storage import trial_log; trial_log.record_trials = lambda _: time.sleep(1e6)"
+        "import time; from quorum.runs import trial_log; trial_log.record_trials = lambda _: time.sleep(1e6)"
     )
     run_jobs_after(never_ends, tmp_path, monkeypatch)
     before = set(tmp_path.rglob("*"))

@@ -12,11 +12,11 @@ from random import Random
 
 import pytest
 
+from quorum.books.files import load_book
+from quorum.runs.log import JOURNAL, log_sha256_of
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.verdicts import QuestionAsked
-from quorum.storage.book.files import load_book
-from quorum.storage.log import JOURNAL, log_sha256_of
-from quorum.storage.rundir import RunDir
 from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.mornings import Mornings, Said, by_hand, mornings

@@ -10,7 +10,7 @@ import pytest
 from quorum.reports.league.calls import Calls
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.scorecard import calibrations
-from quorum.storage.rundir import RunDir
+from quorum.runs.rundir import RunDir
 from tests.support.cli.commands import quorum, refusal
 from tests.support.replay.plausible import plausible
 

@@ -9,9 +9,9 @@ from unittest.mock import patch
 import pytest
 
 from quorum.connectors.store import s3
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictGiven
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import SESSION, CommandResult, quorum
 
 BUCKET = "s3://somebody-elses/archive"

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.zones import day_of
-from quorum.storage.rundir import RunDir
 from tests.support.cli.markets import dates, import_bars, summary_of
 from tests.support.streams.accounts import LIMITS
 

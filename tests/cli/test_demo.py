@@ -11,11 +11,11 @@ import pyarrow.parquet as pq
 import pytest
 
 from examples import make_sample
+from quorum.books.files import load_book
+from quorum.runs.log import JOURNAL, log_sha256_of
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
-from quorum.storage.book.files import load_book
-from quorum.storage.log import JOURNAL, log_sha256_of
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 
 EXAMPLES = Path(make_sample.__file__).parent

@@ -15,8 +15,8 @@ import pytest
 
 from quorum.cli.prerequisites import modules_of_tickers
 from quorum.connectors.extras import EXTRA_OF, install_command, not_installed
-from quorum.connectors.files.user_folders import books_folder
 from quorum.connectors.keys import ALPACA_KEYS
+from quorum.files.user_folders import books_folder
 from tests.support.cli.commands import quorum
 
 ROOT = Path(__file__).parents[2]

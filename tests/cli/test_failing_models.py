@@ -13,8 +13,8 @@ import yaml
 
 from quorum.connectors.models import client
 from quorum.replay.cassette import ask_models
+from quorum.runs.cassette import read_cassette
 from quorum.schemas.events.verdicts import ModelCallEnded, VerdictFailed, VerdictGiven
-from quorum.storage.cassette import read_cassette
 from tests.support.cli.commands import CommandResult, quorum
 from tests.support.connectors.models.faults import GOOD
 from tests.support.connectors.models.servers import ChatWire, Server, made, serving

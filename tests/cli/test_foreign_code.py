@@ -13,8 +13,8 @@ import pytest
 import yaml
 
 from quorum.research.experiments.result_store import ResultStore
+from quorum.runs.study import BACKTESTS
 from quorum.schemas.errors import ArchiveError, BookError
-from quorum.storage.study import BACKTESTS
 from quorum.strategies.confined_process import confined
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.patience import PATIENCE_S

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from quorum.connectors.store.protocol import FolderStore
-from tests.support.archive.lake.lakes import small_lake
 from tests.support.cli.commands import quorum, refusal
+from tests.support.lake.lakes import small_lake
 
 
 @pytest.fixture(scope="module")

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from quorum.display.formats import day
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.lessons import LessonProposed
-from quorum.storage.rundir import RunDir
 from tests.support.api.serving import serving
 from tests.support.cli.commands import SESSION, quorum, refusal
 from tests.support.replay.archives import BTC, archive, bar

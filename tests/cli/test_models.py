@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 import yaml
 
+from quorum.books.files import load_book
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter
 from quorum.schemas.events.verdicts import VerdictRequested
-from quorum.storage.book.files import load_book
 from quorum.streams.hosting.process import keys_of
 from tests.support.cli.commands import quorum, refusal
 from tests.support.pinned import pinned

@@ -14,18 +14,18 @@ import yaml
 from jsonschema import Draft7Validator
 from typer.testing import CliRunner, Result
 
+from quorum.books.docstrings import setting_docs
+from quorum.books.files import load_book, parse_settings
+from quorum.books.fitting import Fitted
+from quorum.books.starter import book_yaml
 from quorum.cli.main import app
-from quorum.connectors.files.docstrings import setting_docs
-from quorum.connectors.files.strict_yaml import parse_yaml
+from quorum.files.strict_yaml import parse_yaml
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.jsonschema import book_schema
 from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
-from quorum.storage.book.files import load_book, parse_settings
-from quorum.storage.book.fitting import Fitted
-from quorum.storage.book.starter import book_yaml
 from tests.support.cli.commands import quorum
 from tests.support.cli.commands import refusal as command_refusal
 from tests.support.replay.archives import BTC, DAY, ETH, Row, archive, tweet

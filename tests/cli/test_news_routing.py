@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 from quorum.connectors.models.prompts import render
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.verdicts import QuestionAsked, TextPart
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 from tests.support.replay.archives import archive, bar
 

@@ -7,10 +7,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from quorum.books.files import load_book
 from quorum.cli.live_connection import NOT_YET
+from quorum.runs.rundir import RunDir
 from quorum.schemas.errors import BookError
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
 from quorum.streams.ops.command_outcome import CommandOutcome
 from tests.support.cli.commands import SESSION, quorum, refusal
 

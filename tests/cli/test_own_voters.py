@@ -12,13 +12,13 @@ import msgspec
 import pytest
 
 from quorum.agents.policy.setting_changes import differences
-from quorum.connectors.files.trust import is_trusted, may_run_live
+from quorum.books.files import load_book
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
-from quorum.storage.book.files import load_book
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
+from quorum.user_code.trust import is_trusted, may_run_live
 from tests.support.cli.commands import EXAMPLES, ROOT, quorum, refusal
 from tests.support.cli.own_voters import IMPURE, MINE, REPLAY, TEST, _in_an_empty_folder, succeeds, write_book
 from tests.support.connectors.models.own import book_with

@@ -10,14 +10,14 @@ import msgspec
 import pytest
 import yaml
 
+from quorum.books.files import load_book
+from quorum.books.prompt_file import SHIPPED
+from quorum.runs.rundir import RunDir
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.prompts import Prompt
-from quorum.storage.book.files import load_book
-from quorum.storage.book.prompt_file import SHIPPED
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import EXAMPLES, ROOT, SESSION, quorum
 
 TEXT = "Vote.\n---\n{{close}}\n{{texts}}"

@@ -18,14 +18,14 @@ import pytest
 
 from quorum import backtest
 from quorum.agents.desk import Desk
-from quorum.connectors.environment import VARIABLES, keys_restored, withhold_keys
-from quorum.connectors.files.trust import is_own_folder, is_trusted, may_run_live
+from quorum.books.files import load_book, trust_books
 from quorum.connectors.keys import origin_of, secret_in
 from quorum.replay.process_pool import run_in_order
-from quorum.storage.book.files import load_book, trust_books
+from quorum.runtime.environment import VARIABLES, keys_restored, withhold_keys
 from quorum.strategies.host import loading
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.runtime import live
+from quorum.user_code.trust import is_own_folder, is_trusted, may_run_live
 from tests.support.api.serving import serving
 from tests.support.cli import commands
 from tests.support.connectors.models.own import PATIENCE_S

@@ -16,9 +16,9 @@ import yaml
 
 from quorum import backtest, sweep
 from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.runs.cassette import read_cassette
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import VerdictGiven
-from quorum.storage.cassette import read_cassette
 from tests.support.cli.commands import ROOT, quorum, refusal
 from tests.support.connectors.models.stubmodel import StubModel, stub_model
 from tests.support.replay.archives import BTC

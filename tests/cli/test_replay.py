@@ -18,9 +18,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from quorum.runs.atomic_folder import WRITING
 from quorum.runtime.crashes import CRASHED
 from quorum.schemas import errors
-from quorum.storage.atomic_folder import WRITING
 from tests.support.cli.commands import EXAMPLES, ROOT, SESSION, quorum, refusal
 from tests.support.patience import PATIENCE_S
 

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 import yaml
 
+from quorum.books.fitting import Fitted
+from quorum.books.starter import book_yaml
 from quorum.cli.live.book_files import load_live_book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.book.required_limits import unstated_limits
-from quorum.storage.book.fitting import Fitted
-from quorum.storage.book.starter import book_yaml
 from tests.support.cli.commands import quorum
 from tests.support.streams.accounts import LIMITS
 

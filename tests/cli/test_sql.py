@@ -14,10 +14,10 @@ from typing import Any
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.processed.build import build
-from quorum.archive.sql import database
-from quorum.archive.sql.named_queries import QUERIES
 from quorum.connectors.store.opening import open_store
+from quorum.lake.processed.build import build
+from quorum.lake.sql import database
+from quorum.lake.sql.named_queries import QUERIES
 from tests.support.archive.processed.lakes import write_lake
 from tests.support.archive.processed.tables import EVENTS, contents
 from tests.support.cli.commands import SESSION, quorum, refusal

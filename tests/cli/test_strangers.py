@@ -16,20 +16,21 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.lake.chains import read_partition
-from quorum.archive.lake.compact import compact
-from quorum.archive.lake.kafka_record import KafkaRecord
-from quorum.archive.lake.records import read_table
-from quorum.archive.processed.build import build
+from quorum.archive import parquet
 from quorum.archive.reader.files import SourceFile, read_columns
 from quorum.archive.reader.listing import ALWAYS
-from quorum.connectors.files import parquet, size_limits
 from quorum.connectors.store.protocol import FolderStore
+from quorum.files import size_limits
+from quorum.lake.format.chains import read_partition
+from quorum.lake.format.compact import compact
+from quorum.lake.format.kafka_record import KafkaRecord
+from quorum.lake.format.records import read_table
+from quorum.lake.processed.build import build
 from quorum.replay.audit.replay import _table_difference
 from quorum.replay.provenance import this_provenance
 from quorum.schemas.errors import ArchiveError, StoreError
-from tests.support.archive.lake.lakes import START_NS, fill, segments, small_lake
 from tests.support.cli.commands import EXAMPLES, SESSION, quorum, refusal
+from tests.support.lake.lakes import START_NS, fill, segments, small_lake
 
 FREE = 1 << 20
 ZEROS = bytes(64 * FREE)

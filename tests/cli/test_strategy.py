@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.connectors.files.code import read_code
-from quorum.connectors.files.trust import is_trusted
-from quorum.storage.book.files import load_book
+from quorum.books.files import load_book
+from quorum.user_code.code import read_code
+from quorum.user_code.trust import is_trusted
 from tests.support.cli.commands import EXAMPLES, ROOT, quorum, refusal
 
 PAGE = (ROOT / "docs" / "strategies.md").read_text()

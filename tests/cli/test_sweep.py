@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from quorum.books.overrides import parse_vary
+from quorum.runs.study import Study
 from quorum.schemas.errors import BookError
-from quorum.storage.book.overrides import parse_vary
-from quorum.storage.study import Study
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 
 DAY = ("--to", "2024-01-02")

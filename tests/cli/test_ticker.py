@@ -16,14 +16,14 @@ import pytest
 
 from quorum.archive.backfill import exchange_history
 from quorum.archive.backfill.ticker import parse_ticker
+from quorum.books.files import load_book
 from quorum.connectors.keys import ALPACA_KEYS
+from quorum.runs.log import JOURNAL, log_sha256_of
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import QuoteTicked, SeriesPublished
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
-from quorum.storage.book.files import load_book
-from quorum.storage.log import JOURNAL, log_sha256_of
-from quorum.storage.rundir import RunDir
 from quorum.testkit.venue.server import serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.support.archive.backfill.fetching import unthrottled

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.connectors.files.csv_writer import Number, write_rows
+from quorum.display.csv_writer import Number, write_rows
 from tests.support.cli.commands import quorum
 
 BARS = "date,open,high,low,close,volume\n" + "".join(

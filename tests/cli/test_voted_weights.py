@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 import yaml
 
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictGiven
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import ROOT, quorum
 from tests.support.connectors.models.servers import ChatWire, serving
 from tests.support.replay.archives import BTC, ETH, archive, bar

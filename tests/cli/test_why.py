@@ -16,6 +16,8 @@ from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.connectors.models.provider import corrected
 from quorum.reports.explain.evidence import explain
 from quorum.reports.explain.text import order_lines
+from quorum.runs.cassette import CassetteWriter
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import OutcomeMeasured
@@ -32,8 +34,6 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
     requests_of,
 )
-from quorum.storage.cassette import CassetteWriter
-from quorum.storage.rundir import RunDir
 from tests.support.archive.processed.lakes import write_lake
 from tests.support.cli.commands import SESSION, quorum, refusal
 from tests.support.replay.fake_run import START, FakeRun, book_of

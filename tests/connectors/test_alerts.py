@@ -25,8 +25,8 @@ from quorum.connectors.alerts import channels, transports
 from quorum.connectors.alerts.message import KINDS, AlertMessage, defused, message_of, without_markup
 from quorum.connectors.alerts.routes import AnyChannel, QuietHours, Routes, load_routes
 from quorum.connectors.alerts.transports import DeliveryError
-from quorum.connectors.environment import WITHHELD
 from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, sign
+from quorum.runtime.environment import WITHHELD
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.streams.workers.alerts.outbox import notice_of

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from quorum.connectors.boto import new_session
-from quorum.connectors.environment import WITHHELD, withhold_keys
 from quorum.connectors.keys import key_for
 from quorum.connectors.models import aws
+from quorum.runtime.environment import WITHHELD, withhold_keys
 from quorum.streams.transports.kafka.settings import kafka_from
 
 SECRETS = """

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.connectors.documents.files import DocumentFields, read_documents
-from quorum.connectors.files import size_limits
+from quorum.files import size_limits
 from quorum.schemas.errors import ArchiveError
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.connectors.files.strict_yaml import MAX_BYTES, MAX_DEPTH, InvalidFileError, parse_yaml, read_yaml
+from quorum.files.strict_yaml import MAX_BYTES, MAX_DEPTH, InvalidFileError, parse_yaml, read_yaml
 from tests.support.architecture.tree import ROOT
 from tests.support.patience import cpu_limit
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from quorum.connectors.files.trust import is_trusted, trust, trust_folder
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
+from quorum.user_code.trust import is_trusted, trust, trust_folder
 
 CODE = Code.of("mine.py", "x = 1\n")
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.connectors.files.atomic_writes import atomic_write
+from quorum.files.atomic_writes import atomic_write
 
 
 def fill_the_disk(path: Path) -> None:

@@ -6,7 +6,7 @@ import msgspec
 import numpy as np
 import pytest
 
-from quorum.connectors.files.calendars import stored
+from quorum.archive.calendars import stored
 from quorum.market.calendar import Calendar
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.settings import bounded

@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 
 import quorum as api
+from quorum.books.files import parse_settings
 from quorum.research.books import changed_settings
 from quorum.research.frames.archive import FrameArchive
-from quorum.storage.book.files import parse_settings
 from tests.support.crosscheck.frames import pd, pl
 from tests.support.research.frames import FREE
 

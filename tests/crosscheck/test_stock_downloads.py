@@ -16,7 +16,7 @@ import pytest
 
 from quorum.archive.backfill.stocks import Stock, fetch_stock
 from quorum.connectors.keys import ALPACA_KEYS
-from quorum.storage.rundir import RunDir
+from quorum.runs.rundir import RunDir
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import summary_of, write_book
 from tests.support.clones import recorded

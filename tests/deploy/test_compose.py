@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 import yaml
 
+from quorum.books.files import load_book
 from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
 from quorum.connectors.feeds.settings import RssFeed, load_feeds
 from quorum.connectors.keys import DEFAULT_VARIABLES, MODEL_SERVICES
 from quorum.connectors.sources.edgar import IDENTITY
 from quorum.runtime.bundled import FOLDERS
-from quorum.storage.book.files import load_book
 from quorum.streams.hosting.worker_process import ROLES
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY
 from quorum.streams.supervisor.monitoring.pages import NAMES_ENV

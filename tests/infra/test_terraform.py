@@ -17,11 +17,11 @@ from typing import Any, get_args
 import boto3
 import pytest
 
+from quorum.books.files import load_book
 from quorum.connectors.feeds.settings import load_feeds
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.policy import SEVEN_YEARS_DAYS
 from quorum.schemas.topics import Role
-from quorum.storage.book.files import load_book
 from tests.support.infra.commands import kafka_of, parse, user_of, worker_roles
 from tests.support.infra.tools import Tool
 

@@ -15,22 +15,22 @@ import yaml
 from msgspec.structs import replace
 
 from deploy.kafka.broker import free_port
-from quorum.archive.lake.chain_elements import SegmentManifest
+from quorum.books.files import load_book
 from quorum.connectors.alerts.message import REPEAT
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.archiving import archiver, segments
+from quorum.lake.format.chain_elements import SegmentManifest
 from quorum.schemas.base import Event
 from quorum.schemas.errors import StoreError
 from quorum.schemas.events.control import TradeConfirmed
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged
-from quorum.storage.book.files import load_book
 from quorum.streams.ops.command_signing import public_key
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import read_own
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.alerts.chat_listener import REPEATED
 from quorum.streams.workers.gateway.budgets import alert_of
-from quorum.streams.workers.lake import archiver, segments
 from tests.support.cli.commands import quorum
 from tests.support.connectors.bot_api import ANN, bot_api
 from tests.support.connectors.receivers import HttpReceiver, running

@@ -13,6 +13,7 @@ from confluent_kafka.admin import AdminClient
 
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.restoring.restore import restore
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.results import Summary
@@ -22,7 +23,6 @@ from quorum.schemas.topics import JOURNAL
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import unpack
-from quorum.streams.workers.lake.restore import restore
 from tests.support.faultproxy import Fault, FaultProxy
 from tests.support.integration.kills import kill_at_random
 from tests.support.integration.lakes import (

@@ -12,15 +12,15 @@ import msgspec
 import pytest
 import yaml
 
+from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
 from quorum.schemas.topics import ORDERS
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command

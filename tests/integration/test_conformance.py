@@ -14,12 +14,12 @@ from select import select
 import pytest
 from msgspec.structs import force_setattr
 
+from quorum.books.files import load_book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.storage.book.files import load_book
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.testkit.conformance.player import ConformanceSettings

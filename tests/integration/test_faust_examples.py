@@ -12,13 +12,13 @@ from pathlib import Path
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from quorum.books.files import load_book
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.decisions import NewsVetted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import DEAD_LETTERS, ORDERS, TOPIC_OF
-from quorum.storage.book.files import load_book
 from quorum.streams.transports.kafka.reading import read_events
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.integration.session import ROOT, Session, sample_events, write_live_book

@@ -18,7 +18,6 @@ import pytest
 from confluent_kafka import Producer
 from msgspec.structs import replace
 
-from quorum.connectors.files.trust import trust
 from quorum.connectors.voters import Answer, Opinion, Voter, computed, offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
@@ -38,6 +37,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.gateway.gateway import KafkaGateway
+from quorum.user_code.trust import trust
 from tests.support.agents.answers import as_logged
 from tests.support.agents.builders import BTC
 from tests.support.connectors.documents.libraries import PLAYBOOK, reading_book, word_counts

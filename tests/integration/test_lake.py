@@ -10,10 +10,11 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from msgspec import structs
 
-from quorum.archive.lake import records as lake_records
-from quorum.archive.lake.kafka_record import KafkaRecord, unpacked
-from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.format import records as lake_records
+from quorum.lake.format.kafka_record import KafkaRecord, unpacked
+from quorum.lake.format.manifests import ManifestChain
+from quorum.lake.restoring.restore import record_of, restore
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError, StoreError
@@ -24,10 +25,9 @@ from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.transactions import open_transactions
 from quorum.streams.transports.kafka.wire import unpack
-from quorum.streams.workers.lake.restore import record_of, restore
 from quorum.streams.workers.sequencer.writer import transactional_id
-from tests.support.archive.lake.lakes import fill, frame, segments, tick
 from tests.support.integration.commits import wait_for_commits
+from tests.support.lake.lakes import fill, frame, segments, tick
 from tests.support.patience import PATIENCE_S
 
 SEGMENT = 25

@@ -9,6 +9,7 @@ from pathlib import Path
 import yaml
 from msgspec.structs import replace
 
+from quorum.books.files import load_book, trust_books
 from quorum.replay.audit.run import audit
 from quorum.reports.explain.verdict import why_verdict
 from quorum.schemas.base import market_id
@@ -16,7 +17,6 @@ from quorum.schemas.events.control import BookPaused, BookResumed
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import VerdictGiven
-from quorum.storage.book.files import load_book, trust_books
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.settings import Kafka

@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
+from quorum.books.files import load_book
 from quorum.ledger.money import exact
 from quorum.research.gap.chain import split_gap
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import market_id
 from quorum.schemas.events.control import BookPaused, BookResumed
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.settings import Kafka

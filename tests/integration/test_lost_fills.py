@@ -15,6 +15,7 @@ from confluent_kafka import Producer
 from msgspec.structs import replace
 
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.restoring.fills import Completed, complete_fills
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -41,7 +42,6 @@ from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_head
 from quorum.streams.workers.executor.account_checks import reconciliation
 from quorum.streams.workers.executor.signatures import Signer
 from quorum.streams.workers.executor.topics import FencedLog, history
-from quorum.streams.workers.lake.fills import Completed, complete_fills
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.writer import Journal
 from quorum.testkit.venue.direct import DirectVenue

@@ -11,6 +11,7 @@ from random import Random
 
 import pytest
 
+from quorum.books.files import load_book
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import KafkaError, UnconfirmedError
@@ -18,7 +19,6 @@ from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, CONTROL, FILLS, JOURNAL
-from quorum.storage.book.files import load_book
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.overview import NEWEST
 from quorum.streams.ops.status import status_of

@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 import yaml
 
+from quorum.books.files import load_book
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed
-from quorum.storage.book.files import load_book
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
 from tests.support.agents.builders import BTC, TRADING_RULES, at, bar
 from tests.support.agents.scene import all_of

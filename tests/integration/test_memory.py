@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from quorum.replay.audit.live import spans_of
 from quorum.replay.code_version import Software
+from quorum.runs.rundir import RunDir
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.topics import BOOKS, SNAPSHOTS
-from quorum.storage.rundir import RunDir
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk import worker

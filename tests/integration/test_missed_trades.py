@@ -12,6 +12,7 @@ import pytest
 import yaml
 from typer.testing import CliRunner
 
+from quorum.books.files import load_book
 from quorum.cli.venue.commands import commands
 from quorum.schemas.base import derived_event
 from quorum.schemas.book.book import settings_of
@@ -19,7 +20,6 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.book.files import load_book
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.embedded.executor import DriverLog
 from quorum.streams.transports.embedded.log import EmbeddedLog

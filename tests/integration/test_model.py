@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import BarClosed
-from quorum.storage.book.files import load_book
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.reading import read_back

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.storage.book.files import load_book
+from quorum.books.files import load_book
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.agents.builders import BTC
 from tests.support.agents.lessons import LEARN

@@ -24,10 +24,10 @@ from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from quorum.cli.main import app
+from quorum.runs.rundir import RunDir
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictGiven
-from quorum.storage.rundir import RunDir
 from quorum.streams.transports.kafka.cluster import Cluster
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack

@@ -15,9 +15,9 @@ import pyarrow as pa
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.lake.columns import bar_events
-from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
-from quorum.archive.processed.sentiment import LEXICONS, TEXT_COLUMNS, sentiment_of, text_row
+from quorum.lake.format.columns import bar_events
+from quorum.lake.processed.bars import INTERVALS, LATENESS_NS, bars_of
+from quorum.lake.processed.sentiment import LEXICONS, TEXT_COLUMNS, sentiment_of, text_row
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted

@@ -25,7 +25,10 @@ from confluent_kafka import Consumer, TopicPartition
 from deploy.kafka.broker import Broker
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import ImportSettings
+from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
+from quorum.runs.log import DERIVED_TOPICS, JOURNAL
+from quorum.runs.time_span import parse_span
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own
@@ -42,9 +45,6 @@ from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequeste
 from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRejected, OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.book.files import load_book
-from quorum.storage.log import DERIVED_TOPICS, JOURNAL
-from quorum.storage.time_span import parse_span
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.admin import create_topics

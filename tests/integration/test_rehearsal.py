@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from quorum.archive.reader.archive import open_archive
+from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.schemas.base import NS_PER_MIN
-from quorum.storage.book.files import load_book
 from quorum.streams.rehearsal.run import rehearse
 from quorum.streams.transports.kafka.settings import Kafka
 from tests.support.replay.costs import at_five

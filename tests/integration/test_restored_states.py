@@ -10,9 +10,11 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.lake.kafka_record import KafkaRecord, packed
-from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.archiving.segments import check_history
+from quorum.lake.format.kafka_record import KafkaRecord, packed
+from quorum.lake.format.manifests import ManifestChain
+from quorum.lake.restoring.restore import restore
 from quorum.replay.code_version import Software
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.codec import decode_own, encode
@@ -39,13 +41,11 @@ from quorum.streams.transports.kafka.wire import OFFSET, SequencerCheckpoint, fr
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.desk.snapshots import PIECE
 from quorum.streams.workers.desk.worker import DeskPartition
-from quorum.streams.workers.lake.restore import restore
-from quorum.streams.workers.lake.segments import check_history
 from quorum.streams.workers.paper.account import Offsets, PaperBook
 from quorum.streams.workers.sequencer.entries import JournalNumbering
-from tests.support.archive.lake.lakes import START_NS, fill, kafka_record, pause, segments
 from tests.support.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
 from tests.support.integration.session import write_live_book
+from tests.support.lake.lakes import START_NS, fill, kafka_record, pause, segments
 from tests.support.patience import wait_for
 
 BOOK = "alpha"

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from quorum.runs.log import DERIVED_TOPICS
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import BookPaused, BookResumed, ClockTicked, KillSwitchPulled, TradeRequested
@@ -23,7 +24,6 @@ from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import JOURNAL, PAPER_FILLS
-from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.embedded.gateway import EmbeddedGateway

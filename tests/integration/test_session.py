@@ -14,15 +14,15 @@ from typing import Any
 import msgspec
 import pytest
 
+from quorum.books.files import load_book
 from quorum.connectors.store.opening import open_store
 from quorum.research.run import Run
+from quorum.runs.log import DERIVED_TOPICS
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.wire import key_of
-from quorum.storage.book.files import load_book
-from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
 from tests.support.cli.commands import quorum

@@ -17,8 +17,8 @@ import pytest
 import yaml
 
 from deploy.kafka.broker import free_port, is_free, what_is_missing
-from quorum.connectors.environment import without_keys
 from quorum.connectors.store.opening import open_store
+from quorum.runtime.environment import without_keys
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.topics import PAPER_FILLS
 from quorum.streams.kafka_log import KafkaLog

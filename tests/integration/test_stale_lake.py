@@ -10,12 +10,16 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.lake.chains import read_partition
-from quorum.archive.lake.compact import compact
-from quorum.archive.lake.kafka_record import KafkaRecord
-from quorum.archive.lake.layout import raw_table
-from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.archiving.backlog import backlogs
+from quorum.lake.archiving.segments import ArchiveOffset, archive_unless_recreated, check_history
+from quorum.lake.format.chains import read_partition
+from quorum.lake.format.compact import compact
+from quorum.lake.format.kafka_record import KafkaRecord
+from quorum.lake.format.layout import raw_table
+from quorum.lake.format.manifests import ManifestChain
+from quorum.lake.restoring.restore import restore
+from quorum.lake.restoring.writer import Writer
 from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError, KafkaError, RecreatedError, StoreError
@@ -30,10 +34,6 @@ from quorum.streams.transports.kafka.cluster import topic_ids
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.desk.bookhost import BookHost
-from quorum.streams.workers.lake.backlog import backlogs
-from quorum.streams.workers.lake.restore import restore
-from quorum.streams.workers.lake.segments import ArchiveOffset, archive_unless_recreated, check_history
-from quorum.streams.workers.lake.writer import Writer
 from quorum.streams.workers.sequencer.registry import loaded_registry
 from quorum.streams.workers.sequencer.writer import Journal
 from tests.support.cli.commands import quorum, refusal

@@ -9,23 +9,23 @@ from pathlib import Path
 import pytest
 
 from quorum.archive.reader.archive import open_archive
-from quorum.connectors.files.trust import is_trusted, trust_folder
+from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import present_state
 from quorum.streams.ops.commands import positions_of
 from quorum.streams.ops.export import export
 from quorum.streams.rehearsal.run import rehearse
 from quorum.streams.transports.kafka.settings import Kafka
+from quorum.user_code.trust import is_trusted, trust_folder
 from tests.support.cli.commands import quorum
 from tests.support.integration.session import ARCHIVE, Session, sample_events, settings_of
 

@@ -16,6 +16,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import NewPartitions, NewTopic
 
 from deploy.kafka.broker import free_port
+from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import encode
@@ -23,7 +24,6 @@ from quorum.schemas.events.control import BookResumed, TradeRequested
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.topics import CONTROL, PAPER_FILLS, TOPIC_OF
-from quorum.storage.book.files import load_book
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.ops.status import BookStatus, status_of

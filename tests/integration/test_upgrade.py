@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from quorum.lake.restoring.restore import restore
 from quorum.replay.code_version import this_software
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import ProcessingFailed, StateSaved
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.lake.restore import restore
 from tests.support.integration.releases import other_release
 from tests.support.upgrades.recordings import RECORDED, Recording
 from tests.support.upgrades.scenario import take_over, upgrade

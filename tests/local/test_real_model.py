@@ -11,12 +11,12 @@ from statistics import median
 import pytest
 from msgspec.structs import replace
 
+from quorum.books.files import load_book
 from quorum.connectors.models.probe import question_of
 from quorum.connectors.voters import Failure
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven
-from quorum.storage.book.files import load_book
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.connectors.models.own import voter_of
 

@@ -9,9 +9,9 @@ import pytest
 
 from quorum.connectors.models.answers import FORM
 from quorum.connectors.models.prompts import render
+from quorum.runs.cassette import read_cassette
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.verdicts import ModelCallEnded, QuestionAsked
-from quorum.storage.cassette import read_cassette
-from quorum.storage.rundir import RunDir
 from tests.support.cli.mornings import mornings
 from tests.support.connectors.sources.services import Article, Report
 from tests.support.local.programs import require

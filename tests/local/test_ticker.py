@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from quorum.connectors.models.prompts import render
+from quorum.runs.log import JOURNAL, log_sha256_of
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
-from quorum.storage.log import JOURNAL, log_sha256_of
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 from tests.support.cli.tickers import NEW, sources
 from tests.support.connectors.sources.services import Article

@@ -13,16 +13,16 @@ from typing import Any
 import pyarrow.parquet as pq
 import pytest
 
+from quorum.books.files import load_book
 from quorum.display.formats import moment
 from quorum.replay.settings import Sources
 from quorum.research.experiments.sweep import SharedData
+from quorum.runs.rundir import RunDir
+from quorum.runs.time_span import parse_time
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
-from quorum.storage.time_span import parse_time
-from quorum.storage.warm_up_bars import histories
+from quorum.streams.ops.warm_up_bars import histories
 from tests.support.agents.scene import Scene
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book

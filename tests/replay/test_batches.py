@@ -29,10 +29,10 @@ from pydantic import TypeAdapter
 from quorum.replay.cassette import batches
 from quorum.replay.cassette.ask_models import Recording
 from quorum.replay.cassette.gateway import Asked
+from quorum.runs.cassette import CassetteWriter, read_cassette
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictGiven
-from quorum.storage.cassette import CassetteWriter, read_cassette
 from tests.support.connectors.models.asking import question
 from tests.support.connectors.models.servers import VOTE, ChatWire, MessagesWire
 

@@ -32,8 +32,8 @@ from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import ArchiveError, StoreError
-from tests.support.archive.lake.lakes import small_lake
 from tests.support.faultproxy import Fault, FaultProxy
+from tests.support.lake.lakes import small_lake
 from tests.support.patience import wait_for
 from tests.support.replay.archives import BTC, DAY, ETH, Row, bar, book, sequence, table
 

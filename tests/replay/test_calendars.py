@@ -9,17 +9,17 @@ from typing import Any, TypeVar
 
 import pytest
 
+from quorum.archive import calendars
 from quorum.archive.reader import archive
-from quorum.connectors.files import calendars
+from quorum.books.files import load_book
 from quorum.market.calendar import SessionClock, calendar_of
 from quorum.market.frame import Frame
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
 from tests.support.agents.scene import Scene
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates, import_text, summary_of, write_book

@@ -13,13 +13,13 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.policy.setting_changes import Outstanding, _money_refusal, change_refusal
+from quorum.runs.rundir import RunDir
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.currencies import pair_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import OrderFilled, forced_by
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import import_bars, summary_of, write_book
 from tests.support.replay.currencies import DAYS, SONY, YEN, import_lean, in_yen, logged

@@ -12,11 +12,11 @@ import pytest
 from msgspec.structs import replace
 
 import quorum
+from quorum.books.files import load_book
 from quorum.replay.difference.changes import WhatIfChange, changed_book
 from quorum.schemas.book.book import Book, book_of, decode_book, settings_of
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.book.files import load_book
 from quorum.streams.workers.sequencer.registry import file_of
 from tests.support.replay import venue
 

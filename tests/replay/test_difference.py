@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from quorum.books.files import load_book, read_settings
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.difference import comparison
@@ -21,10 +22,9 @@ from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.compare import Finished
 from quorum.research.experiments.sweep import book_with
+from quorum.runs.rundir import RunDir
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
-from quorum.storage.book.files import load_book, read_settings
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import EXAMPLES, quorum
 
 pytestmark = pytest.mark.slow

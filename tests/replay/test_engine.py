@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 from quorum.market.frame import Frame
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
+from quorum.runs.log import DERIVED_TOPICS, JOURNAL
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.codec import decode
@@ -27,7 +28,6 @@ from quorum.schemas.events.verdicts import (
     VerdictFailed,
     VerdictGiven,
 )
-from quorum.storage.log import DERIVED_TOPICS, JOURNAL
 from tests.support.replay.market import Market, book_of, engine_of, replayed
 from tests.support.replay.memorylog import MemoryLog
 

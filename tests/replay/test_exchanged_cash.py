@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import import_bars, summary_of, write_book
 from tests.support.replay.actions import bars

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.schemas.errors import DivergedError
-from quorum.storage.book.files import load_book
 
 SESSION = Path(__file__).parents[1] / "golden" / "session"
 Lines = list[bytes]

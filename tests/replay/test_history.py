@@ -16,7 +16,7 @@ from quorum.archive.reader.archive import open_archive
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, FeatureSettings, Instrument, StrategySettings
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.warm_up_bars import histories
+from quorum.streams.ops.warm_up_bars import histories
 from tests.support.replay.archives import BTC, DAY, ETH, archive, bar, trade
 
 BOOK = Book(

@@ -13,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.archive.reader.archive import open_archive
+from quorum.books.files import load_book
 from quorum.connectors.voters import Answer, Opinion, computed
 from quorum.ledger.money import ZERO
 from quorum.market.frame import Frame
@@ -21,14 +22,13 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.run import RunningReplay, run_facts
 from quorum.replay.settings import BacktestOptions
+from quorum.runs.log import JOURNAL
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.codec import decode, encode, encode_lines
 from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
-from quorum.storage.book.files import load_book
-from quorum.storage.log import JOURNAL
 from tests.support.connectors.models.stubmodel import stub_model
 from tests.support.replay.archives import BTC, DAY, archive, bar, trade, tweet
 from tests.support.replay.cassettes import bars, book, replay

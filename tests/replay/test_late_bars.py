@@ -12,6 +12,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from quorum.books.files import load_book
 from quorum.connectors.voters import offline_voters
 from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
@@ -27,7 +28,6 @@ from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed, FundingSettled
 from quorum.schemas.events.rollout import CandidateScored
-from quorum.storage.book.files import load_book
 from tests.support.agents.builders import BTC, ETH, at, bar
 from tests.support.cli.markets import dates, import_bars, summary_of, write_book
 from tests.support.replay.memorylog import MemoryLog

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 from quorum.display.formats import moment
-from quorum.reports.projection import Projection
+from quorum.projection.projection import Projection
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.storage.rundir import RunDir
 from tests.support.cli.markets import summary_of, write_book
 from tests.support.replay.actions import import_lean, positions
 from tests.support.replay.currencies import import_lean as import_lean_prices

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
+from quorum.runs import log as log_module
+from quorum.runs.log import DECISION_TOPICS, JOURNAL, DecisionLog, FileLog, Log, NoLog, open_log
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own, encode_lines
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage import log as log_module
-from quorum.storage.log import DECISION_TOPICS, JOURNAL, DecisionLog, FileLog, Log, NoLog, open_log
-from quorum.storage.rundir import RunDir
 from tests.support.replay.memorylog import MemoryLog
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "session" / "log"

@@ -18,13 +18,13 @@ from quorum.replay.settings import Sources
 from quorum.reports.explain.evidence import explain
 from quorum.reports.explain.text import order_lines, why_not_lines
 from quorum.reports.measures.sweep_outcomes import Setting
+from quorum.runs.rundir import RunDir
 from quorum.schemas.book.book import AnalystSettings, StrategySettings
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 from quorum.schemas.events.verdicts import QuestionAsked, requests_of
-from quorum.storage.rundir import RunDir
 from tests.support.connectors.models.stubmodel import StubModel, stub_model
 from tests.support.replay.cassettes import bars, book, record, replay
 from tests.support.research.sweeps import ask_for_sweep, sweep

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from quorum.books.files import load_book
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
+from quorum.runs.atomic_folder import WRITING, NewFolder, other_files
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.atomic_folder import WRITING, NewFolder, other_files
-from quorum.storage.book.files import load_book
 from tests.support.cli.commands import SESSION
 
 NAMES = ("log/a", "log/b", "figures", "page")

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.sql.database import run_database
+from quorum.lake.sql.database import run_database
 from quorum.reports.league.calls import Calls
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.scorecard import scorecard
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
-from quorum.storage.rundir import RunDir
 from tests.support.replay.excursions import naive_excursion
 from tests.support.replay.market import IDS, START, engine_of
 from tests.support.replay.memorylog import MemoryLog

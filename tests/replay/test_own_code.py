@@ -12,18 +12,18 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.running import RunningBook
+from quorum.books.files import load_book
 from quorum.market.frame import Frame
 from quorum.replay.audit.live import read_journal
 from quorum.replay.audit.run import audit
+from quorum.runs.log import JOURNAL, FileLog
+from quorum.runs.rundir import BOOK, RunDir
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.targets import EntryChecked, HaltRequested, Leg, Target, TargetsStated
-from quorum.storage.book.files import load_book
-from quorum.storage.log import JOURNAL, FileLog
-from quorum.storage.rundir import BOOK, RunDir
 from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.agents.builders import at, bar
 from tests.support.cli.commands import quorum, refusal

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S, base_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 from tests.support.strategies.portfolios import portfolio_file

@@ -19,6 +19,7 @@ from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions, Sources
 from quorum.research.experiments.sweep import book_with, settings_of
+from quorum.runs.log import log_sha256_of
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import (
     AnalystSettings,
@@ -33,7 +34,6 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.events.verdicts import VerdictRequested
-from quorum.storage.log import log_sha256_of
 from tests.support.replay.archives import archive as write_archive
 from tests.support.replay.market import Market, book_of
 from tests.support.replay.memorylog import MemoryLog

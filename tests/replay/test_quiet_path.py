@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from quorum.agents.step import on_market_data
-from quorum.connectors.files.calendars import stored
+from quorum.archive.calendars import stored
 from quorum.market.bars import Candle
 from quorum.market.calendar import calendar_of
 from quorum.schemas.book.hours import TradingHours

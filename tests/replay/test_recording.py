@@ -21,6 +21,8 @@ from quorum.replay.settings import Sources
 from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.reports.pages.results import Summary
 from quorum.research.experiments.sweep import SharedData, book_with, settings_of
+from quorum.runs.cassette import read_cassette
+from quorum.runs.rundir import RunDir
 from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.verdicts import (
@@ -31,8 +33,6 @@ from quorum.schemas.events.verdicts import (
     VerdictGiven,
     requests_of,
 )
-from quorum.storage.cassette import read_cassette
-from quorum.storage.rundir import RunDir
 from tests.support.connectors.models.stubmodel import StubModel, stub_model
 from tests.support.replay.cassettes import MODELS, bars, book, model, record, replay
 from tests.support.research.sweeps import ask_for_sweep

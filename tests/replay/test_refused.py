@@ -18,7 +18,7 @@ from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import Intake
-from tests.support.archive.lake.lakes import START_NS, fill, kafka_record
+from tests.support.lake.lakes import START_NS, fill, kafka_record
 from tests.support.replay.archives import sequence
 
 KEY = "BTC/USDT@binance"

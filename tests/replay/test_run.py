@@ -17,6 +17,7 @@ import pytest
 from quorum.agents import step
 from quorum.archive.layout import write
 from quorum.archive.reader.archive import Archive, open_archive
+from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
@@ -24,13 +25,12 @@ from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions, Sources
 from quorum.reports.pages.results import Summary, Unlogged
 from quorum.research.experiments.sweep import SharedData
+from quorum.runs.log import FileLog, LogMode
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError, QuorumError, StoppedError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.book.files import load_book
-from quorum.storage.log import FileLog, LogMode
-from quorum.storage.rundir import RunDir
 from tests.support.replay.archives import BTC, DAY, bar, book, table
 
 SESSION = Path(__file__).parents[1] / "golden" / "session"

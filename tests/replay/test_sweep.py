@@ -11,6 +11,7 @@ import msgspec
 import pytest
 import yaml
 
+from quorum.books.files import build_book
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions as RunSettings
 from quorum.replay.settings import Sources
@@ -21,7 +22,6 @@ from quorum.research.experiments.sweep import book_with, settings_of
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.decisions import TradeApproved
-from quorum.storage.book.files import build_book
 from tests.support.replay.fake_run import book_of
 from tests.support.research.sweeps import sweep
 

@@ -18,15 +18,15 @@ import pyarrow.parquet as pq
 import pytest
 from msgspec.structs import replace
 
+from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.replay.run import RunningReplay, run_facts
 from quorum.replay.settings import BacktestOptions
+from quorum.runs.log import JOURNAL, SUMS
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.schemas.events.control import BookPaused, BookResumed
-from quorum.storage.book.files import load_book
-from quorum.storage.log import JOURNAL, SUMS
 from tests.support.replay.archives import archive
 from tests.support.replay.forging import seal
 from tests.support.schemas.samples import full, sparse

@@ -14,10 +14,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.runs import cassette as files
+from quorum.runs.cassette import CassetteWriter, RunMark, is_cassette, read_cassette, read_entries
 from quorum.schemas.base import Event
 from quorum.schemas.errors import ArchiveError, RefusedError
-from quorum.storage import cassette as files
-from quorum.storage.cassette import CassetteWriter, RunMark, is_cassette, read_cassette, read_entries
 from tests.support.connectors.models.calls import ended, started
 from tests.support.replay.gateway import request, verdict
 
@@ -163,7 +163,7 @@ def test_concurrent_threads_write_complete_lines(tmp_path: Path, monkeypatch: py
 KILLED = """
 import sys
 from pathlib import Path
-from quorum.storage.cassette import CassetteWriter
+from quorum.runs.cassette import CassetteWriter
 from tests.connectors.models.test_budget import started
 writer = CassetteWriter(Path(sys.argv[1]), "r")
 for n in range(1_000_000):

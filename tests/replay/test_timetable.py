@@ -12,15 +12,15 @@ from typing import Any
 import pytest
 
 from quorum.archive.reader.archive import open_archive
+from quorum.books.files import load_book
 from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
+from quorum.replay.warm_up_events import bar_tables
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
-from quorum.storage.book.files import load_book
-from quorum.storage.warm_up_events import bar_tables
 from tests.support.agents.builders import T0, at, bar
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, summary_of, write_book

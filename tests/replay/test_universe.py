@@ -15,6 +15,7 @@ from quorum.agents.policy.rejections import NO_MEMBER
 from quorum.agents.settings import continued, started
 from quorum.agents.step import step
 from quorum.archive.reader.archive import archived_inputs, open_archive
+from quorum.books.files import build_book, load_book, trust_books
 from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_DAY, Event
@@ -24,7 +25,6 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import ClockTicked, clock_id
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import PositionWanted
-from quorum.storage.book.files import build_book, load_book, trust_books
 from tests.support.agents.builders import T0, at, bar, trade
 from tests.support.agents.scene import Scene
 from tests.support.cli.commands import quorum

@@ -11,16 +11,16 @@ import pytest
 from msgspec.structs import replace
 
 import quorum as api
+from quorum.books.files import read_settings
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.cent_rounding import in_cents
 from quorum.reports.pages.attribution import attribute
 from quorum.reports.pages.results import read_results
 from quorum.research.experiments.sweep import book_with
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.events.execution import OrderRequested
-from quorum.storage.book.files import read_settings
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 from tests.support.cli.markets import dates, import_bars, summary_of, write_book
 from tests.support.replay.fake_run import START, FakeRun, book_of

@@ -14,10 +14,10 @@ from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.calibration import calibration_of
 from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.tally import Tally
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import QuestionScreened
 from quorum.schemas.events.verdicts import VerdictGiven
-from quorum.storage.rundir import RunDir
 from tests.support.replay.fake_run import START, FakeRun, book_of
 
 BTC = "BTC/USDT@x"

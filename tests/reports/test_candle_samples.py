@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from quorum.market.frame import BAR, TRADE, Frame
-from quorum.reports.candles import Candles, Shares
+from quorum.projection.candles import Candles, Shares
 from quorum.reports.measures import candle_samples
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN

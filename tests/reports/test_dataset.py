@@ -15,11 +15,11 @@ from hypothesis import strategies as st
 from quorum.connectors.models.answers import parse
 from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.reports.dataset import FORMATS, LABELS, DatasetExample, answer_of, export, read_examples, split
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven, VerdictRequested
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import SESSION
 from tests.support.replay.fake_run import START, FakeRun, book_of
 

@@ -5,13 +5,13 @@ from pathlib import Path
 import pytest
 
 from quorum.reports.explain.evidence import EventTrail, explain, shorten
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import Clamp, ConsensusReached, NewsVetted
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.events.verdicts import TextPart, VerdictFailed, VerdictGiven
-from quorum.storage.rundir import RunDir
 from tests.support.replay.fake_run import START, FakeRun, book_of
 from tests.support.replay.plausible import HOSTILE
 

@@ -17,11 +17,11 @@ from quorum.reports.measures.decisions import (
 from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.operations import AlertRaised
-from quorum.storage.rundir import RunDir
 from tests.support.replay.fake_run import START, FakeRun, book_of
 from tests.support.replay.plausible import plausible
 

@@ -16,9 +16,9 @@ from quorum.agents.desk import Desk
 from quorum.agents.step import on_market_data
 from quorum.market.frame import BAR, Frame
 from quorum.reports.measures.price_samples import PriceSampler
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
-from quorum.storage.rundir import RunDir
 from tests.support.agents.markets import Market, markets
 from tests.support.cli.markets import import_bars, summary_of, write_book
 

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from quorum.api.predictions.questions import Questions
 from quorum.api.predictions.scores import ScoreFilter, columns_of, score_models
-from quorum.archive.sql.database import run_database
-from quorum.archive.sql.named_queries import QUERIES
+from quorum.lake.sql.database import run_database
+from quorum.lake.sql.named_queries import QUERIES
 from quorum.reports.dataset import read_examples
 from quorum.reports.explain.event_search import RunFinder
 from quorum.reports.explain.text import verdict_lines
@@ -18,12 +18,12 @@ from quorum.reports.explain.verdict import why_verdict
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.tally import Tally
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.verdicts import ASKED_LATER, VerdictGiven
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import SESSION
 
 BEFORE = RunDir(SESSION)

@@ -16,15 +16,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.reports import spool
 from quorum.reports.measures import tally, trades
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.tables import TEXT, write_items
+from quorum.runs import log
+from quorum.runs.rundir import BOOK, RunDir
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.codec import encode
-from quorum.storage import log, spool
-from quorum.storage.rundir import BOOK, RunDir
 from tests.support.replay.fake_run import START, FakeRun, book_of
 from tests.support.simulation.live import LiveHost
 from tests.support.simulation.options import mixed_options, scenario_with

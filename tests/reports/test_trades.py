@@ -16,11 +16,11 @@ from quorum.display.formats import iso
 from quorum.ledger.position import OpenTrade
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Results, read_results
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import FundingPaid
-from quorum.storage.rundir import RunDir
 from tests.support.agents.scene import only
 from tests.support.replay.fake_run import START, FakeRun, book_of
 from tests.support.replay.plausible import HOSTILE, plausible

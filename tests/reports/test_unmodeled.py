@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
+from quorum.books.files import load_book
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.schemas.currencies import currency_of
-from quorum.storage.book.files import load_book
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 

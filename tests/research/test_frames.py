@@ -11,8 +11,8 @@ import pytest
 
 import quorum as api
 from quorum.indicators import across, series
+from quorum.runs.study import Study
 from quorum.schemas.book.code import Code
-from quorum.storage.study import Study
 from quorum.strategies.library import FOLLOWERS, built_in_name, follower
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import write_book

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from jsonschema import Draft7Validator
 
-from quorum.connectors.files.docstrings import setting_docs
-from quorum.connectors.files.strict_yaml import parse_yaml, read_yaml
+from quorum.books.docstrings import setting_docs
+from quorum.files.strict_yaml import parse_yaml, read_yaml
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.jsonschema import book_schema, sections, settings_in
 from quorum.schemas.book.parse import parse_book

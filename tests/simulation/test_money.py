@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.step import step
-from quorum.reports.timeline.run_loader import add_events
-from quorum.reports.timeline.timeline import Timeline
+from quorum.projection.timeline.run_loader import add_events
+from quorum.projection.timeline.timeline import Timeline
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.streams.workers.paper.account import Offsets, Order, PaperBook
 from tests.support.reports.timeline.truth import assert_equal

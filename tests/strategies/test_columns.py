@@ -11,6 +11,7 @@ import pyarrow as pa
 import pytest
 
 from quorum import CaveatWarning, QuorumError, backtest, columns, sweep
+from quorum.books.files import load_book
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -19,9 +20,8 @@ from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import SeriesPublished
 from quorum.schemas.events.weights import WeightsWanted
-from quorum.storage.book.files import load_book
-from quorum.storage.warm_up_bars import histories
 from quorum.strategies.host.loading import code_of
+from quorum.streams.ops.warm_up_bars import histories
 from tests.support.agents.backtested.runs import Replayed, at, daily_book, days, event, quote, replayed
 from tests.support.agents.scene import all_of
 from tests.support.cli.commands import EXAMPLES, quorum

@@ -11,6 +11,7 @@ import pytest
 
 from quorum import features
 from quorum.agents.desk import Desk
+from quorum.books.files import load_book
 from quorum.market.frame import Frame
 from quorum.replay.audit.run import audit
 from quorum.research.experiments.sweep_runner import TABLE
@@ -18,7 +19,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, DivergedError
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.book.files import load_book
 from quorum.strategies.host.errors import StrategyAnswerError
 from quorum.strategies.host.host import CodeHost
 from tests.support.cli.commands import quorum, refusal

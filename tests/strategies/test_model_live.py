@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.policy.setting_changes import differences
-from quorum.connectors.files.trust import own_folder
+from quorum.books.files import load_book, trust_books
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.errors import BookError, RefusedError
@@ -22,14 +22,14 @@ from quorum.schemas.events.control import (
     UnlockRequested,
 )
 from quorum.schemas.events.execution import OrderRequested
-from quorum.storage.book.files import load_book, trust_books
-from quorum.storage.warm_up_bars import histories
 from quorum.strategies import runtime
 from quorum.strategies.host.errors import for_topic
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.runtime import _check_warm_up
 from quorum.streams.ops.changes import change_request
+from quorum.streams.ops.warm_up_bars import histories
 from quorum.streams.workers.sequencer.intake import _check_settings
+from quorum.user_code.trust import own_folder
 from tests.support.agents.answers import filled
 from tests.support.agents.scene import Scene, all_of, kinds
 from tests.support.cli.commands import EXAMPLES

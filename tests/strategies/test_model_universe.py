@@ -9,13 +9,13 @@ from random import Random
 
 import pytest
 
+from quorum.books.files import load_book
 from quorum.market.frame import Frame
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import decode
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.decisions import PositionWanted
-from quorum.storage.book.files import load_book
 from quorum.strategies.host.host import CodeHost
 from tests.support.agents.builders import at, bar
 from tests.support.replay.market import engine_of

@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
+from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
@@ -17,7 +18,6 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequested, TradeApproved
 from quorum.schemas.events.operations import AlertRaised
-from quorum.storage.book.files import load_book
 from quorum.strategies.host.host import CodeHost
 from quorum.streams.workers.alerts.events import kind_of
 from tests.support.agents.answers import filled, wants

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 import quorum as api
 from quorum.archive.reader.archive import open_archive
+from quorum.books.files import build_book, read_settings
 from quorum.market.frame import Frame, Published
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S
@@ -20,10 +21,9 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.operations import AlertRaised
-from quorum.storage.book.files import build_book, read_settings
-from quorum.storage.warm_up_bars import histories
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.library import library
+from quorum.streams.ops.warm_up_bars import histories
 from tests.support.agents.builders import BTC, make_book
 from tests.support.agents.scene import Scene, all_of
 from tests.support.cli.commands import quorum

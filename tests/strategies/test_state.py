@@ -11,7 +11,7 @@ import pytest
 import quorum
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
-from quorum.storage.warm_up_bars import histories
+from quorum.streams.ops.warm_up_bars import histories
 from tests.support.agents.builders import BTC, ETH, bar
 from tests.support.agents.scene import Scene
 from tests.support.cli.commands import EXAMPLES

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 from tests.support.months.books import CASH
 from tests.support.months.bugs import BUGS

@@ -19,11 +19,14 @@ from confluent_kafka import KafkaException
 
 from quorum.agents.running import RunningBook
 from quorum.agents.state.snapshot import unpack
-from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.format.manifests import ManifestChain
+from quorum.lake.reading.session import read_session
+from quorum.lake.restoring.restore import record_of
 from quorum.replay.audit.run import audit
 from quorum.replay.code_version import Software
 from quorum.replay.exchange.state import ExchangeState
+from quorum.runs.log import FileLog
 from quorum.schemas.base import NS_PER_MS, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -34,7 +37,6 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, STRATEGY_STATES
-from quorum.storage.log import FileLog
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
@@ -49,8 +51,6 @@ from quorum.streams.workers.desk import bookhost, worker
 from quorum.streams.workers.desk.agent import DeskAgent
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.desk.snapshots import restore
-from quorum.streams.workers.lake.restore import record_of
-from quorum.streams.workers.lake.session import read_session
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.paper.rebuild import REBUILT
 from quorum.streams.workers.sequencer.registry import Registry

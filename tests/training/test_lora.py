@@ -11,17 +11,17 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.models.own.short_prompt import VOTES, short_prompt
 from quorum.research.learning.card import read_card
 from quorum.research.learning.data.examples import SPLITS, ExamplesManifest, TrainingExample, write_examples
 from quorum.research.learning.lora.settings import LoraSettings, best_of
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, VerdictGiven
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
+from quorum.user_code.weights import read_weights
 from tests.support.cli.commands import SESSION, CommandResult, quorum, refusal
 from tests.support.connectors.models.asking import question
 from tests.support.research.learning.examples import example

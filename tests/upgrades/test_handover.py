@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from quorum.replay.audit.live import read_journal
 from quorum.replay.audit.run import audit
+from quorum.runs.rundir import RunDir
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.lifecycle import SoftwareChanged
-from quorum.storage.rundir import RunDir
 from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.upgrades.recordings import RECORDED, Recording
 

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.lifecycle import SoftwareChanged
-from quorum.storage.rundir import RunDir
 from tests.support.upgrades.compatibility import incompatibilities
 from tests.support.upgrades.recordings import RECORDED, ROOT, Recording, released
 

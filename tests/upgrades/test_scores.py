@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from quorum.agents.state.rollout import Round
 from quorum.agents.state.snapshot import pack, unpack
+from quorum.books.files import load_book
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import book_of
 from quorum.schemas.codec import decode
@@ -17,7 +18,6 @@ from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import SNAPSHOTS
-from quorum.storage.book.files import load_book
 from quorum.streams.transports.kafka.wire import unpack as lines_in
 from quorum.streams.workers.desk.bookhost import BookHost
 from tests.support.upgrades.recordings import Recording

@@ -15,7 +15,6 @@ from tempfile import TemporaryDirectory
 from msgspec import json
 from msgspec.structs import replace
 
-from quorum.connectors.files.consent import guard_keys
 from quorum.connectors.models.agent.server import POLL_S, serving
 from quorum.connectors.models.agent.session import Means, StepError, ToolSession
 from quorum.connectors.models.agent.tools import QUERIES, function_of
@@ -33,6 +32,7 @@ from quorum.runtime.import_path import safe_variables
 from quorum.schemas.base import base_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.verdicts import InstructionPart, VerdictRequested
+from quorum.user_code.consent import guard_keys
 
 RESEARCH = (
     "Before you are asked for that answer, you may call the tools to look up what the question lacks. Calls left:"

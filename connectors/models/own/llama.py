@@ -16,7 +16,6 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from quorum.connectors.extras import not_installed
-from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.answer_extraction import opinion_in
 from quorum.connectors.models.answers import SHORT_FORM, SHORT_SCHEMA, answer_of, grammar_schema
 from quorum.connectors.models.own.short_prompt import FORM, VOTES, chances_of, opinion_of, short_prompt, shown
@@ -27,6 +26,7 @@ from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import Action, VerdictRequested
+from quorum.user_code.weights import read_weights
 
 CONTEXT_TOKENS = 8192
 """Room for a question and its answer. A longer question fails; it is never cut."""

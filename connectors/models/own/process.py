@@ -20,17 +20,17 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from quorum.connectors.environment import VARIABLES, without_keys
-from quorum.connectors.files.consent import gets_keys, guard_keys
 from quorum.connectors.keys import without_venue_keys
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S
 from quorum.connectors.models.mask import as_shown, scaled_back
 from quorum.connectors.voters.protocol import NO_TURN, Answer, Opinion, no_opinion
+from quorum.runtime.environment import VARIABLES, without_keys
 from quorum.runtime.import_path import safe_variables
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import encode
 from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.user_code.consent import gets_keys, guard_keys
 
 STDERR = 2
 

@@ -16,15 +16,15 @@ import numpy as np
 from quorum import indicators as ta
 from quorum.api.chart.labels import field_label, label_of, wrapped_label
 from quorum.api.chart.view import timeframe_of
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import VENUE_PREFIX
 from quorum.ledger.corporate_actions import without_splits
 from quorum.market.frame import Floats, Frame
 from quorum.market.periods import period_of_bars
-from quorum.reports.candles import Shares
+from quorum.projection.candles import Shares
+from quorum.projection.timeframes import Timeframe
+from quorum.projection.timeline.timeline import Timeline
 from quorum.reports.pages.chart import Box, Chart, IndicatorLine, extremes
-from quorum.reports.timeframes import Timeframe
-from quorum.reports.timeline.timeline import Timeline
+from quorum.runtime.environment import VARIABLES
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book

@@ -9,11 +9,11 @@ from io import StringIO
 from msgspec.structs import replace
 
 from quorum.ledger.money import CONTEXT
+from quorum.projection.timeline.timeline import Timeline
+from quorum.projection.timeline.valuation import decoded_book
 from quorum.reports.explain.evidence import LINKS, OrderReason
 from quorum.reports.measures.trades import RoundTripBuilder
 from quorum.reports.pages.tables import ROUND_TRIPS, numbered_trades, write_items
-from quorum.reports.timeline.timeline import Timeline
-from quorum.reports.timeline.valuation import decoded_book
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.corporate_actions import CorporateActionApplied

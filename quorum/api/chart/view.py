@@ -12,11 +12,11 @@ from quorum.ledger.triggers import level_of
 from quorum.market.calendar import calendars
 from quorum.market.frame import Ints
 from quorum.market.periods import period_of_bars
-from quorum.reports.candles import Candles, Curve, Shares, candle_of
+from quorum.projection.candles import Candles, Curve, Shares, candle_of
+from quorum.projection.timeframes import Timeframe, timeframes_for
+from quorum.projection.timeline.market import PriceColumns
+from quorum.projection.timeline.timeline import Timeline, log_order
 from quorum.reports.pages.chart import HALTS, Box, Chart, WeightHistory, equity_of, interval_for, markers_of
-from quorum.reports.timeframes import Timeframe, timeframes_for
-from quorum.reports.timeline.market import PriceColumns
-from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, text_keys_of
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.corporate_actions import CorporateActionApplied

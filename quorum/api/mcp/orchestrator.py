@@ -19,7 +19,7 @@ from quorum.api.mcp.client import Api
 from quorum.api.mcp.tools import BookId, Server, Tool
 from quorum.api.mcp.venue import Price, Quantity, Reason, Symbol, TradingTools, is_named
 from quorum.api.trading.views import AccountView, TickerView
-from quorum.reports.state import PriceState
+from quorum.projection.state import PriceState
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 

@@ -23,8 +23,8 @@ from quorum.api.served_books import ServedBooks
 from quorum.connectors.voters import Opinion, offline_voters
 from quorum.display.formats import iso
 from quorum.market.calendar import WALL_CLOCK, clocks
-from quorum.reports.state import BookState, Status
-from quorum.reports.timeline.timeline import Timeline
+from quorum.projection.state import BookState, Status
+from quorum.projection.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError, NotFoundError, QuorumError

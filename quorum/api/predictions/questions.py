@@ -11,8 +11,8 @@ import msgspec
 
 from quorum.api.shared_results import Derived
 from quorum.connectors.voters import Opinion
-from quorum.reports.state import QuestionEnd
-from quorum.reports.timeline.timeline import seq_of
+from quorum.projection.state import QuestionEnd
+from quorum.projection.timeline.timeline import seq_of
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, QuestionScreened, Vote

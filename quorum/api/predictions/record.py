@@ -11,12 +11,12 @@ from quorum.api.listing import ServedBook
 from quorum.api.predictions.scores import AnswerColumns, columns_of
 from quorum.api.served_books import ServedBooks
 from quorum.api.shared_results import Derived
+from quorum.projection.timeline.timeline import Timeline
 from quorum.reports.league.calls import KINDS, Answer, Calls
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.league.listing import ListedCall, list_calls
 from quorum.reports.league.table import league_of
 from quorum.reports.pages.league_sheet import LeagueSheet, league_sheet_of
-from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, with_past_instruments
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven

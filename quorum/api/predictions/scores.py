@@ -14,7 +14,7 @@ from msgspec.structs import asdict
 
 from quorum.agents.consensus.tally import ACTIONS
 from quorum.agents.state.scorecards import REGIMES, TIMEFRAMES
-from quorum.connectors.files.csv_writer import write_rows
+from quorum.display.csv_writer import write_rows
 from quorum.display.formats import iso
 from quorum.ledger.money import plain
 from quorum.reports.league.calls import CALL, Rows

@@ -9,10 +9,10 @@ from fastapi import APIRouter, Depends, Query
 
 from quorum.api.route_helpers import BookId, Json, Served, Time, returns
 from quorum.api.routes.overview import health_of
+from quorum.projection.state import BookState
+from quorum.projection.timeline.timeline import Timeline
 from quorum.reports.explain.causes import CauseChain, DescribedEvent, chain_of, entry_of
 from quorum.reports.explain.why_not import WhyNot, why_not
-from quorum.reports.state import BookState
-from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code

@@ -18,13 +18,13 @@ from quorum.api.chart.view import chart_of
 from quorum.api.route_helpers import BookId, Json, Served, Time, returns
 from quorum.api.routes.books import Opened
 from quorum.api.served_books import ServedBooks
+from quorum.projection.timeline.timeline import Timeline
 from quorum.reports.pages.chart import Chart
 from quorum.reports.pages.tear_sheet import TearSheet, read_tear_sheet
-from quorum.reports.timeline.timeline import Timeline
+from quorum.runs.rundir import REPORT, TRIPS, RunDir
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, BookError, NotFoundError
 from quorum.schemas.fields import LATEST_NS
-from quorum.storage.rundir import REPORT, TRIPS, RunDir
 
 MAX_KEPT_RESULTS = 16
 router = APIRouter(prefix="/api/v1/books/{book}", tags=["books"])

@@ -15,10 +15,10 @@ from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
 from quorum.api.route_helpers import Json, Served, returns
 from quorum.api.served_books import ServedBooks
 from quorum.market.calendar import Clock, clocks
+from quorum.projection.timeline.timeline import Timeline
 from quorum.reports.explain.causes import DescribedEvent
 from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import evidence
-from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed

@@ -15,8 +15,8 @@ from quorum.api.listing import RunSummary, ServedBook, StudySummary
 from quorum.api.route_helpers import Json, OrderedJson, Served, held, returns
 from quorum.api.served_books import ServedBooks
 from quorum.api.shared_results import Broadcast
-from quorum.reports.state import BookState
-from quorum.storage.label import Label
+from quorum.projection.state import BookState
+from quorum.runs.label import Label
 from quorum.streams.ops.status import BookStatus, status_of
 
 router = APIRouter(prefix="/api/v1", tags=["books"])

@@ -28,9 +28,9 @@ from quorum.api.predictions.scores import ModelScores, ScoreFilter, score_models
 from quorum.api.route_helpers import Caller, Commands, Json, RetryKey, Served, Time, require, returns
 from quorum.api.served_books import ServedBooks
 from quorum.api.shared_results import Broadcast
+from quorum.projection.timeline.timeline import seq_of
 from quorum.reports.league.listing import ListedCall
 from quorum.reports.pages.league_sheet import LeagueSheet
-from quorum.reports.timeline.timeline import seq_of
 from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events.accounting import Timeframe
 from quorum.schemas.fields import MAX_NAME_CHARS, MAX_NOTE_CHARS, Regime

@@ -18,10 +18,10 @@ from quorum.market.frame import Floats, Ints
 from quorum.replay.difference.changes import PARAMETER
 from quorum.reports.measures.metrics import SHOWN_METRICS
 from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, shown, unanswered
+from quorum.runs.rundir import RunDir
+from quorum.runs.study import Study
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError, NotFoundError
-from quorum.storage.rundir import RunDir
-from quorum.storage.study import Study
 
 MAX_RUNS = 100
 MAX_POINTS = 1_000

@@ -19,9 +19,9 @@ from quorum.api.routes.overview import health_of
 from quorum.api.served_books import ServedBooks
 from quorum.api.trading.account import DETAILS, account_of, order_of
 from quorum.api.trading.views import AccountView, OrderView
-from quorum.reports.candles import Candles, Shares
-from quorum.reports.timeframes import Timeframe
-from quorum.reports.timeline.timeline import Timeline
+from quorum.projection.candles import Candles, Shares
+from quorum.projection.timeframes import Timeframe
+from quorum.projection.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events.control import RulesProposed, TradeRequested, TradeWithdrawn

@@ -29,10 +29,10 @@ from quorum.api.work.tickers import TickerRequest, ticker_models, ticker_plan
 from quorum.api.work.workspace import ARCHIVES, UPLOADS, Workspace
 from quorum.connectors.extras import not_installed
 from quorum.replay.difference.changes import Changeable
+from quorum.runs.label import MAX_NOTE_CHARS, MAX_TITLE_CHARS, Label
+from quorum.runs.rundir import BOOK, REPORT
+from quorum.runs.study import STUDY
 from quorum.schemas.errors import QuorumError
-from quorum.storage.label import MAX_NOTE_CHARS, MAX_TITLE_CHARS, Label
-from quorum.storage.rundir import BOOK, REPORT
-from quorum.storage.study import STUDY
 
 OnDraft = Literal["replay", "sweep", "estimate", "save", "paper"]
 

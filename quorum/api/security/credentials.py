@@ -16,7 +16,7 @@ from typing import Literal, get_args
 
 import msgspec
 
-from quorum.connectors.files.atomic_writes import atomic_write
+from quorum.files.atomic_writes import atomic_write
 from quorum.schemas.errors import QuorumError
 
 Scope = Literal["read", "replay", "work", "spend", "propose", "operate", "publish", "execute", "strategy"]

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum.agents.commands.manual_trades import changed_since, in_words
 from quorum.api.idempotent_commands import Receipt
 from quorum.api.served_books import ServedBooks
-from quorum.reports.timeline.timeline import Timeline
+from quorum.projection.timeline.timeline import Timeline
 from quorum.schemas.events.accounting import PositionChanged
 
 

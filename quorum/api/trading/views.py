@@ -11,7 +11,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.reports.state import Margin
+from quorum.projection.state import Margin
 from quorum.schemas.events.decisions import Breaker, Target
 from quorum.schemas.events.execution import OrderRole, Side
 

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quorum.connectors.files.untrusted_paths import check_plain
+from quorum.files.untrusted_paths import check_plain
 from quorum.reports.pages.compare import Finished
+from quorum.runs.atomic_folder import NewFolder, other_files
+from quorum.runs.cassette import is_cassette
+from quorum.runs.label import LABEL
+from quorum.runs.replay_inputs import Replayed, local_places
+from quorum.runs.rundir import BOOK, RUN_FILES, SUMMARY, RunDir
+from quorum.runs.study import BACKTESTS, STUDY_FILES, Study
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.atomic_folder import NewFolder, other_files
-from quorum.storage.cassette import is_cassette
-from quorum.storage.label import LABEL
-from quorum.storage.replay_inputs import Replayed, local_places
-from quorum.storage.rundir import BOOK, RUN_FILES, SUMMARY, RunDir
-from quorum.storage.study import BACKTESTS, STUDY_FILES, Study
 
 _RESUMING = f"{BACKTESTS}-wal"
 """Exists while an experiment runs, and after it was killed."""

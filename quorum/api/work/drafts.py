@@ -21,24 +21,24 @@ from pydantic import BaseModel, Field, ValidationError, ValidatorFunctionWrapHan
 from quorum.api.run_folders import named_folder
 from quorum.api.work.jobs import Action, JobPlan
 from quorum.api.work.workspace import CASSETTE, RUNS, Workspace
-from quorum.connectors.files.strict_yaml import parse_yaml
-from quorum.connectors.files.user_folders import books_folder
+from quorum.books.copying import copied, settings_of_run
+from quorum.books.files import written_settings
+from quorum.books.fitting import Fitted, fitted_to
+from quorum.books.overrides import assignments, doubt_about_commas, environment_values, parse_vary
+from quorum.books.starter import book_yaml
 from quorum.connectors.models.prices import check_own_prices
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
+from quorum.files.strict_yaml import parse_yaml
+from quorum.files.user_folders import books_folder
 from quorum.replay.difference import changes
 from quorum.replay.difference.changes import Changeable, ModelOption, WhatIfChange
 from quorum.reports.pages.compare import Finished
+from quorum.runs.time_span import as_setting, parse_span
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.parse import Scalar, of_bar_length, with_values
 from quorum.schemas.errors import BookError
-from quorum.storage.book.copying import copied, settings_of_run
-from quorum.storage.book.files import written_settings
-from quorum.storage.book.fitting import Fitted, fitted_to
-from quorum.storage.book.overrides import assignments, doubt_about_commas, environment_values, parse_vary
-from quorum.storage.book.starter import book_yaml
-from quorum.storage.time_span import as_setting, parse_span
 from quorum.strategies.library import library
 from quorum.strategies.runtime import require_trusted
 

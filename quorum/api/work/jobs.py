@@ -24,11 +24,11 @@ import msgspec
 from quorum.api.errors import without_paths
 from quorum.api.served_books import ServedBooks
 from quorum.api.work.workspace import Workspace
-from quorum.connectors.environment import VARIABLES
+from quorum.books.files import book_digest
+from quorum.runtime.environment import VARIABLES
 from quorum.runtime.import_path import safe_variables
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import NotFoundError, QuorumError
-from quorum.storage.book.files import book_digest
 
 Action = Literal["import", "download", "estimate", "replay", "sweep", "save", "paper"]
 MAX_RUNNING = 2

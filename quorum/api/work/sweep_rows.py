@@ -9,7 +9,7 @@ from pathlib import Path
 
 from quorum.api.work.jobs import JobPlan
 from quorum.api.work.workspace import RUNS, Workspace
-from quorum.connectors.files.untrusted_paths import is_inside
+from quorum.files.untrusted_paths import is_inside
 from quorum.replay.difference.sweep_row import RowReplay
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.errors import ArchiveError, BookError

@@ -18,20 +18,20 @@ from pathlib import Path
 from typing import Any
 
 from quorum.archive.instruments import catalog
-from quorum.connectors.environment import VARIABLES
-from quorum.connectors.files.code import read_code
-from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
-from quorum.connectors.files.trust import has_run_from_own_folder, is_trusted
-from quorum.connectors.files.untrusted_paths import is_inside
+from quorum.books.files import parse_settings, with_instruments
+from quorum.books.starter import SCHEMA_FILE
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.connectors.voters import VOTERS
+from quorum.files.strict_yaml import InvalidFileError, read_yaml
+from quorum.files.untrusted_paths import is_inside
+from quorum.runs.rundir import BOOK
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.voters import HOSTED
 from quorum.schemas.errors import BookError, QuorumError
-from quorum.storage.book.files import parse_settings, with_instruments
-from quorum.storage.book.starter import SCHEMA_FILE
-from quorum.storage.rundir import BOOK
+from quorum.user_code.code import read_code
+from quorum.user_code.trust import has_run_from_own_folder, is_trusted
 
 UPLOADS = "uploads"
 ARCHIVES = "archives"

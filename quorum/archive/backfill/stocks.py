@@ -13,12 +13,12 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from quorum.archive.importers.corporate_actions import distributions, is_unreal, per_new_share, simplest
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import printable
-from quorum.connectors.files.atomic_writes import atomic_write
-from quorum.connectors.files.csv_writer import write_rows
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.connectors.sources.spelling import exchange_symbol, yahoo_symbol
+from quorum.display.csv_writer import write_rows
+from quorum.files.atomic_writes import atomic_write
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.currencies import SUBUNITS
 from quorum.schemas.errors import ArchiveError
 

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from quorum.archive import calendars
 from quorum.archive.backfill.progress import BackfillRequest, Span
 from quorum.archive.backfill.stocks import Stock, fetch_stock, write_stock
 from quorum.archive.importers.report import findings_in_words
@@ -19,13 +20,12 @@ from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.instruments.definition import value_of
 from quorum.archive.instruments.evidence import ImportEvidence
 from quorum.archive.instruments.names import listing
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import printable
-from quorum.connectors.files import calendars
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.connectors.sources.spelling import exchange_symbol, yahoo_symbol
 from quorum.connectors.store.opening import open_store
 from quorum.market.calendar import Calendar, calendar_of
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.currencies import NATIONAL

@@ -20,7 +20,7 @@ from quorum.archive.importers.market import market_batch
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import ImportReport
 from quorum.archive.importers.settings import ImportSettings
-from quorum.connectors.files.size_limits import lines
+from quorum.files.size_limits import lines
 from quorum.schemas import codec
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError

@@ -12,7 +12,7 @@ from contextlib import suppress
 import numpy as np
 import pyarrow as pa
 
-from quorum.connectors.files import lazy_compute as pc
+from quorum.archive import lazy_compute as pc
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import EARLIEST_NS, LATEST_NS

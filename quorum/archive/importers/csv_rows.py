@@ -15,7 +15,7 @@ from quorum.archive.importers.csv_layout import Layout
 from quorum.archive.importers.csv_quotes import Mended, mended
 from quorum.archive.importers.report import PLACEHOLDER, ImportReport
 from quorum.connectors.external_data import printable
-from quorum.connectors.files.csv_writer import FORMULA_START
+from quorum.display.csv_writer import FORMULA_START
 from quorum.schemas.errors import ArchiveError
 
 PLACEHOLDERS = r"(?i)^\W*((null|none|nil|na[nt]|n/?a|undefined)\b\W*)+$"

@@ -20,6 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
+from quorum.archive.calendars import stored
 from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_names import OHLC
@@ -33,7 +34,6 @@ from quorum.archive.importers.vendors import Vendor
 from quorum.archive.instruments.definition import read
 from quorum.archive.instruments.exchanges import CRYPTO_EXCHANGES
 from quorum.archive.instruments.names import of_exchange
-from quorum.connectors.files.calendars import stored
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 

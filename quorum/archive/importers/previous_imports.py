@@ -12,13 +12,13 @@ from pathlib import Path
 import msgspec
 import pyarrow as pa
 
+from quorum.archive import lazy_compute as pc
 from quorum.archive.importers.report import ImportReport
 from quorum.archive.layout import TOPIC_FOLDERS, encoded_rows, source_digest, write
 from quorum.archive.yearly_files import read_rows, shared_file, write_shared
 from quorum.connectors.external_data import printable
-from quorum.connectors.files import lazy_compute as pc
-from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.store.protocol import FolderStore, Store
+from quorum.files.atomic_writes import atomic_write
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError

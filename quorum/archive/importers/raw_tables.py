@@ -31,10 +31,10 @@ from quorum.archive.importers.encodings import as_utf8
 from quorum.archive.importers.report import PLACEHOLDER, ImportReport
 from quorum.archive.importers.text_layouts import json_texts, names_texts
 from quorum.archive.importers.workbooks import LINE_BREAK, Sheet, is_workbook, sheets
+from quorum.archive.parquet import read_parquet
 from quorum.connectors.external_data import try_decode
 from quorum.connectors.extras import not_installed
-from quorum.connectors.files.parquet import read_parquet
-from quorum.connectors.files.size_limits import check_unpacked, lines, unzipped
+from quorum.files.size_limits import check_unpacked, lines, unzipped
 from quorum.schemas.errors import ArchiveError
 
 ROW = "#row"

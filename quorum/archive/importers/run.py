@@ -44,9 +44,9 @@ from quorum.archive.instruments.definition import assumed, read
 from quorum.archive.instruments.evidence import ImportEvidence
 from quorum.archive.layout import MARKET_KINDS, TOPIC_FOLDERS
 from quorum.connectors.external_data import printable
-from quorum.connectors.files.size_limits import check_unpacked
-from quorum.connectors.files.untrusted_paths import is_inside
 from quorum.connectors.store.protocol import FolderStore
+from quorum.files.size_limits import check_unpacked
+from quorum.files.untrusted_paths import is_inside
 from quorum.schemas.errors import ArchiveError
 
 HELD_BYTES = 256 << 20

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from quorum.archive.importers.file_names import ENDINGS, symbol_in
 from quorum.connectors.external_data import printable
-from quorum.connectors.files.size_limits import check_unpacked
+from quorum.files.size_limits import check_unpacked
 from quorum.schemas.errors import ArchiveError
 
 LINE_BREAK = "\v"

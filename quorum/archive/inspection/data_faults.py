@@ -17,6 +17,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from quorum.archive import calendars
 from quorum.archive.backfill.progress import FOLDER as BACKFILLS
 from quorum.archive.importers.batch import TIMES, clock_skew_ms
 from quorum.archive.importers.previous_imports import REPORTS
@@ -31,7 +32,6 @@ from quorum.archive.reader.files import SeriesFiles, SourceFile, read_columns, r
 from quorum.archive.reader.locate import LAKE, archive_files
 from quorum.archive.yearly_files import SHARED
 from quorum.connectors.external_data import printable, try_decode, utc
-from quorum.connectors.files import calendars
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError

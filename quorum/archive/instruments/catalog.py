@@ -9,8 +9,8 @@ from pathlib import Path
 import msgspec
 
 from quorum.archive.instruments.definition import InstrumentDefinition
-from quorum.connectors.files.locks import lock_file
 from quorum.connectors.store.protocol import FolderStore, Store
+from quorum.files.locks import lock_file
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 

@@ -7,11 +7,11 @@ from difflib import get_close_matches
 
 import msgspec
 
+from quorum.archive.calendars import ALWAYS, names
 from quorum.archive.instruments.definition import FACTS, KINDS, NONE, Facts, InstrumentDefinition, InstrumentFact
 from quorum.archive.instruments.exchanges import BY_NAME, CRYPTO_EXCHANGES
 from quorum.archive.instruments.names import of_exchange
 from quorum.connectors.external_data import printable
-from quorum.connectors.files.calendars import ALWAYS, names
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.book.settings import bounded
 from quorum.schemas.currencies import SUBUNITS

@@ -9,11 +9,11 @@ from functools import cache
 import msgspec
 import numpy as np
 
+from quorum.archive.calendars import ALWAYS, names, stored
 from quorum.archive.column_checks import Ints, Mask
 from quorum.archive.instruments.definition import NONE
 from quorum.archive.instruments.exchanges import BY_NAME, STOCK_EXCHANGES
 from quorum.archive.instruments.sample import DataSample
-from quorum.connectors.files.calendars import ALWAYS, names, stored
 from quorum.market.calendar import DAYS, SATURDAY, calendar_of, local_sessions, weekday_of
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.hours import TradingHours

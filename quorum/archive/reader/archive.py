@@ -37,7 +37,7 @@ from quorum.archive.reader.row_reader import RowReader
 from quorum.archive.reader.rows import Rows
 from quorum.archive.reader.series import SERIES, may_read_series, read_series
 from quorum.archive.reader.session_closes import SessionCloses
-from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.files.untrusted_paths import file_sha256
 from quorum.ledger.corporate_actions import splits_among, without_splits
 from quorum.market.frame import Columns, Frame, Published
 from quorum.schemas.base import MARKET, Event, base_of

@@ -23,7 +23,9 @@ import pyarrow.csv as pa_csv
 import pyarrow.json as pa_json
 import pyarrow.parquet as pq
 
+from quorum.archive import lazy_compute as pc
 from quorum.archive.layout import DEPTH, EVENT_KINDS, EVENTS, MARKET_KINDS, SCHEMAS, by_value, with_depth
+from quorum.archive.parquet import decode_dictionaries, open_parquet, read_parquet, repeated_texts
 from quorum.archive.reader.listing import ALWAYS
 from quorum.archive.reader.row_groups import (
     FOOTER_BYTES,
@@ -37,10 +39,8 @@ from quorum.archive.reader.row_groups import (
     spans,
     zones,
 )
-from quorum.connectors.files import lazy_compute as pc
-from quorum.connectors.files.parquet import decode_dictionaries, open_parquet, read_parquet, repeated_texts
-from quorum.connectors.files.size_limits import lines, unpacked
 from quorum.connectors.store.cache import SMALL_BYTES, CachedFile, Local, Mirrored
+from quorum.files.size_limits import lines, unpacked
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import ArchiveError, FileAccess, RefusedError
 

@@ -19,9 +19,9 @@ from quorum.archive.layout import SCHEMAS, TOPIC_FOLDERS
 from quorum.archive.reader.files import EVENTS_KIND, OPTIONAL, Place, SourceFile, extent, unreadable
 from quorum.archive.reader.listing import ALWAYS, Times, walk
 from quorum.archive.reader.row_groups import footer
-from quorum.connectors.files.size_limits import lines, unpacked
 from quorum.connectors.store.cache import Mirror
 from quorum.connectors.store.protocol import S3_PREFIX, FolderStore, ListedObject, Store
+from quorum.files.size_limits import lines, unpacked
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator
 import numpy as np
 import pyarrow as pa
 
+from quorum.archive import lazy_compute as pc
 from quorum.archive.column_checks import CHECKS, faults
 from quorum.archive.layout import by_value
 from quorum.archive.reader.files import SourceFile, parts
-from quorum.connectors.files import lazy_compute as pc
 from quorum.market.frame import EVERY_INSTRUMENT, Published
 from quorum.schemas.base import MARKET
 from quorum.schemas.book.book import Book

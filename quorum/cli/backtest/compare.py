@@ -63,7 +63,7 @@ def compare(
 
     Example: quorum compare runs/live --archive archive --html gap.html
     """
-    from quorum.streams.workers.lake.source import open_source, open_sources
+    from quorum.lake.reading.source import open_source, open_sources
 
     if benchmark is not None:
         refuse_options(ctx, "a benchmark", "other", "archive", "code", "html")

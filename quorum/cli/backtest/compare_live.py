@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from quorum.cli.printing import print_json, say
-from quorum.connectors.files.consent import admitted
 from quorum.connectors.store.protocol import place_of
 from quorum.display.console import fetch_progress
 from quorum.display.formats import moment
 from quorum.research.gap.chain import Gap, split_gap
 from quorum.research.gap.page import headline, remarks, rows, write_gap
 from quorum.research.gap.session import GapStep
+from quorum.user_code.consent import admitted
 
 
 def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html: Path | None, as_json: bool) -> None:

@@ -32,12 +32,12 @@ def demo(
     Example: quorum demo
     """
     with gc_paused(is_lasting=True):
+        from quorum.books.files import load_book
         from quorum.cli.backtest.demo_story import DemoStory
         from quorum.replay.audit.run import audit
         from quorum.replay.demo import write_demo
         from quorum.replay.run import RunningReplay
         from quorum.replay.settings import BacktestOptions
-        from quorum.storage.book.files import load_book
 
         file = write_demo(out)
         book = load_book(file)

@@ -12,6 +12,8 @@ from typing import TypeVar
 
 from quorum.replay.audit.log import Audited
 from quorum.reports.pages.compare import Finished
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.decisions import (
     BreakerTripped,
@@ -24,8 +26,6 @@ from quorum.schemas.events.decisions import (
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, TextPart, VerdictGiven
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
 
 WIDTH = 100
 REASON_CHARS = 150

@@ -15,12 +15,12 @@ from quorum.display.choices import one_of
 from quorum.schemas.errors import BookError, QuorumError
 
 if TYPE_CHECKING:
+    from quorum.lake.reading.session import ExportedSession
     from quorum.replay.frictions.table import Frictions
     from quorum.reports.league.shares import VoterShares
     from quorum.reports.luck.significance import Significance
     from quorum.reports.pages.attribution import Attribution
     from quorum.reports.pages.voter_earnings import VoterEarnings
-    from quorum.streams.workers.lake.session import ExportedSession
 
 BAR_CHARS = 10
 _BY = typer.Option(
@@ -81,9 +81,9 @@ def explain(
 
     Example: quorum explain runs/btc-sweep
     """
+    from quorum.lake.reading.source import open_source
     from quorum.reports.pages.choice import read_choice
-    from quorum.storage.rundir import BOOK, REPLAYED
-    from quorum.streams.workers.lake.source import open_source
+    from quorum.runs.rundir import BOOK, REPLAYED
 
     folder, session = ctx.with_resource(open_source(source, book))
     is_run = (folder / BOOK).is_file()
@@ -126,13 +126,13 @@ def _frictions(
     run: Path, session: ExportedSession | None, archive: str | None, code: list[Path]
 ) -> tuple[Frictions | None, str | None]:
     """Return the frictions, or else why the run cannot be replayed. The other tables need only its log."""
-    from quorum.connectors.files.consent import admitted
     from quorum.connectors.store.protocol import place_of
     from quorum.display.console import counted_progress
     from quorum.replay.frictions.table import frictions_of
     from quorum.reports.pages.compare import Finished
     from quorum.strategies.host.loading import is_function
     from quorum.strategies.runtime import UntrustedError
+    from quorum.user_code.consent import admitted
 
     if session:
         command = f"quorum compare {session.lake.where} --book {session.lake.book}"
@@ -223,7 +223,7 @@ def _earnings(
     from quorum.reports.pages.compare import Finished
     from quorum.reports.pages.voter_earnings import keep_earnings
     from quorum.research.earnings.shares import earnings_of
-    from quorum.storage.rundir import RunDir
+    from quorum.runs.rundir import RunDir
 
     if is_live:
         return shares_of(RunDir(run))
@@ -241,7 +241,7 @@ def _print_earnings(found: VoterEarnings | VoterShares, kept_in: Path | None) ->
     from quorum.cli.league_tables import print_shares
     from quorum.reports.league.shares import VoterShares
     from quorum.reports.pages.voter_earnings import HEADINGS
-    from quorum.storage.rundir import EARNINGS, REPORT
+    from quorum.runs.rundir import EARNINGS, REPORT
 
     if isinstance(found, VoterShares):
         print_shares(found)

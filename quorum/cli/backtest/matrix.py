@@ -18,8 +18,8 @@ from quorum.research.experiments.outputs import PAGE, run_into
 from quorum.research.experiments.page import shown_metrics
 from quorum.research.experiments.plan import ExperimentPlan
 from quorum.research.experiments.summary import HOW_RANKED, ExperimentSummary
+from quorum.runs.study import newest_study
 from quorum.schemas.errors import BookError
-from quorum.storage.study import newest_study
 
 SHOWN = 10
 

@@ -24,10 +24,10 @@ from quorum.cli.options import (
     refuse_options,
 )
 from quorum.cli.printing import print_json, say
+from quorum.runs.time_span import parse_span
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError, QuorumError
-from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
     from quorum.replay.audit.log import Audited
@@ -140,10 +140,10 @@ def replay(
     with gc_paused(is_lasting=True):
         from msgspec.structs import replace
 
+        from quorum.books.files import build_book, cassette_of, read_settings, run_folder
         from quorum.cli.backtest.replay_summary import run_replay
         from quorum.replay.settings import BacktestOptions
         from quorum.reports.measures.caveat import with_allowed
-        from quorum.storage.book.files import build_book, cassette_of, read_settings, run_folder
 
         span = parse_span(start, end)
         read = build_book(with_allowed(read_settings(book, overrides, archive), allow), book)
@@ -168,10 +168,10 @@ def _replay_row(
 ) -> None:
     """Replay a row of a sweep, by default into a folder beside the sweep's. Raises DivergedError if it differs."""
     with gc_paused(is_lasting=True):
+        from quorum.books.files import require_checked
         from quorum.cli.backtest.replay_summary import run_replay
         from quorum.connectors.store.protocol import place_of
         from quorum.replay.difference.sweep_row import RowReplay
-        from quorum.storage.book.files import require_checked
 
     folder = out or sweep.parent / f"{sweep.name}-row-{rank}"
     row = RowReplay.of(sweep, rank, folder, place_of(archive) if archive else None, allow)
@@ -195,7 +195,7 @@ def _check_engine(engine: str, settings: BacktestOptions) -> None:
 def _rehearse(book: Book, settings: BacktestOptions, as_json: bool) -> None:
     """Replay a book through Kafka and print the result."""
     from quorum.replay.progress import replay_progress
-    from quorum.storage.rundir import newest_run
+    from quorum.runs.rundir import newest_run
     from quorum.streams.rehearsal.run import rehearse
     from quorum.streams.supervisor.shutdown import stop_on_signal
 
@@ -256,10 +256,10 @@ def audit(
 
     from quorum.connectors.store.protocol import place_of
     from quorum.display.console import staged_progress
+    from quorum.lake.reading.source import is_lake, open_source
     from quorum.replay.audit.run import audit as repeat
     from quorum.replay.audit.software import compare_software
-    from quorum.storage.rundir import open_run
-    from quorum.streams.workers.lake.source import is_lake, open_source
+    from quorum.runs.rundir import open_run
 
     if is_lake(run):
         refuse_options(ctx, "a lake, whose journal has the market data", "archive", "archive_changed")

@@ -15,11 +15,11 @@ from quorum.replay.settings import BacktestOptions
 from quorum.reports.measures.metrics import PESSIMISTIC
 from quorum.reports.pages.results import Summary, Unlogged
 from quorum.reports.pages.tear_sheet import Cost, Measured, RunResult, costs_of, remarks_of, result_of
+from quorum.runs.log import NOT_AUDITABLE
+from quorum.runs.rundir import RUN_FILES, RunDir, newest_run
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.book.book import Book
-from quorum.storage.log import NOT_AUDITABLE
-from quorum.storage.rundir import RUN_FILES, RunDir, newest_run
 
 SHOWN = {
     "total_return_pct": "total return %",

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.books.overrides import check_not_varied, variations
 from quorum.cli.options import Allow, Archive, Cassette, End, Overrides, Start, Verdicts, Yes, refuse_options
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept
+from quorum.runs.time_span import parse_span
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError
-from quorum.storage.book.overrides import check_not_varied, variations
-from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
     from quorum.reports.luck.significance import Significance
@@ -81,13 +81,13 @@ def sweep(
     with gc_paused(is_lasting=True):
         from msgspec.structs import replace
 
+        from quorum.books.files import build_book, read_settings, written_settings
         from quorum.cli.model_spending import confirm_recording, needs_consent
         from quorum.replay.settings import Sources
         from quorum.reports.measures.caveat import with_allowed
         from quorum.research.experiments.sweep import asking_books, settings_of
         from quorum.research.experiments.sweep_runner import PAGE, Sweeper, local_pool
-        from quorum.storage.book.files import build_book, read_settings, written_settings
-        from quorum.storage.study import BACKTESTS, STUDY_FILES, UNFINISHED, newest_study
+        from quorum.runs.study import BACKTESTS, STUDY_FILES, UNFINISHED, newest_study
 
     if ray and workers:
         raise BookError("--ray uses every core of the cluster; leave out --workers")

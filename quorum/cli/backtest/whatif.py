@@ -11,26 +11,26 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from quorum.archive.reader.files import Place
+from quorum.books.files import named_code, require_checked
+from quorum.books.overrides import assignments
 from quorum.cli.backtest.compare import print_comparison
 from quorum.cli.backtest.replay_summary import completed
 from quorum.cli.printing import print_json, say
-from quorum.connectors.files.consent import admit
 from quorum.connectors.store.protocol import place_of
+from quorum.lake.reading.source import open_source
 from quorum.replay.difference.changes import ALLOW, WhatIfChange, changed_book, without_voters
 from quorum.replay.difference.comparison import PAGE, compare_runs
 from quorum.replay.difference.whatif import answers_of, confirming, same_inputs
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.compare import Finished
+from quorum.runs.rundir import RunDir
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.topics import BOOKS
-from quorum.storage.book.files import named_code, require_checked
-from quorum.storage.book.overrides import assignments
-from quorum.storage.rundir import RunDir
 from quorum.strategies.runtime import UntrustedError, check_code
-from quorum.streams.workers.lake.source import open_source
+from quorum.user_code.consent import admit
 
 
 class Original(NamedTuple):

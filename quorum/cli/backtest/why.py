@@ -13,8 +13,8 @@ from quorum.cli.live_connection import live_logs
 from quorum.cli.options import AsJson, LakeBook, Overrides, refuse_options
 from quorum.cli.printing import say
 from quorum.display.output import printable
+from quorum.runs.time_span import parse_span
 from quorum.schemas.errors import ArchiveError, DivergedError
-from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
     import msgspec
@@ -76,7 +76,7 @@ def why(
 
     Example: quorum why btc.yaml --at 2024-01-03T12:00
     """
-    from quorum.streams.workers.lake.source import is_lake, open_source
+    from quorum.lake.reading.source import is_lake, open_source
 
     if not is_lake(source or target):
         refuse_options(ctx, "anything but a session in a lake", "book")
@@ -102,8 +102,8 @@ def _explain_id(
     from quorum.reports.explain.evidence import explain
     from quorum.reports.explain.text import order_lines, verdict_lines
     from quorum.reports.explain.verdict import order_or_verdict, why_verdict
+    from quorum.runs.rundir import open_run
     from quorum.schemas.events.execution import OrderRequested
-    from quorum.storage.rundir import open_run
 
     event = order_or_verdict(place, prefix) if run else None
     if run and isinstance(event, OrderRequested):
@@ -133,9 +133,9 @@ def _place(
     """Return the source to search for an id, and the archives to search for the events that a verdict cites."""
     from quorum.connectors.store.protocol import place_of
     from quorum.reports.explain.event_search import CassetteFinder, CombinedFinder, LakeFinder, RunFinder
-    from quorum.storage.cassette import is_cassette
-    from quorum.storage.replay_inputs import local_archives
-    from quorum.storage.rundir import open_run
+    from quorum.runs.cassette import is_cassette
+    from quorum.runs.replay_inputs import local_archives
+    from quorum.runs.rundir import open_run
 
     if (run is not None) + bool(lake) + live != 1:
         raise ArchiveError("an id needs exactly one of --run, --lake and --live; for a live book, write live:NAME")

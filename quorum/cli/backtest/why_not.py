@@ -9,12 +9,12 @@ from tempfile import TemporaryDirectory
 
 from quorum.cli.live_connection import log_of
 from quorum.display.formats import moment
+from quorum.projection.timeline.run_loader import read_timeline
+from quorum.projection.timeline.timeline import Timeline
 from quorum.reports.explain.why_not import WhyNot, why_not
-from quorum.reports.timeline.run_loader import read_timeline
-from quorum.reports.timeline.timeline import Timeline
+from quorum.runs.rundir import BOOK, open_run
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
-from quorum.storage.rundir import BOOK, open_run
 
 
 def answer(
@@ -49,9 +49,9 @@ def answer(
 
 def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: int | None) -> Timeline:
     """Backtest a book in a temporary folder."""
+    from quorum.books.files import archive_of, load_book
     from quorum.cli.backtest.replay_summary import completed
     from quorum.replay.settings import BacktestOptions
-    from quorum.storage.book.files import archive_of, load_book
 
     book = load_book(path, overrides, archive)
     if book.asks_outside:

@@ -121,12 +121,12 @@ def new(
         write_bundled(book)
         return
 
-    from quorum.connectors.files.consent import claiming
-    from quorum.connectors.files.strict_yaml import parse_yaml
-    from quorum.storage.book.files import build_book
-    from quorum.storage.book.fitting import fitted_to
-    from quorum.storage.book.overrides import assignments
-    from quorum.storage.book.starter import book_yaml, shortened, write_book
+    from quorum.books.files import build_book
+    from quorum.books.fitting import fitted_to
+    from quorum.books.overrides import assignments
+    from quorum.books.starter import book_yaml, shortened, write_book
+    from quorum.files.strict_yaml import parse_yaml
+    from quorum.user_code.consent import claiming
 
     ctx.with_resource(claiming(_own_folders(book)))
     if book.suffix == ".py":
@@ -151,7 +151,7 @@ def new(
     else:
         refuse_options(ctx, "a book without --ticker", "model", "start", "end", "news", "called")
     if like:
-        from quorum.storage.book.copying import copied, settings_like
+        from quorum.books.copying import copied, settings_like
 
         refuse_options(ctx, "--like", "instrument", "mode", "rule", "archive", "full")
         _write_changed(book, copied(settings_like(like, book.parent), name), overrides or [], force=force)
@@ -180,11 +180,11 @@ def _own_folders(file: Path) -> Iterator[Path]:
 
 
 def _write_changed(book: Path, data: dict[str, Any], overrides: list[str], *, force: bool) -> None:
+    from quorum.books.copying import settings_yaml
+    from quorum.books.files import build_book
+    from quorum.books.overrides import assignments
+    from quorum.books.starter import write_book
     from quorum.schemas.book.parse import with_values
-    from quorum.storage.book.copying import settings_yaml
-    from quorum.storage.book.files import build_book
-    from quorum.storage.book.overrides import assignments
-    from quorum.storage.book.starter import write_book
 
     data = with_values(data, assignments(overrides))
     build_book(data, book)

@@ -98,9 +98,9 @@ def check(
     """
     from tempfile import TemporaryDirectory
 
+    from quorum.books.files import admit_book, archive_of, read_settings
     from quorum.replay.rule_check import check_book, first_events
     from quorum.replay.synthetic import Scenario, write_archive
-    from quorum.storage.book.files import admit_book, archive_of, read_settings
     from quorum.strategies.confined_process import confined
 
     is_alone = file.suffix == ".py"
@@ -139,8 +139,8 @@ def trust(paths: Annotated[list[Path], typer.Argument(help="Python files that yo
 
     Example: quorum strategy trust rsi.py
     """
-    from quorum.connectors.files import trust as store
-    from quorum.connectors.files.code import read_code
+    from quorum.user_code import trust as store
+    from quorum.user_code.code import read_code
 
     for each in [path.resolve() if path.is_dir() else read_code(path) for path in paths]:
         if isinstance(each, Path):

@@ -16,16 +16,16 @@ from quorum.archive.backfill.published import day_ranges
 from quorum.archive.backfill.ticker import WARM_UP_NS, Ticker, download_prices, parse_ticker
 from quorum.archive.backfill.watchlist import WatchlistDownloads, book_entry, news_sources
 from quorum.archive.reader.archive import open_archive
+from quorum.books.files import build_book
+from quorum.books.fitting import fitted_to
+from quorum.books.starter import check_new_book, ticker_yaml, write_book
 from quorum.cli.model_spending import callable_models
 from quorum.cli.printing import interruptible, print_table, say, tell
-from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.connectors.sources.service import time_at
+from quorum.files.strict_yaml import parse_yaml
+from quorum.runs.time_span import parse_span
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError, BookError
-from quorum.storage.book.files import build_book
-from quorum.storage.book.fitting import fitted_to
-from quorum.storage.book.starter import check_new_book, ticker_yaml, write_book
-from quorum.storage.time_span import parse_span
 
 DEFAULT_NS = 90 * NS_PER_DAY
 PRICES_ONLY_NS = 1_826 * NS_PER_DAY

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from quorum.cli.data.document_screening import screened
 from quorum.cli.printing import interruptible, say, tell
 from quorum.connectors.documents.embeddings import worst_cost
 from quorum.connectors.documents.files import DocumentFields, read_documents
@@ -11,7 +12,6 @@ from quorum.connectors.documents.library import Library
 from quorum.display.console import counted_progress
 from quorum.display.formats import moment
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.document_screening import screened
 
 LIBRARY = "documents.sqlite"
 

@@ -13,8 +13,8 @@ import typer
 from quorum.cli.data.check import describe_gaps
 from quorum.cli.data.definitions import Define, print_definitions, stated_values
 from quorum.cli.printing import interruptible, print_table, tell
+from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import ArchiveError, FeedError
-from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
     from quorum.archive.backfill.progress import BackfillRequest

@@ -19,8 +19,8 @@ from quorum.cli.data.definitions import Define, print_definitions, stated_values
 from quorum.cli.options import pairs
 from quorum.cli.printing import interruptible, print_table, say, tell
 from quorum.display import formats
+from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
     from quorum.archive.importers.report import ImportReport
@@ -286,7 +286,7 @@ def _mixed_lengths(reports: list[ImportReport], into: Path) -> Iterator[str]:
 
 def _unpriced(reports: list[ImportReport], into: Path) -> Iterator[str]:
     """Yield a warning if funding rates or corporate actions are stored under other names than all prices."""
-    from quorum.storage.book.definitions import definitions_in
+    from quorum.books.definitions import definitions_in
 
     for report in reports:
         if report.kind in ("funding", "actions") and report.files:

@@ -11,11 +11,11 @@ from typing import IO, Any, Literal
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.archive.sql.database import QueryResult
 from quorum.cli.printing import print_table
-from quorum.connectors.files.atomic_writes import atomic_write
-from quorum.connectors.files.csv_writer import Number, write_rows
+from quorum.display.csv_writer import Number, write_rows
 from quorum.display.output import data_output
+from quorum.files.atomic_writes import atomic_write
+from quorum.lake.sql.database import QueryResult
 from quorum.schemas.errors import ArchiveError
 
 CELL_CHARS = 120

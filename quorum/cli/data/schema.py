@@ -145,7 +145,7 @@ def _lines(stream: gzip.GzipFile | BufferedReader) -> Iterator[bytes]:
 @cache
 def _schemas() -> dict[str, str]:
     """Return the JSON Schema of each event, by its name."""
-    from quorum.connectors.files.docstrings import event_docs
+    from quorum.books.docstrings import event_docs
     from quorum.schemas.jsonschema import schema_of
     from quorum.schemas.topics import EVENT_TYPES
 

@@ -37,7 +37,7 @@ def sql(
 
     Example: quorum data sql --query slippage --run runs/btc
     """
-    from quorum.archive.sql.named_queries import QUERIES
+    from quorum.lake.sql.named_queries import QUERIES
 
     if query == "list":
         print_columns((name, each.about) for name, each in QUERIES.items())
@@ -50,9 +50,9 @@ def sql(
         raise QueryError("choose what to query: set either --lake or --run")
     if form == "parquet" and out is None:
         raise QueryError("Parquet needs an output file; add --out FILE")
-    from quorum.archive.sql.database import lake_database, run_database
     from quorum.cli.data.query_output import write
     from quorum.connectors.store.opening import open_store
+    from quorum.lake.sql.database import lake_database, run_database
 
     text = sys.stdin.read() if statement == "-" else statement
     with interruptible(), run_database(run) if run else lake_database(open_store(lake), text) as database:

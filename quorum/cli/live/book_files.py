@@ -9,14 +9,14 @@ from typing import Any
 import msgspec
 import yaml
 
+from quorum.books.definitions import missing_definitions
+from quorum.books.files import admit_book, read_settings, require_checked
 from quorum.cli.printing import tell
 from quorum.display.output import data_output
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.book.required_limits import unstated_limits
 from quorum.schemas.errors import BookError
-from quorum.storage.book.definitions import missing_definitions
-from quorum.storage.book.files import admit_book, read_settings, require_checked
 from quorum.strategies.isolation import run_isolated
 from quorum.strategies.runtime import check_code
 

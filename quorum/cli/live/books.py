@@ -59,8 +59,8 @@ def apply(
 
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
+    from quorum.books.files import trust_books
     from quorum.cli.live.book_files import load_live_book
-    from quorum.storage.book.files import trust_books
     from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.hosting.recovery import lost_books, starts_of
     from quorum.streams.ops.change_preview import changed_limits
@@ -199,12 +199,12 @@ def export(
 
     Example: quorum books export btc --out runs/live && quorum audit runs/live
     """
-    from quorum.storage.rundir import new_run
+    from quorum.runs.rundir import new_run
     from quorum.streams.ops.export import export as write
     from quorum.streams.workers.sequencer.registry import loaded_registry
 
     if lake:
-        from quorum.streams.workers.lake.session import read_session
+        from quorum.lake.reading.session import read_session
 
         with new_run(out) as folder:
             session = read_session(lake, book, folder)
@@ -289,7 +289,7 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
     `lost` names the books whose settings were lost from the topic `books` and recovered from their journals. Nothing is
     sent. Raises BookError if a book cannot be applied.
     """
-    from quorum.reports.state import MONEY_WORDS, kind_of_money
+    from quorum.projection.state import MONEY_WORDS, kind_of_money
     from quorum.streams.hosting.book_conflicts import check_admissible
     from quorum.streams.ops.change_preview import effects
     from quorum.streams.transports.embedded.log import EmbeddedLog

@@ -52,9 +52,9 @@ def run_embedded(
     They still say where its prices come from.
     """
     require_installed("live", models_of_books([book]))
+    from quorum.books.files import trust_books
     from quorum.cli.live.optional_parts import add_feeds, add_page
     from quorum.cli.live.paper_dashboard import Terminal
-    from quorum.storage.book.files import trust_books
     from quorum.streams.hosting.embedded import EmbeddedProcess, capped_by_file
     from quorum.streams.ops.status_board import StatusBoard
     from quorum.streams.supervisor.restart_loop import tune_interpreter

@@ -185,8 +185,8 @@ def _add_executors(service: Service, starts: Sequence[changes.Start], options: A
 
 def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> None:
     """Show what the files change, ask for confirmation, and send the changes to the books' journals."""
+    from quorum.books.files import trust_books
     from quorum.cli.live.books import confirm_changes, edits_of
-    from quorum.storage.book.files import trust_books
     from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.ops.command_signing import signed
 

@@ -52,8 +52,8 @@ def paper(
     Example: quorum paper btc.yaml --feeds feeds.yaml --alerts alerts.yaml
     """
     from quorum.cli.live.book_files import load_live_book
-    from quorum.connectors.environment import erase_variables
     from quorum.connectors.keys import VENUE_PREFIX
+    from quorum.runtime.environment import erase_variables
 
     erase_variables(VENUE_PREFIX)
     written = load_live_book(file, overrides, is_simulated=True)

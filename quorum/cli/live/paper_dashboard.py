@@ -23,11 +23,11 @@ from quorum.cli.printing import say
 from quorum.display.console import Console
 from quorum.display.formats import moment
 from quorum.display.output import printable
+from quorum.projection.state import BookState
+from quorum.projection.timeline.timeline import Timeline
 from quorum.reports.explain.causes import time_of
 from quorum.reports.explain.describe import describe
 from quorum.reports.explain.why_not import Obstacle, Stage, why_not
-from quorum.reports.state import BookState
-from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.decisions import (

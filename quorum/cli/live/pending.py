@@ -17,7 +17,7 @@ from quorum.cli.live_connection import command_of, log_of, running_book
 from quorum.cli.printing import print_json, say
 from quorum.display.formats import moment
 from quorum.display.output import printable
-from quorum.reports.projection import Projection
+from quorum.projection.projection import Projection
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events import control
@@ -139,14 +139,14 @@ def _live_history(book: str, *, is_required: bool) -> TradesAndLessons | None:
 def _run_history(folder: Path, *, is_required: bool) -> TradesAndLessons | None:
     """Return a run's trades and lessons; None if its book did not learn, unless they are required."""
     from quorum.cli.lessons import of_run
-    from quorum.storage.rundir import open_run
+    from quorum.runs.rundir import open_run
 
     return of_run(folder) if is_required or open_run(folder).book().lessons.learn else None
 
 
 def _undecided_texts(folder: Path) -> list[NewsFlagged]:
     """Return the texts of a run that nobody decided. Raises ArchiveError if the folder contains no run."""
-    from quorum.storage.rundir import RunDir
+    from quorum.runs.rundir import RunDir
 
     projection = Projection()
     for event in RunDir(folder).events("signals", NewsFlagged, NewsVetted, NewsDiscarded):

@@ -11,7 +11,7 @@ from rich.text import Text
 
 from quorum.display.formats import moment
 from quorum.display.output import printable
-from quorum.reports.state import MONEY_WORDS
+from quorum.projection.state import MONEY_WORDS
 from quorum.schemas.base import NS_PER_HOUR
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed

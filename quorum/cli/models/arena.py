@@ -22,8 +22,8 @@ from quorum.cli.printing import (
     tell_kept,
 )
 from quorum.display.choices import one_of
+from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import BookError
-from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
     from quorum.reports.pages.arena import Leaderboard
@@ -88,20 +88,20 @@ def arena(
     """
     cap = amount("--budget-usd", budget_usd, may_be_zero=True) if budget_usd else None
     if book.is_dir():
+        from quorum.cli.ask.newcomers import Newcomers
         from quorum.cli.models.arena_folder import show_folder
-        from quorum.cli.models.newcomers import Newcomers
 
         if protocol or overrides or archive or start or end or out or cassette:
             raise BookError(f"{book}: a folder takes only --model, --prompt, --cutoff, --budget-usd and --estimate")
         show_folder(book, Newcomers(model or (), prompt or (), cutoff or (), cap, estimate), as_json=as_json)
         return
 
+    from quorum.books.files import cassette_of
     from quorum.cli.backtest.matrix import pool_of
     from quorum.reports.pages.arena import PAGE
     from quorum.research.arena.contest import Contest
     from quorum.research.arena.entrants import PROTOCOLS, ArenaOptions, field_of
-    from quorum.storage.book.files import cassette_of
-    from quorum.storage.study import newest_study
+    from quorum.runs.study import newest_study
 
     protocol = protocol and one_of(PROTOCOLS, protocol, "protocol")
     field = field_of(

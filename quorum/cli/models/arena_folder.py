@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from quorum.cli.ask.newcomers import Newcomers
 from quorum.cli.league_tables import print_league
-from quorum.cli.models.newcomers import Newcomers
 from quorum.cli.printing import fail, print_json
 from quorum.reports.league.calls import Calls
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.league.stored import stored_league
 from quorum.reports.league.table import league_of
+from quorum.runs.rundir import REPLAYED, open_run
 from quorum.schemas.errors import BookError
-from quorum.storage.rundir import REPLAYED, open_run
 
 
 def show_folder(folder: Path, newcomers: Newcomers, *, as_json: bool) -> None:
@@ -25,7 +25,7 @@ def show_folder(folder: Path, newcomers: Newcomers, *, as_json: bool) -> None:
     missing: Sequence[str] = ()
     league = None if is_asking else stored_league(folder)
     if league is None and (folder / ".state").is_dir() and (folder / "book.yaml").is_file():
-        from quorum.cli.models.catching_up import catch_up_in
+        from quorum.cli.ask.catching_up import catch_up_in
 
         league, missing = catch_up_in(folder, newcomers, as_json=as_json)
         if league is None:

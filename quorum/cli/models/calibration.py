@@ -38,8 +38,8 @@ def calibration(
     from quorum.reports.league.calls import Calls
     from quorum.reports.league.entrants import entrants_of
     from quorum.reports.measures.scorecard import calibrations, scorecard
-    from quorum.storage.log import NOT_AUDITABLE
-    from quorum.storage.rundir import RunDir
+    from quorum.runs.log import NOT_AUDITABLE
+    from quorum.runs.rundir import RunDir
 
     read = [RunDir(run) for run in runs]
     for run in read:

@@ -57,7 +57,7 @@ def listed(
 
     Example: quorum models list --candidates btc
     """
-    from quorum.storage.book.files import inspect_book
+    from quorum.books.files import inspect_book
 
     if candidates:
         if which:
@@ -125,8 +125,8 @@ def try_each(
 
     Example: quorum models test btc.yaml
     """
+    from quorum.books.files import admit_book, read_settings
     from quorum.connectors.models.probe import question_of, voters_of, worst_of
-    from quorum.storage.book.files import admit_book, read_settings
 
     read = admit_book(read_settings(book, overrides), book)
     if not read.models:

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from quorum.cli.printing import print_columns, say
+from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
     from quorum.reports.dataset import DatasetManifest

@@ -11,9 +11,9 @@ import typer
 from quorum.cli.model_spending import confirm_recording, needs_consent, print_estimate
 from quorum.cli.options import Archive, End, Overrides, Start, Yes
 from quorum.cli.printing import fail, say, tell
+from quorum.runs.time_span import parse_span
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.errors import BookError
-from quorum.storage.time_span import parse_span
 
 
 def record(
@@ -42,6 +42,7 @@ def record(
     Example: quorum models record btc.yaml --from 2024-01-02 --cassette cassettes/btc --estimate
     """
     from quorum.archive.reader.archive import open_archive
+    from quorum.books.files import archive_of, cassette_of, load_book, period_of
     from quorum.replay.cassette.batches import submitted
     from quorum.replay.cassette.find_questions import ArchiveSpan, asked_outside, record_span, unanswered, unusable
     from quorum.replay.cassette.find_questions import estimate as estimated
@@ -49,7 +50,6 @@ def record(
     from quorum.replay.progress import asking_progress, replay_progress
     from quorum.replay.settings import Sources
     from quorum.reports.measures.caveats import of_text_keys, of_versions, of_web_search
-    from quorum.storage.book.files import archive_of, cassette_of, load_book, period_of
 
     read = load_book(book, overrides, archive)
     if not asked_outside(read):

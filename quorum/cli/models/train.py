@@ -13,8 +13,8 @@ from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY
 from quorum.cli.options import Archive, End, Overrides, Start, pairs, refuse_options
 from quorum.cli.printing import fail, print_columns, print_json, print_table, say
 from quorum.display.choices import one_of
+from quorum.runs.time_span import parse_span, parse_time
 from quorum.schemas.errors import ArchiveError, BookError
-from quorum.storage.time_span import parse_span, parse_time
 
 if TYPE_CHECKING:
     from quorum.research.learning.boost.train import Examples, WalkForwardPeriod
@@ -373,9 +373,8 @@ def boost(
     Example: quorum models train boost btc.yaml --out models/boost --horizon 24
     """
     from quorum.archive.reader.archive import open_archive
+    from quorum.books.files import archive_of, build_book, read_settings
     from quorum.cli.backtest.replay_summary import run_replay
-    from quorum.connectors.files.code import read_code
-    from quorum.connectors.files.consent import claiming, gets_keys, vouch_for
     from quorum.display.console import ProgressBar
     from quorum.replay.settings import BacktestOptions
     from quorum.research.books import without_votes
@@ -383,7 +382,8 @@ def boost(
     from quorum.research.learning.boost import train
     from quorum.research.learning.boost.folder import RULE, save, untrained_rule
     from quorum.schemas.base import NS_PER_S
-    from quorum.storage.book.files import archive_of, build_book, read_settings
+    from quorum.user_code.code import read_code
+    from quorum.user_code.consent import claiming, gets_keys, vouch_for
 
     untrained = untrained_rule(out)
     start_ns, end_ns = parse_span(start, end)

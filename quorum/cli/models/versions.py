@@ -90,7 +90,7 @@ def accept(
 def print_candidates(book: str, *, as_json: bool) -> None:
     """Print each candidate's stage and record, and what keeps it from a promotion. `book` is a live book or a run."""
     from quorum.reports.pages.rollout import live_candidates, read_candidates
-    from quorum.storage.rundir import open_run
+    from quorum.runs.rundir import open_run
 
     if is_path(book):
         run = open_run(Path(book))

@@ -14,12 +14,12 @@ import typer
 from quorum.cli.live_connection import cluster, is_kafka_chosen
 from quorum.cli.options import pairs, refuse_options
 from quorum.cli.printing import fail, interruptible, print_table, say, tell
+from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import QuorumError, StoreError
-from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
-    from quorum.archive.lake.chains import Partition
     from quorum.connectors.store.protocol import Store
+    from quorum.lake.format.chains import Partition
     from quorum.streams.transports.kafka.settings import Kafka
 
 NOT_SHOWN = (
@@ -56,10 +56,10 @@ def verify(
 
     Example: quorum ops lake verify s3://bucket/lake --heads heads.json --save-heads heads.json
     """
-    from quorum.archive.lake.verify import read_heads, save_heads
-    from quorum.archive.lake.verify import verify as prove
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import counted_progress
+    from quorum.lake.format.verify import read_heads, save_heads
+    from quorum.lake.format.verify import verify as prove
 
     known = read_heads(heads_file, topics or []) if heads_file else {}
     known |= pairs("--head", heads, "TOPIC/PARTITION=SHA, as in --head journal/3=0a1b…")
@@ -86,8 +86,8 @@ def status(lake: Lake, topics: Topics = None) -> None:
 
     Example: quorum ops lake status s3://bucket/lake --topic journal
     """
-    from quorum.archive.lake.chains import partitions_of, read_partition
     from quorum.connectors.store.opening import open_store
+    from quorum.lake.format.chains import partitions_of, read_partition
 
     store = open_store(lake)
     places = partitions_of(store, topics or [])
@@ -102,7 +102,7 @@ def status(lake: Lake, topics: Topics = None) -> None:
 
 def _compare_with_kafka(store: Store, chains: Sequence[Partition]) -> None:
     from quorum.display.formats import moment
-    from quorum.streams.workers.lake.backlog import backlogs
+    from quorum.lake.archiving.backlog import backlogs
 
     found = backlogs(cluster(), store, chains)
     if not found:
@@ -128,10 +128,10 @@ def compact(
 
     Example: quorum ops lake compact s3://bucket/lake --before 2026-01-01
     """
-    from quorum.archive.lake.chains import partitions_of
-    from quorum.archive.lake.compact import compact as merge
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import counted_progress
+    from quorum.lake.format.chains import partitions_of
+    from quorum.lake.format.compact import compact as merge
 
     store = open_store(lake)
     until = min(parse_time(before) or time_ns(), time_ns())
@@ -178,7 +178,7 @@ def setup(
     Example: quorum ops lake setup s3://bucket/lake --athena quorum > tables.sql
     """
     if athena is not None:
-        from quorum.archive.sql.ddl import ddl
+        from quorum.lake.sql.ddl import ddl
 
         refuse_options(ctx, "--athena", "kms_key", "lock")
         sys.stdout.write(ddl(lake, athena))
@@ -207,10 +207,10 @@ def build(
 
     Example: quorum ops lake build s3://bucket/lake --from 2024-01-01 --to 2024-02-01
     """
-    from quorum.archive.processed.build import build as make
-    from quorum.archive.processed.indicators import build_indicators
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import Console
+    from quorum.lake.processed.build import build as make
+    from quorum.lake.processed.indicators import build_indicators
     from quorum.strategies.indicator_columns import IndicatorColumns
 
     first, last = (_day(text) if text else None for text in (start, end))
@@ -276,9 +276,9 @@ def _restore_topics(kafka: Kafka, lake: str, topics: Sequence[str]) -> None:
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import counted_progress
     from quorum.display.formats import moment
+    from quorum.lake.restoring.restore import restore as write
     from quorum.schemas.topics import JOURNAL
     from quorum.streams.transports.kafka.reading import newest_position
-    from quorum.streams.workers.lake.restore import restore as write
 
     with interruptible("repeat the command to resume"), counted_progress("restoring") as progress:
         done = write(kafka, open_store(lake), topics, progress)
@@ -299,7 +299,7 @@ def _restore_topics(kafka: Kafka, lake: str, topics: Sequence[str]) -> None:
 def _complete_fills(kafka: Kafka) -> bool:
     """Complete `fills` from the journal, and return whether any book is concerned."""
     from quorum.display.console import counted_progress
-    from quorum.streams.workers.lake.fills import complete_fills
+    from quorum.lake.restoring.fills import complete_fills
 
     advice = "resume with `quorum ops lake restore --topic fills`, without the lake"
     with interruptible(advice), counted_progress("completing fills") as progress:
@@ -345,7 +345,7 @@ def postgres(
     from quorum.streams.workers.postgres.database import connect
 
     if runs:
-        from quorum.storage.rundir import open_run
+        from quorum.runs.rundir import open_run
         from quorum.streams.workers.postgres.tables import project_run
 
         refuse_options(ctx, "run folders", "once", "rebuild", "allow_gaps")

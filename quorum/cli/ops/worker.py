@@ -93,7 +93,7 @@ def worker(
       quorum ops worker sentiment --comprehend --per-day-usd 1
       quorum ops worker feed binance --feeds feeds.yaml
     """
-    from quorum.storage.book.files import inspect_book, load_book
+    from quorum.books.files import inspect_book, load_book
     from quorum.streams.hosting.service import Service, feed_service
 
     check_options(ctx)
@@ -166,7 +166,7 @@ def check_options(ctx: typer.Context) -> None:
 
 def _trust(path: Path, overrides: list[str], role: str) -> None:
     """Trust the Python files of the book that was given to a worker."""
-    from quorum.storage.book.files import load_book, trust_books
+    from quorum.books.files import load_book, trust_books
 
     book = load_book(path, overrides)
     if role == "executor" and book.accounts:

@@ -57,9 +57,9 @@ def certify(
 
     from msgspec import json, structs
 
+    from quorum.books.files import inspect_book
     from quorum.connectors.venues.adapter_choice import instruments_at, open_venue
     from quorum.connectors.venues.credentials import credentials_of
-    from quorum.storage.book.files import inspect_book
     from quorum.streams.workers.executor.live_executor import require_safe
     from quorum.testkit.certify import Checklist, Recorded
 

@@ -53,7 +53,7 @@ def conformance(
 
     Example: quorum venue conformance btc.yaml --run "quorum ops worker executor"
     """
-    from quorum.storage.book.files import load_book
+    from quorum.books.files import load_book
     from quorum.testkit.conformance.player import ConformanceSettings
     from quorum.testkit.conformance.requirements import judge
     from quorum.testkit.conformance.script import play

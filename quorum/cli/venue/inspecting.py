@@ -63,9 +63,9 @@ def check(
 
     Example: quorum venue check --reconcile real.yaml
     """
+    from quorum.books.files import inspect_book
     from quorum.connectors.venues.adapter_choice import open_venue
     from quorum.connectors.venues.credentials import credentials_of
-    from quorum.storage.book.files import inspect_book
     from quorum.streams.workers.executor.account_checks import check_account
 
     if missed_trades:
@@ -91,7 +91,7 @@ def check(
 
 def _running(ctx: typer.Context, which: str, venue: str, overrides: Overrides) -> tuple[Book, Book, str, EventLog]:
     """Return the book that was named, its running version, the account's name and the log."""
-    from quorum.storage.book.files import inspect_book
+    from quorum.books.files import inspect_book
     from quorum.streams.workers.executor.account_checks import disagreement
     from quorum.streams.workers.sequencer.registry import loaded_registry
 

@@ -8,8 +8,9 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from quorum.connectors.models.prompts import render
+from quorum.projection.timeline.timeline import Timeline, log_order
 from quorum.reports.explain.describe import describe
-from quorum.reports.timeline.timeline import Timeline, log_order
+from quorum.runs.log import DERIVED_TOPICS
 from quorum.schemas.base import Event
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, trades, verdicts
@@ -18,7 +19,6 @@ from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.weights import PortfolioScaled
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.log import DERIVED_TOPICS
 
 MAX_STEPS = 300
 MAX_SEARCHED = 500

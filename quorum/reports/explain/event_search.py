@@ -12,14 +12,14 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from quorum.runs.cassette import SUFFIX, is_cassette, read_cassette
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import E
 from quorum.schemas.codec import UNREADABLE, decode, encode
 from quorum.schemas.errors import ArchiveError, RefusedError, StoreError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.topics import TOPIC_OF, TOPICS
-from quorum.storage.cassette import SUFFIX, is_cassette, read_cassette
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
 
 Marks = Collection[bytes]
 _INPUTS = frozenset(topic.name for topic in TOPICS if topic.is_input)
@@ -97,8 +97,8 @@ class LakeFinder:
         self._store = open_store(where)
 
     def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
-        from quorum.archive.sql.database import lake_database  # noqa: PLC0415 - DuckDB is slow to load
-        from quorum.archive.sql.views import sql_literal  # noqa: PLC0415
+        from quorum.lake.sql.database import lake_database  # noqa: PLC0415 - DuckDB is slow to load
+        from quorum.lake.sql.views import sql_literal  # noqa: PLC0415
 
         if issubclass(types[0], (TweetPosted, NewsPublished)):
             return

@@ -15,6 +15,8 @@ import msgspec
 
 from quorum.display.formats import price
 from quorum.reports.explain.describe import describe_distance, describe_vote, one_line
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import (
@@ -35,8 +37,6 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
     requests_of,
 )
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
 
 Answer = VerdictGiven | VerdictFailed
 Signal = ConsensusReached | ConsensusFailed

@@ -17,11 +17,11 @@ from msgspec.structs import replace
 from quorum.agents.policy.rejections import RETRY_S, When, proposed_again
 from quorum.display.formats import moment, span
 from quorum.market.calendar import calendar_of
+from quorum.projection.state import BookState, InstrumentStatus
+from quorum.projection.timeline.timeline import Timeline
+from quorum.projection.timeline.valuation import decoded_book
 from quorum.reports.explain.checks import checks_of, findings, is_remainder
 from quorum.reports.explain.describe import describe, describe_neighbour, setting_of
-from quorum.reports.state import BookState, InstrumentStatus
-from quorum.reports.timeline.timeline import Timeline
-from quorum.reports.timeline.valuation import decoded_book
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, venue_of
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.accounting import PositionChanged

@@ -16,7 +16,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from quorum.agents.state.scorecards import REGIMES, TIMEFRAMES, timeframe_index
-from quorum.reports.handlers import handlers_of
+from quorum.projection.handlers import handlers_of
+from quorum.reports.spool import Column
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.events.accounting import VOTE_NAME, MoveMeasured, OutcomeMeasured
@@ -25,8 +27,6 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import ANALYSIS, ASKED_LATER, PORTFOLIO, VerdictFailed, VerdictGiven
 from quorum.schemas.topics import BOOKS, JOURNAL
-from quorum.storage.rundir import RunDir
-from quorum.storage.spool import Column
 
 Rows = NDArray[Any]
 Answer = VerdictGiven | ConsensusReached

@@ -14,10 +14,10 @@ import msgspec
 from quorum.reports.league.calls import COST_UNITS, Calls, key_of
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.league.table import Follower
+from quorum.runs.rundir import RunDir
 from quorum.schemas.currencies import money_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import ConsensusReached
-from quorum.storage.rundir import RunDir
 
 NOTE = (
     "The profit of following each of the vote's calls, as in the league, is divided among the voters that agreed with"

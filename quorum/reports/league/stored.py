@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 
 from quorum.reports.league.table import League
-from quorum.storage.rundir import SUMMARY
+from quorum.runs.rundir import SUMMARY
 
 
 class _Facts(msgspec.Struct):

@@ -11,11 +11,11 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame
-from quorum.reports.candles import Candles, Shares, candle_of
+from quorum.projection.candles import Candles, Shares, candle_of
 from quorum.reports.measures.instrument_rows import run_starts
+from quorum.reports.spool import Column
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
-from quorum.storage.spool import Column
 
 MAX_CANDLES = 50_000
 """Maximum number of candles of all instruments together. A year of one instrument gets candles of 15 minutes."""

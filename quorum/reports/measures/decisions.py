@@ -18,6 +18,9 @@ from quorum.agents.state.consensus import takes_side
 from quorum.ledger.money import plain, quantize
 from quorum.reports.explain.reasons import is_limit
 from quorum.reports.measures.calibration import Calibration
+from quorum.reports.spool import Column
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import E, Event
 from quorum.schemas.events import control, decisions
 from quorum.schemas.events.accounting import VOTE_NAME
@@ -25,9 +28,6 @@ from quorum.schemas.events.lessons import ReviewRequested
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.schemas.events.verdicts import ASKED_LATER, VerdictFailed, VerdictGiven
 from quorum.schemas.topics import EVENT_TYPES
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
-from quorum.storage.spool import Column
 
 LISTED = 100
 """Maximum length of each list; the first entries are kept."""

@@ -19,13 +19,13 @@ from quorum.ledger.rates import Rates, converted
 from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import Curve, exchange_rates
 from quorum.reports.measures.trading_days import TradingDays, returns_per_year
+from quorum.reports.spool import Column, Scratch
+from quorum.runs.rundir import Prices
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.storage.rundir import Prices
-from quorum.storage.spool import Column, Scratch
 
 
 class Marks(NamedTuple):

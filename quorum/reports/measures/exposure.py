@@ -13,9 +13,9 @@ from quorum.ledger.rates import Rates
 from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import exchange_rates
 from quorum.reports.measures.trades import Booked
+from quorum.reports.spool import Column
+from quorum.runs.rundir import Prices
 from quorum.schemas.book.book import Book
-from quorum.storage.rundir import Prices
-from quorum.storage.spool import Column
 
 
 class _Changes(NamedTuple):

@@ -9,8 +9,8 @@ from typing import NamedTuple
 from quorum.display import formats
 from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.trades import RoundTripBuilder
+from quorum.runs.rundir import Prices
 from quorum.schemas.book.book import Book
-from quorum.storage.rundir import Prices
 
 SHARE_OF_CLOSED = 0.1
 """Share of the closed trades' wins and losses from which open trades would change the measures of trades."""

@@ -13,8 +13,8 @@ import numpy as np
 from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.equity_marks import Marks, Priced
 from quorum.reports.measures.trading_days import TradingDays
+from quorum.runs.rundir import Prices
 from quorum.schemas.book.book import Book
-from quorum.storage.rundir import Prices
 
 FIRST_SIGNAL = "first_signal_at"
 """The fact in a run's summary from which its own time follows. A run without it is measured whole."""

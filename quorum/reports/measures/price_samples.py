@@ -20,10 +20,10 @@ from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.curves import spread_times
 from quorum.reports.measures.instrument_rows import ByInstrument
 from quorum.reports.measures.late_bars import LateBars
+from quorum.reports.spool import Column
+from quorum.runs.rundir import Prices
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
-from quorum.storage.rundir import Prices
-from quorum.storage.spool import Column
 
 BATCH_ROWS = 16_384
 """Number of rows that are sampled at once, so that their columns stay in the processor's cache."""

@@ -9,18 +9,18 @@ from typing import Literal
 import msgspec
 import numpy as np
 
-from quorum.reports.handlers import handlers_of
+from quorum.projection.handlers import handlers_of
 from quorum.reports.league.samples import Sample
 from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.pessimistic import pessimistic_caveat
 from quorum.reports.measures.trading_watch import Stop
+from quorum.runs.trial_log import LoggedTrial
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.parse import Scalar
 from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.trial_log import LoggedTrial
 
 Setting = dict[str, Scalar]
 """Changed values, by their path in the book, such as `risk.order_pct`."""

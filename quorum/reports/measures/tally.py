@@ -16,14 +16,16 @@ from types import MethodType
 from typing import Any, get_args
 
 from quorum.ledger.money import CONTEXT
+from quorum.projection.handlers import handlers_of
 from quorum.reports.explain.evidence import LINKS, OrderReason
-from quorum.reports.handlers import handlers_of
 from quorum.reports.league.calls import Calls
 from quorum.reports.measures.decisions import Decisions
 from quorum.reports.measures.equity_marks import Marking
 from quorum.reports.measures.exposure import PositionChanges
 from quorum.reports.measures.trades import Bookings, RoundTripBuilder
 from quorum.reports.measures.trading_watch import TradingWatch
+from quorum.runs.log import DECISION_INPUTS, JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
@@ -39,8 +41,6 @@ from quorum.schemas.events.execution import (
     OrderRejected,
     OrderRequested,
 )
-from quorum.storage.log import DECISION_INPUTS, JOURNAL
-from quorum.storage.rundir import RunDir
 
 TOPICS = JOURNAL, *DECISION_INPUTS, "books", "alerts", "orders", "portfolio", "risk-decisions", "proposals", "signals"
 """The order among the events of one journal record."""

@@ -26,13 +26,13 @@ from quorum.ledger.triggers import level_of
 from quorum.market.frame import Floats, Ints
 from quorum.reports.explain.evidence import OrderReason
 from quorum.reports.measures.slippage import Slippage
+from quorum.reports.spool import Column, Spool
+from quorum.runs.rundir import Prices
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import PARTIAL_EXITS, Booking, FundingPaid, OrderFilled, OrderRequested
-from quorum.storage.rundir import Prices
-from quorum.storage.spool import Column, Spool
 
 EQUITY_STEP = Decimal("0.00000001")
 TRADES_EXPLAINED = 75

@@ -14,11 +14,11 @@ import numpy as np
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.calendar import SATURDAY, Calendar, calendars, weekday_of
 from quorum.market.frame import Floats, Ints
+from quorum.runs.rundir import Prices
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.currencies import money_of
 from quorum.schemas.zones import DAY_S
-from quorum.storage.rundir import Prices
 
 MONDAY = 0
 FRIDAY = 4

@@ -19,11 +19,12 @@ from quorum.agents.policy.rejections import NOT_SHORTABLE, STOP_WAITS, VETOED, W
 from quorum.agents.policy.sizing import SCALINGS
 from quorum.display.formats import day, iso, moment, parse_iso
 from quorum.ledger.money import subtract
+from quorum.projection.handlers import handlers_of
+from quorum.projection.projection import Projection
 from quorum.reports.explain.reasons import because
-from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.surprises import Surprises
-from quorum.reports.projection import Projection
+from quorum.reports.spool import Column, Scratch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
@@ -53,7 +54,6 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 from quorum.schemas.fields import LATEST_NS
-from quorum.storage.spool import Column, Scratch
 
 FUNDING_NS = 8 * 60 * NS_PER_MIN
 """Most venues charge funding at 00:00, 08:00 and 16:00 UTC, and some in between as well."""

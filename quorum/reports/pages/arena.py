@@ -19,8 +19,8 @@ from quorum.reports.league.table import League
 from quorum.reports.pages.figures import Line, ReturnsChart
 from quorum.reports.pages.league import league_cells, league_notes
 from quorum.reports.pages.run_report import write_page
-from quorum.storage.atomic_folder import NewFolder
-from quorum.storage.study import STUDY_FILES, Ending, Study, StudyRow, publish_study
+from quorum.runs.atomic_folder import NewFolder
+from quorum.runs.study import STUDY_FILES, Ending, Study, StudyRow, publish_study
 
 RESULT = "arena.json"
 PAGE = "arena.html"

@@ -13,11 +13,12 @@ import numpy as np
 from quorum.ledger.rates import Rates
 from quorum.market.frame import Floats, Ints
 from quorum.market.periods import WEEK_S
-from quorum.reports.candles import Candles, Curve, Shares, candle_of
+from quorum.projection.candles import Candles, Curve, Shares, candle_of
+from quorum.projection.timeframes import Timeframe
 from quorum.reports.explain.describe import describe
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.trades import PositionChange
-from quorum.reports.timeframes import Timeframe
+from quorum.runs.rundir import Prices
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
@@ -25,7 +26,6 @@ from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPul
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, ConsensusReached
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.rundir import Prices
 
 INTERVALS_S = (1, 5, 15, 60, 300, 900, 1_800, 3_600, 7_200, 14_400, 43_200, 86_400, WEEK_S, 4 * WEEK_S)
 HALTS = BreakerReset, BookResumed, BreakerTripped, BookPaused, KillSwitchPulled

@@ -15,8 +15,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.connectors.files.parquet import read_parquet
-from quorum.connectors.files.untrusted_paths import check_plain
+from quorum.archive.parquet import read_parquet
+from quorum.files.untrusted_paths import check_plain
 from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.significance import Significance, judge
 from quorum.reports.measures.caveats import of_intervals
@@ -25,11 +25,11 @@ from quorum.reports.measures.sweep_outcomes import SweepOutcome, ranked
 from quorum.reports.measures.trading_days import TradingDays, returns_per_year
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.results import Summary, trial_of_run
+from quorum.runs.rundir import BOOK, RunDir, not_a_run
+from quorum.runs.trial_log import LoggedTrial, count_trials
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, QuorumError
-from quorum.storage.rundir import BOOK, RunDir, not_a_run
-from quorum.storage.trial_log import LoggedTrial, count_trials
 
 RETURNS = "daily_returns.parquet"
 CHOSEN = "chosen.json"

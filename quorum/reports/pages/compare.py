@@ -18,13 +18,13 @@ from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.reports.measures.metrics import SHOWN_METRICS
 from quorum.reports.measures.own_time import FIRST_SIGNAL
 from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
+from quorum.runs.replay_inputs import Replayed
+from quorum.runs.rundir import SUMMARY, RunDir, open_run
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import following_bars
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.replay_inputs import Replayed
-from quorum.storage.rundir import SUMMARY, RunDir, open_run
 
 VALUE_CHARS = 100
 _NO_CHOICES = ("archive", "replay.cassette", "on_unrecorded")

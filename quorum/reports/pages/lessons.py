@@ -14,12 +14,12 @@ from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
 from quorum.agents.state.memory import Lesson
 from quorum.display.formats import day, percent
 from quorum.reports.confidence_intervals import wilson
+from quorum.runs.rundir import RunDir
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import known_conditions, name_of
 from quorum.schemas.events.lessons import LessonProposed, Sample
 from quorum.schemas.events.trades import TradeClosed
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.rundir import RunDir
 
 CHANCE = (
     "Returns are net of fees; times are those of the entry's proposal, in UTC. One interval in twenty misses by chance,"

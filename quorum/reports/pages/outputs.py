@@ -22,10 +22,10 @@ from quorum.reports.pages.results import Ended, Results, Summary, read_results, 
 from quorum.reports.pages.run_report import write_report
 from quorum.reports.pages.tables import FILLS, ROUND_TRIPS, valued_trades, write_csv
 from quorum.reports.pages.weights import WEIGHT_COLUMNS, Rebalances
+from quorum.runs.log import FileLog
+from quorum.runs.rundir import REPORT, TRIPS, WEIGHTS, Prices, RunDir
+from quorum.runs.trial_log import count_trials
 from quorum.schemas.codec import encode
-from quorum.storage.log import FileLog
-from quorum.storage.rundir import REPORT, TRIPS, WEIGHTS, Prices, RunDir
-from quorum.storage.trial_log import count_trials
 
 
 def finish(

@@ -36,14 +36,14 @@ from quorum.reports.measures.trades import Bookings, Fill, RoundTripBuilder
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.measures.trading_watch import ActionsOfRun, Derivatives, Stop, TradingWatch
 from quorum.reports.measures.unmodeled import assumed_payments, unmodeled
+from quorum.runs.log import JOURNAL, LogMode, NoLog
+from quorum.runs.rundir import Prices, RunDir
+from quorum.runs.trial_log import LoggedTrial, trial_of
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.storage.log import JOURNAL, LogMode, NoLog
-from quorum.storage.rundir import Prices, RunDir
-from quorum.storage.trial_log import LoggedTrial, trial_of
 
 Values = dict[str, float | None]
 PARTIAL = Caveat("partial", "Partial: the run was interrupted")

@@ -12,10 +12,10 @@ from quorum.agents.rollout.stages import incumbent_of, objection_to, successor_o
 from quorum.agents.state.track_record import TrackRecord, accuracy_of
 from quorum.display.formats import moment
 from quorum.reports.explain.describe import STAGES, describe
+from quorum.runs.rundir import RunDir
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Performance, Stage
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.rundir import RunDir
 
 if TYPE_CHECKING:
     from quorum.agents.desk import Desk

@@ -25,7 +25,8 @@ from jinja2.bccache import Bucket
 from markupsafe import Markup, escape
 
 from quorum.display import formats
-from quorum.reports.candles import candle_of
+from quorum.projection.candles import candle_of
+from quorum.projection.timeframes import Timeframe
 from quorum.reports.explain.describe import describe
 from quorum.reports.explain.evidence import EventTrail
 from quorum.reports.league.listing import list_calls
@@ -44,15 +45,14 @@ from quorum.reports.pages.rollout import rollout_section
 from quorum.reports.pages.script_bundle import WEB, bundle
 from quorum.reports.pages.tear_sheet import Measured, tear_sheet_of
 from quorum.reports.pages.weights import Rebalances, weights_section
-from quorum.reports.timeframes import Timeframe
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import TRIPS
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, TradeProposed
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictGiven
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import TRIPS
 
 TEMPLATES = Path(__file__).parent / "templates"
 SCRIPTS_PLACE = Markup("<scripts>")

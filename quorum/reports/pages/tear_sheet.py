@@ -16,6 +16,7 @@ import msgspec
 from quorum.display.formats import day, measured, moment, number, parse_iso, percent, span
 from quorum.ledger.rates import Rates
 from quorum.market.frame import Floats, Ints
+from quorum.projection.timeframes import Timeframe
 from quorum.reports.luck.significance import Finding
 from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.reports.measures.caveat import Reader
@@ -29,13 +30,12 @@ from quorum.reports.pages.chart import Equity, HeldWeights, WeightHistory, sampl
 from quorum.reports.pages.choice import MAX_TRIALS, choice_of_run
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.results import Summary, Unlogged
-from quorum.reports.timeframes import Timeframe
+from quorum.runs.rundir import Prices, RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.zones import DAY_S
-from quorum.storage.rundir import Prices, RunDir
 
 CURVE_POINTS = 2_000
 """Maximum number of points of the equity curve: the days of five years."""

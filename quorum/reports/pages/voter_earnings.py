@@ -17,10 +17,10 @@ from quorum.display import formats
 from quorum.ledger.money import CONTEXT
 from quorum.reports.measures.assumptions import FEW_DAYS
 from quorum.reports.pages.run_report import templates, without_section
+from quorum.runs.atomic_folder import NewFolder
+from quorum.runs.rundir import EARNINGS, REPORT
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import DivergedError
-from quorum.storage.atomic_folder import NewFolder
-from quorum.storage.rundir import EARNINGS, REPORT
 
 HEADINGS = ("Voter", "Share", "Bill, USD", "Net", "95 % interval", "Last to join")
 ORDER_HEADINGS = ("Placed, UTC", "Instrument", "Order", "Filled without", "Filled with", "Order id")

@@ -31,13 +31,13 @@ from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import Runner, progress
 from quorum.research.recall.measure import MAX_INVALID_SHARE, Conclusion, conclude, measure, votes_of
 from quorum.research.recall.question_variants import MIN_CASES, Design, RecallPlan, plan_of, read_history
+from quorum.runs.study import ending_of
+from quorum.runs.trial_log import count_trials, record_trials
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.web_search import searches_web
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import VOTE_NAME
-from quorum.storage.study import ending_of
-from quorum.storage.trial_log import count_trials, record_trials
 
 DAYS_PER_QUESTION = 0.3
 """Number of closed-book days in a memory test, for each of its questions."""

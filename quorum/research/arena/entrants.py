@@ -8,17 +8,17 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from quorum.books.files import archive_of, build_book, period_of, read_settings
+from quorum.books.model_option import PATIENT_S, model_named
+from quorum.books.overrides import assignments
 from quorum.research.experiments.matrix_schema import Matrix
 from quorum.research.experiments.plan import BookFile, ExperimentPlan, Window
+from quorum.runs.time_span import parse_span
 from quorum.schemas.base import base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.accounting import VOTE_NAME
-from quorum.storage.book.files import archive_of, build_book, period_of, read_settings
-from quorum.storage.book.model_option import PATIENT_S, model_named
-from quorum.storage.book.overrides import assignments
-from quorum.storage.time_span import parse_span
 
 COIN = "coin"
 HOLD = "buy and hold"

@@ -28,9 +28,9 @@ from quorum.research.experiments.runner import PROVED_BEST, Runner
 from quorum.research.experiments.scoring import CombinedScore, ranked, score, winner
 from quorum.research.experiments.sweep import archive_settings, asks
 from quorum.research.experiments.worker import failure
+from quorum.runs.trial_log import record_trials
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
-from quorum.storage.trial_log import record_trials
 
 MAX_ROWS = 200_000
 """All outcomes are in memory, about 40 kB for a year."""

@@ -24,11 +24,11 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.progress import asking_progress
 from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.sweep import archive_settings, question_settings
+from quorum.runs.cassette import read_entries
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
 from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted, VerdictRequested
-from quorum.storage.cassette import read_entries
 
 
 def questions(book: Book, span: ArchiveSpan) -> tuple[object, ...]:

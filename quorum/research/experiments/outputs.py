@@ -30,10 +30,10 @@ from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import Runner, progress
 from quorum.research.experiments.scoring import winner
 from quorum.research.experiments.summary import SUMMARY, ExperimentSummary, caveats_of, choice_of, summarize
+from quorum.runs.atomic_folder import NewFolder
+from quorum.runs.study import STUDY_FILES, Study, StudyRow, ending_of, publish_study
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import BookError
-from quorum.storage.atomic_folder import NewFolder
-from quorum.storage.study import STUDY_FILES, Study, StudyRow, ending_of, publish_study
 
 RESULTS = "results.parquet"
 RETURNS = "row_returns.parquet"

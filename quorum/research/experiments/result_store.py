@@ -9,10 +9,10 @@ from typing import Any
 
 import msgspec
 
-from quorum.connectors.files.untrusted_paths import check_plain
+from quorum.files.untrusted_paths import check_plain
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
+from quorum.runs.study import BACKTESTS
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.study import BACKTESTS
 
 _SETUP = (
     "PRAGMA locking_mode = EXCLUSIVE",

@@ -47,6 +47,8 @@ from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.measures.unmodeled import has_clear_jump, unmodeled
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.screen import Screen
+from quorum.runs.rundir import Prices
+from quorum.runs.trial_log import trial_of
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
@@ -60,8 +62,6 @@ from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import NOTHING
-from quorum.storage.rundir import Prices
-from quorum.storage.trial_log import trial_of
 from quorum.strategies.columns.labels import ColumnsError
 from quorum.strategies.host.errors import StrategyAnswerError, described, own_traceback
 

@@ -35,12 +35,12 @@ from quorum.research.experiments.plan import BookFile, ExperimentPlan, PlannedRu
 from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import PROVED_BEST, Advance, Runner, progress
 from quorum.research.experiments.sweep import Build, archive_settings, ask_models, with_setting_named
+from quorum.runs.atomic_folder import NewFolder
+from quorum.runs.study import STUDY_FILES, UNFINISHED, Study, StudyRow, ending_of, publish_study
+from quorum.runs.swept_books import SweptBooks, SweptRow
+from quorum.runs.trial_log import record_trials
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
-from quorum.storage.atomic_folder import NewFolder
-from quorum.storage.study import STUDY_FILES, UNFINISHED, Study, StudyRow, ending_of, publish_study
-from quorum.storage.swept_books import SweptBooks, SweptRow
-from quorum.storage.trial_log import record_trials
 from quorum.strategies.host.loading import is_function
 
 TABLE = "sweep.csv"

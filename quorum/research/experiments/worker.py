@@ -18,7 +18,7 @@ from msgspec.structs import replace
 import quorum
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.series import may_read_series
-from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.files.untrusted_paths import file_sha256
 from quorum.replay.process_pool import Result
 from quorum.replay.provenance import library_versions
 from quorum.replay.settings import Sources
@@ -26,10 +26,10 @@ from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.research.experiments.sweep import SharedData, archive_settings
 from quorum.research.experiments.vote_log import VoteLog
 from quorum.research.screening.allow_list import NeedsEngineError
+from quorum.runs.cassette import SUFFIX
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import QuorumError
-from quorum.storage.cassette import SUFFIX
 
 STDERR = 2
 _PACKAGES = (

@@ -24,7 +24,9 @@ from quorum.archive.importers.run import import_alone, read_batches
 from quorum.archive.importers.settings import ImportSettings, check_options
 from quorum.archive.instruments import catalog
 from quorum.archive.reader.archive import open_archive
-from quorum.connectors.files.strict_yaml import parse_yaml
+from quorum.books.fitting import fitted_to
+from quorum.books.starter import book_yaml
+from quorum.files.strict_yaml import parse_yaml
 from quorum.market.calendar import SUNDAY, weekday_of
 from quorum.market.frame import Frame
 from quorum.reports.measures.caveat import Caveat
@@ -34,8 +36,6 @@ from quorum.research.scratch import scratch_folder
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.book.fitting import fitted_to
-from quorum.storage.book.starter import book_yaml
 
 REMEMBERED = 4
 """Number of tables whose import a process remembers. Each takes about 100 bytes a bar."""

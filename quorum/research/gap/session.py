@@ -17,6 +17,8 @@ from quorum.archive.reader.event_reader import RANKS
 from quorum.market.frame import BAR, Frame, Ints
 from quorum.replay.audit.live import read_journal
 from quorum.replay.engine import CLOCK_RANK
+from quorum.runs.log import JOURNAL, matches_sums
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import E, Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.errors import ArchiveError, DivergedError
@@ -25,8 +27,6 @@ from quorum.schemas.events.execution import FundingPaid, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.log import JOURNAL, matches_sums
-from quorum.storage.rundir import RunDir
 
 FRAME_ROWS = 65_536
 

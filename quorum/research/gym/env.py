@@ -11,13 +11,13 @@ from gymnasium import Env, spaces
 from gymnasium.error import InvalidAction, ResetNeeded
 from gymnasium.vector import SyncVectorEnv
 
+from quorum.books.files import build_book
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings, without_votes
 from quorum.research.gym.episode import Episode, EpisodeData, Info, Observation, Step, observation_space
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
-from quorum.storage.book.files import build_book
 
 POSITIONS = {0: -1.0, 1: 0.0, 2: 1.0}
 """What each discrete action asks for: short, flat, long."""

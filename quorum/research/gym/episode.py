@@ -28,6 +28,7 @@ from quorum.market.frame import Floats, Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.settings import Sources
 from quorum.reports.measures.trading_watch import TradingWatch
+from quorum.runs.log import NoLog
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError, BookError
@@ -38,7 +39,6 @@ from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.series import bars as b
 from quorum.series.define import Bar, rule
-from quorum.storage.log import NoLog
 from quorum.strategies.host.host import CodeHost
 
 CANDLES = 100

@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 
 from quorum import connectors
-from quorum.connectors.files.atomic_writes import atomic_write
-from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.files.atomic_writes import atomic_write
+from quorum.files.untrusted_paths import file_sha256
 from quorum.replay.code_version import PURE_PACKAGES, Software, software_of
 from quorum.research import learning
 from quorum.schemas.errors import ArchiveError

@@ -15,14 +15,14 @@ from typing import NamedTuple
 
 from ruamel.yaml import YAML
 
-from quorum.connectors.files.atomic_writes import atomic_write
-from quorum.connectors.files.code import copy_verified
-from quorum.connectors.files.strict_yaml import read_text, read_yaml
-from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.books.files import build_book, load_book
+from quorum.files.atomic_writes import atomic_write
+from quorum.files.strict_yaml import read_text, read_yaml
+from quorum.files.untrusted_paths import file_sha256
 from quorum.research.learning.card import CARD, Card, read_card
 from quorum.schemas.book.weights import ModelFile
 from quorum.schemas.errors import ArchiveError, BookError
-from quorum.storage.book.files import build_book, load_book
+from quorum.user_code.code import copy_verified
 
 DIGITS = 8
 READ_ONLY = 0o444

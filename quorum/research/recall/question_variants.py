@@ -24,6 +24,7 @@ from quorum.replay.cassette.gateway import answered
 from quorum.replay.cassette.recorded import Verdict
 from quorum.replay.settings import Progress
 from quorum.replay.warm_up import Past
+from quorum.runs.log import NoLog
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.book.book import Book, ConsensusSettings
 from quorum.schemas.book.rollout import RolloutSettings
@@ -31,7 +32,6 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.accounting import MoveMeasured
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, VerdictRequested
 from quorum.schemas.voter_inputs import INPUTS
-from quorum.storage.log import NoLog
 
 Arm = Literal["recorded", "masked", "dated", "misdated"]
 MIN_CASES = 30

@@ -21,8 +21,6 @@ from numpy.typing import NDArray
 
 from quorum.agents.desk import InstrumentState
 from quorum.agents.state.snapshot import NEVER, pack, unpack
-from quorum.connectors.files.code import copy_verified
-from quorum.connectors.files.trust import trusted_copy
 from quorum.market.frame import Frame, Ints
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.code import Code
@@ -51,6 +49,8 @@ from quorum.strategies.host.moments import Closed
 from quorum.strategies.host.playback import Playback
 from quorum.strategies.host.portfolios import PortfolioCaller
 from quorum.strategies.host.rules import ENDS_OF_A_TRADE, RuleCaller
+from quorum.user_code.code import copy_verified
+from quorum.user_code.trust import trusted_copy
 
 ALL = -1
 """Stands for an instrument's index where a function returns weights."""

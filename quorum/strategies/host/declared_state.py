@@ -19,12 +19,12 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any
 
-from quorum.connectors.environment import VARIABLES
-from quorum.connectors.files.trust import trust_folder
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.errors import BookError
 from quorum.series.graph import NodeInput, is_record
 from quorum.strategies.host.errors import USER_MODULE
 from quorum.strategies.host.history import Histories
+from quorum.user_code.trust import trust_folder
 
 Saved = list[bool | int | float] | bytes
 SIGNATURE_BYTES = 32

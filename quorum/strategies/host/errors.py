@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from traceback import format_exception, walk_tb
 from types import FrameType
 
-from quorum.connectors.environment import VARIABLES
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
 from quorum.schemas.fields import as_name
 from quorum.strategies.host.habits import advice_on

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from types import ModuleType
 
-from quorum.connectors.files.consent import guard_keys, vouch_for
 from quorum.indicators import adjusted_close, ema
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -20,6 +19,7 @@ from quorum.strategies.host.errors import USER_MODULE, as_book_error
 from quorum.strategies.host.functions import as_strategy, text_of
 from quorum.strategies.host.habits import PORTING
 from quorum.strategies.library import built_in_name, library
+from quorum.user_code.consent import guard_keys, vouch_for
 
 Load = Callable[[Code], Mapping[str, object]]
 _FUNCTIONS: dict[Code, Definition] = {}

@@ -6,8 +6,8 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from quorum.connectors.files.code import read_source
 from quorum.schemas.book.code import Code
+from quorum.user_code.code import read_source
 
 FOLLOWERS = {"signal": "follow_signal", "weights": "follow_weights"}
 """The rules that follow what another program has computed, by the argument of `quorum.backtest` that passes it."""

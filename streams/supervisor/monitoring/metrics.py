@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, Protocol, get_args
 import prometheus_client as prometheus
 
 from quorum.agents.running import RunningBook
-from quorum.reports.state import Money, State
+from quorum.projection.state import Money, State
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import (

@@ -6,8 +6,8 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from quorum.connectors.files.atomic_writes import atomic_write, sync
-from quorum.connectors.files.locks import lock_file
+from quorum.files.atomic_writes import atomic_write, sync
+from quorum.files.locks import lock_file
 from quorum.schemas.errors import LogError, QuorumError
 from quorum.streams.transports.embedded.parts import Lake, PartFile
 from quorum.streams.transports.embedded.store import FILE, LOCK, SqliteStore

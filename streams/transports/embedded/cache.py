@@ -16,9 +16,9 @@ from io import BytesIO
 from logging import getLogger
 from typing import Any
 
-from quorum.connectors.files.atomic_writes import atomic_write
+from quorum.files.atomic_writes import atomic_write
+from quorum.projection.timeline.spilled_events import Shelf
 from quorum.replay.code_version import software_of, this_software
-from quorum.reports.timeline.spilled_events import Shelf
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.topics import JOURNAL
 from quorum.strategies.host.declared_state import SIGNATURE_BYTES, signature_of

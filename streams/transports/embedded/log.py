@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from quorum.agents.state.snapshot import NEVER
-from quorum.connectors.files.user_folders import books_folder
-from quorum.reports.timeline.spilled_events import Shelf
+from quorum.files.user_folders import books_folder
+from quorum.projection.timeline.spilled_events import Shelf
+from quorum.runs.log import DERIVED_TOPICS
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, Event
 from quorum.schemas.codec import decode_own, encode
@@ -31,7 +32,6 @@ from quorum.schemas.topics import (
     VERDICTS,
     topic_for,
 )
-from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.event_log import E, EventLog
 from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, OrderTopic, TimelineFollower

@@ -14,10 +14,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.archive.lake.chain_elements import File, digest_of
-from quorum.connectors.files.atomic_writes import sync
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
+from quorum.files.atomic_writes import sync
+from quorum.lake.format.chain_elements import File, digest_of
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import LogError, StoreError

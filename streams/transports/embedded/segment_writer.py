@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.archive.lake.chain_elements import File, digest_of, file_of
+from quorum.lake.format.chain_elements import File, digest_of, file_of
 from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import LogError, QuorumError
 from quorum.streams.transports.embedded.parts import MANIFESTS, PartFile, PartManifest, StoredEvent, parquet_of, rows_of

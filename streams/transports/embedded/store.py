@@ -23,8 +23,8 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, TypeVar
 
-from quorum.connectors.files.locks import lock_file
-from quorum.connectors.files.user_folders import BOOK_LOG
+from quorum.files.locks import lock_file
+from quorum.files.user_folders import BOOK_LOG
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode_own, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError

@@ -14,8 +14,8 @@ from zlib import crc32
 
 import msgspec
 
-from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import aws_secret, origin_of
+from quorum.runtime.environment import VARIABLES
 from quorum.schemas.errors import KafkaError, SecretError
 from quorum.schemas.topics import PARTITIONS, TOPICS, Topic
 from quorum.streams.supervisor.monitoring.logs import CLIENT_LOG

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from quorum.agents.policy.authority import MAX_DELAY_S
 from quorum.connectors.alerts.telegram_bot import BotRequest, Buttons, answers_to
-from quorum.reports.state import MONEY_WORDS, kind_of_money
+from quorum.projection.state import MONEY_WORDS, kind_of_money
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.commands import COMMANDS

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.alerts.routes import Routes
 from quorum.market.calendar import calendars, entry_hours
-from quorum.reports.projection import EquityPoint
+from quorum.projection.projection import EquityPoint
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE

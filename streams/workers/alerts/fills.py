@@ -8,8 +8,8 @@ from logging import getLogger
 from msgspec.structs import replace
 
 from quorum.display import formats
+from quorum.projection.state import MONEY_WORDS, Money, kind_of_money
 from quorum.reports.explain.evidence import OrderReason
-from quorum.reports.state import MONEY_WORDS, Money, kind_of_money
 from quorum.schemas.base import E
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.alerts.message import fitted
 from quorum.display import formats
-from quorum.reports.projection import EquityPoint
+from quorum.projection.projection import EquityPoint
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.fields import MAX_NOTE_CHARS

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from quorum.agents.desk import Desk
 from quorum.agents.state.breakers import Restriction
-from quorum.reports.state import State, kind_of_money, price_state
+from quorum.projection.state import State, kind_of_money, price_state
 from quorum.schemas.base import venue_of
 from quorum.schemas.events.decisions import HALTING
 from quorum.schemas.events.operations import JournalProcessed

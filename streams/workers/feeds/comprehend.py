@@ -17,10 +17,10 @@ import msgspec
 import pyarrow as pa
 from confluent_kafka import KafkaException, TopicPartition
 
-from quorum.archive.processed.sentiment import INTERVAL_NS, Hour, hours_of, measured, measurement_id
 from quorum.connectors.models.budget import ALL, CapAlert, CappedBudget, OverBudgetError
 from quorum.connectors.models.comprehend import MAX_TEXTS, NAME, THRESHOLD, cost, readable
 from quorum.connectors.models.provider import FREE, CallError
+from quorum.lake.processed.sentiment import INTERVAL_NS, Hour, hours_of, measured, measurement_id
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import KafkaError

@@ -16,9 +16,9 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
-from quorum.archive.lake.columns import bar_events
-from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
-from quorum.archive.processed.sentiment import INTERVAL_NS, TEXT_COLUMNS, Row, sentiment_of, text_row
+from quorum.lake.format.columns import bar_events
+from quorum.lake.processed.bars import INTERVALS, LATENESS_NS, bars_of
+from quorum.lake.processed.sentiment import INTERVAL_NS, TEXT_COLUMNS, Row, sentiment_of, text_row
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted

@@ -20,8 +20,8 @@ import msgspec
 from confluent_kafka import IsolationLevel
 from faust.types import TP
 
-from quorum.archive.processed.bars import LATENESS_NS
 from quorum.display.formats import iso
+from quorum.lake.processed.bars import LATENESS_NS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode

@@ -5,12 +5,12 @@ from __future__ import annotations
 from contextlib import closing
 
 from quorum.connectors.models import model_clients
+from quorum.replay.point_in_time import Known
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
-from quorum.storage.point_in_time import Known
 from quorum.streams.event_log import EventLog
 from quorum.streams.workers.gateway.budgets import ModelClients
 

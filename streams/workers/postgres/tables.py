@@ -18,12 +18,12 @@ import msgspec
 import psycopg
 from psycopg.sql import SQL, Identifier
 
+from quorum.runs.log import log_sha256_of, matches_sums
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events import accounting, control, decisions, verdicts
 from quorum.schemas.topics import TOPICS
-from quorum.storage.log import log_sha256_of, matches_sums
-from quorum.storage.rundir import RunDir
 
 TABLES: dict[str, tuple[type[Event], ...]] = {
     "llm_predictions": (verdicts.VerdictGiven, verdicts.VerdictFailed),

@@ -15,7 +15,6 @@ import msgspec
 
 from quorum.agents.policy.setting_changes import sharing_refusal
 from quorum.agents.settings import started
-from quorum.connectors.files.trust import may_run_live
 from quorum.schemas import base
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book, book_of
@@ -45,6 +44,7 @@ from quorum.schemas.topics import (
 from quorum.strategies.library import built_in_name
 from quorum.strategies.runtime import UntrustedError
 from quorum.streams.transports.raw_records import RawRecord, checksum_of, refusal
+from quorum.user_code.trust import may_run_live
 
 REMEMBERED_IDS = 100_000
 """Minimum number of recent events that are remembered to detect duplicates."""

@@ -15,6 +15,7 @@ from quorum.agents.step import on_market_data, step
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.prompts import render
 from quorum.market.frame import Frame
+from quorum.replay.warm_up_events import WarmUpBuilder, bar_tables
 from quorum.research.experiments.sweep import question_settings
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -25,7 +26,6 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed, SeriesPublished
 from quorum.schemas.events.parts import CandlesPart, ValuePart
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, QuestionAsked
-from quorum.storage.warm_up_events import WarmUpBuilder, bar_tables
 from tests.support.agents.answers import filled, verdict
 from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, quote, trade
 from tests.support.agents.scene import Scene, all_of, only

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor.core import unsafe_to_leave
-from quorum.reports.resting_orders import RestingPlacement, resting, track
+from quorum.projection.resting_orders import RestingPlacement, resting, track
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted

@@ -8,7 +8,7 @@ import pytest
 
 from quorum.agents.ingestion.text_window import tone
 from quorum.agents.text.price_claims import price_claim
-from quorum.connectors.files.calendars import with_calendars
+from quorum.archive.calendars import with_calendars
 from quorum.reports.measures.caveats import of_held_texts
 from quorum.reports.measures.decisions import TextRecord
 from quorum.schemas.base import NS_PER_MIN

@@ -18,8 +18,8 @@ from quorum.api.predictions.analysis import analyze, find_subject
 from quorum.api.routes import overview, predictions
 from quorum.api.served_books import ServedBooks
 from quorum.api.shared_results import Broadcast, Derived
-from quorum.reports.timeline.run_loader import read_timeline
-from quorum.reports.timeline.timeline import Timeline
+from quorum.projection.timeline.run_loader import read_timeline
+from quorum.projection.timeline.timeline import Timeline
 from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import VerdictGiven

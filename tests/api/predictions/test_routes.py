@@ -18,9 +18,9 @@ from quorum.reports.league.calls import Calls
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.tally import Tally
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
-from quorum.storage.rundir import RunDir
 from tests.support.api.serving import Server, serving
 from tests.support.patience import PATIENCE_S
 

@@ -178,8 +178,8 @@ def test_a_report_names_daily_bars_by_their_date(tmp_path: Path) -> None:
 
 
 def test_the_members_of_a_zip_share_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.connectors.files.size_limits.FREE_BYTES", 300_000)
-    monkeypatch.setattr("quorum.connectors.files.size_limits.MAX_RATIO", 1)
+    monkeypatch.setattr("quorum.files.size_limits.FREE_BYTES", 300_000)
+    monkeypatch.setattr("quorum.files.size_limits.MAX_RATIO", 1)
     times = {"time": range(1_700_000_040, 1_700_060_040, 60)}
     pq.write_table(pa.table(times | {name: [2.0] * 1_000 for name in OHLC.split(",")}), tmp_path / "one")
 

@@ -17,13 +17,13 @@ from quorum.connectors.documents.embeddings import TITAN, _titan
 from quorum.connectors.documents.files import DocumentFields, passages_of, read_documents
 from quorum.connectors.documents.library import Document, Library, library_of, undocumented
 from quorum.connectors.models.prompts import render
+from quorum.runs.rundir import RunDir
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.parts import PASSAGE_CHARS, Passage
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
-from quorum.storage.rundir import RunDir
 from quorum.streams.transports.embedded.gateway import EmbeddedGateway
 from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from tests.support.agents.builders import BTC, ETH, at, bar, clock

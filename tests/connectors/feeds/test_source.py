@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from quorum.connectors.feeds.from_instruments import implied_feeds
+from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import FeedError, SecretError
-from quorum.storage.time_span import parse_time
 from quorum.streams.workers.feeds.feed_kinds import open_feed
 from tests.support.agents.builders import make_book
 from tests.support.connectors.sources.services import Article, Reply, Report, Services

@@ -15,11 +15,11 @@ from quorum.connectors.models.comprehend import Comprehend, ComprehendVoter, cos
 from quorum.connectors.models.provider import CallError
 from quorum.replay.cassette.ask_models import Recording
 from quorum.replay.cassette.find_questions import estimate_of
+from quorum.runs.cassette import read_cassette
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import VerdictGiven
-from quorum.storage.cassette import read_cassette
 from tests.support.connectors.models.asking import keys, question
 from tests.support.connectors.models.comprehending import BAD, GOOD, batch_response, failed, scored
 from tests.support.connectors.models.servers import Response, Server, made, serving

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from quorum.books.model_option import model_named
 from quorum.connectors.keys import MODEL_SERVICES
 from quorum.connectors.models.keys import address_of
 from quorum.connectors.models.prices import price_of
@@ -15,7 +16,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.book.web_search import web_searches
 from quorum.schemas.errors import SecretError
-from quorum.storage.book.model_option import model_named
 
 
 def book_of(option: str, **settings: Any) -> Book:

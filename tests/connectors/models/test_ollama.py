@@ -10,12 +10,12 @@ from typing import Any
 import msgspec
 import pytest
 
+from quorum.books.model_option import model_named
 from quorum.connectors.models import provider_of
 from quorum.connectors.models.keys import is_ollama
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import CallError, Reply, parameters_sha256
 from quorum.schemas.book.book import ModelSettings
-from quorum.storage.book.model_option import model_named
 from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from tests.support.connectors.models.faults import GOOD
 

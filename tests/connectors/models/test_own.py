@@ -8,8 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from quorum.connectors.files.trust import trust, trust_folder
-from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.own.function import FunctionVoter
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.models.provider import parameters_sha256
@@ -18,6 +16,8 @@ from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.streams.workers.gateway.rate_limits import endpoint_of
+from quorum.user_code.trust import trust, trust_folder
+from quorum.user_code.weights import read_weights
 from tests.support.connectors.models.asking import AT, question
 from tests.support.connectors.models.own import BUY, PATIENCE_S, book_with, voter_of
 from tests.support.patience import wait_for

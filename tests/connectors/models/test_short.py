@@ -10,7 +10,8 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from quorum.connectors.files.weights import TRAINED_KEY, read_weights
+from quorum.books.files import build_book, read_settings
+from quorum.books.prompt_file import prompt_of
 from quorum.connectors.models.own.function import FunctionVoter
 from quorum.connectors.models.own.short_prompt import FORM, chances_of, opinion_of, short_prompt, shown
 from quorum.reports.measures.caveats import of_trading
@@ -19,8 +20,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import InstructionPart
-from quorum.storage.book.files import build_book, read_settings
-from quorum.storage.book.prompt_file import prompt_of
+from quorum.user_code.weights import TRAINED_KEY, read_weights
 from tests.support.cli.commands import EXAMPLES
 from tests.support.connectors.models.asking import AT, question
 

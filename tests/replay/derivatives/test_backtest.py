@@ -14,12 +14,12 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.archive.reader.archive import open_archive
-from quorum.reports.timeline.run_loader import read_timeline
+from quorum.projection.timeline.run_loader import read_timeline
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum, refusal
 from tests.support.streams.paper_topics import Topics
 from tests.support.streams.papers import History, progress_of

@@ -11,8 +11,8 @@ import pytest
 
 import quorum as api
 from quorum.reports.pages.choice import CHOSEN, RETURNS, Choice, Chosen, read_choice, write_choice
+from quorum.runs.trial_log import LoggedTrial, count_trials, record_trials, trial_log, trial_of
 from quorum.schemas.book.parse import parse_book
-from quorum.storage.trial_log import LoggedTrial, count_trials, record_trials, trial_log, trial_of
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 from tests.support.reports.luck import run
 

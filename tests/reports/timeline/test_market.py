@@ -6,7 +6,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.market.frame import Frame
-from quorum.reports.timeline.market import PriceHistory
+from quorum.projection.timeline.market import PriceHistory
 from quorum.schemas.base import NS_PER_MIN
 from tests.support.agents.builders import BTC, at, bar
 

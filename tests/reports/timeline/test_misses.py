@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.policy.rejections import RECONSIDERED, When
+from quorum.projection.timeline.run_loader import add_events
+from quorum.projection.timeline.timeline import Timeline
 from quorum.reports.explain.why_not import NEEDS, Miss, why_not
-from quorum.reports.timeline.run_loader import add_events
-from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import BreakerTripped, Checked, ConsensusFailed, TradeRejected, Vote

@@ -6,7 +6,7 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.reports.timeline.timeline import Timeline
+from quorum.projection.timeline.timeline import Timeline
 from quorum.schemas.events.execution import OrderRequested
 from tests.support.agents.executor.case import Case
 

@@ -13,12 +13,12 @@ from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.agents.step import step
 from quorum.api.chart.view import chart_of
+from quorum.projection.timeline import timeline as module
+from quorum.projection.timeline.run_loader import add_events
+from quorum.projection.timeline.spilled_events import Shelf
+from quorum.projection.timeline.timeline import BULKY, Timeline
 from quorum.reports.explain.causes import chain_of
 from quorum.reports.explain.why_not import why_not
-from quorum.reports.timeline import timeline as module
-from quorum.reports.timeline.run_loader import add_events
-from quorum.reports.timeline.spilled_events import Shelf
-from quorum.reports.timeline.timeline import BULKY, Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
@@ -144,7 +144,7 @@ def test_shelved_events_leave_memory_and_are_still_found_also_after_a_full_disk(
 
 
 def test_old_marks_take_bounded_memory_and_keep_their_extremes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.reports.timeline.timeline.OLD_PERIODS", 5)
+    monkeypatch.setattr("quorum.projection.timeline.timeline.OLD_PERIODS", 5)
     run = filled(with_changes(0))
     timeline = Timeline(run.book, Shelf())
     mark = run.of(EquityMarked)[0]

@@ -14,18 +14,18 @@ import numpy as np
 import pytest
 import yaml
 
+from quorum.books.model_option import model_named
+from quorum.projection.timeline.run_loader import read_timeline
 from quorum.reports.explain.causes import chain_of
 from quorum.reports.measures.caveat import Caveat
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
-from quorum.reports.timeline.run_loader import read_timeline
 from quorum.research.arena.contest import Contest
 from quorum.research.arena.entrants import ArenaOptions, field_of
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictGiven
-from quorum.storage.book.model_option import model_named
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum, refusal
 from tests.support.connectors.models.stubmodel import answer_to, stub_model
 from tests.support.replay.archives import BTC, DAY, archive, bar

@@ -16,7 +16,6 @@ import pytest
 from msgspec.structs import replace
 
 import quorum as api
-from quorum.connectors.files.code import read_code
 from quorum.replay.cassette.gateway import failed
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.run_report import without_section
@@ -25,6 +24,7 @@ from quorum.research.earnings.coalitions import _Silencer
 from quorum.research.earnings.shares import earnings_of
 from quorum.schemas.errors import BookError, DivergedError, QuorumError
 from quorum.schemas.events.verdicts import VerdictGiven
+from quorum.user_code.code import read_code
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 from tests.support.replay.gateway import book, request
 from tests.support.research.earnings.planted import FLIPS, MOVES, planted_run

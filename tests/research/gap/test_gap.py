@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.files.code import read_code
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.research.gap import host
 from quorum.research.gap.chain import Gap, split_gap
 from quorum.research.gap.page import remarks, rows
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.parse import parse_book
@@ -35,8 +35,8 @@ from quorum.schemas.events.execution import FundingPaid, OrderAnswer, OrderFille
 from quorum.schemas.events.market import BarClosed, FundingSettled
 from quorum.schemas.events.targets import Leg, Target, TargetsStated
 from quorum.schemas.events.verdicts import FailReason, VerdictFailed, VerdictGiven
-from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
+from quorum.user_code.code import read_code
 from tests.support.cli.commands import quorum, refusal
 from tests.support.integration.session import ARCHIVE, sample_events
 from tests.support.pinned import pinned

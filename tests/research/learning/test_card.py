@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.files.untrusted_paths import file_sha256
 from quorum.replay.code_version import this_software
 from quorum.research.learning.card import CARD, Card, Measurement, read_card, training_software, write_card
 from quorum.schemas.errors import ArchiveError

@@ -9,8 +9,8 @@ import re
 import pytest
 
 from quorum.archive.reader.archive import open_archive
+from quorum.books.files import load_book
 from quorum.research.learning.data import concepts
-from quorum.storage.book.files import load_book
 from tests.support.cli.commands import EXAMPLES
 
 

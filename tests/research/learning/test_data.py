@@ -15,6 +15,8 @@ from quorum.research.learning.data.examples import SPLITS, TrainingExample, read
 from quorum.research.learning.data.headlines import is_held_out
 from quorum.research.learning.data.runs import explanation_examples, outcome_examples, round_trip_bps, teacher_examples
 from quorum.research.learning.data.splitting import split_examples
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import TradeProposed
@@ -24,8 +26,6 @@ from quorum.schemas.events.verdicts import (
     VerdictGiven,
     requests_of,
 )
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import SESSION, quorum, refusal
 from tests.support.research.learning.examples import example
 

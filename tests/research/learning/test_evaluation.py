@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.connectors.models.own.llama import VoteProbabilities
+from quorum.files.untrusted_paths import file_sha256
 from quorum.research.learning.card import Card, read_card, training_software, write_card
 from quorum.research.learning.data.examples import ExamplesManifest, TrainingExample, write_examples
 from quorum.research.learning.evaluation import evaluate

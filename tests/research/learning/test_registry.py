@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.books.files import load_book
+from quorum.files.untrusted_paths import file_sha256
 from quorum.replay.code_version import Software
 from quorum.research.learning.card import Card, Measurement, read_card, write_card
 from quorum.research.learning.evaluation.scores import objection
 from quorum.research.learning.lora.settings import LoraSettings, settings_of
 from quorum.schemas.book.rollout import Candidate
-from quorum.storage.book.files import load_book
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 
 

@@ -17,8 +17,8 @@ from quorum.research.experiments.outputs import PAGE, RETURNS
 from quorum.research.experiments.plan import SEEDED
 from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.summary import SUMMARY
+from quorum.runs.cassette import read_entries
 from quorum.schemas.base import NS_PER_DAY, Event
-from quorum.storage.cassette import read_entries
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 from tests.support.connectors.models.stubmodel import stub_model
 from tests.support.replay.archives import BTC, DAY

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from quorum.archive.reader.archive import open_archive
+from quorum.books.files import build_book
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.warm_up import Past
+from quorum.runs.log import NoLog
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.targets import TargetsStated
-from quorum.storage.book.files import build_book
-from quorum.storage.log import NoLog
 from tests.support.replay.archives import BTC, DAY, archive, bar
 
 RULE = """

@@ -16,6 +16,7 @@ from quorum.connectors.models.prompts import render
 from quorum.connectors.voters.protocol import Opinion
 from quorum.reports.dataset import read_examples
 from quorum.research.recall.question_variants import close_of
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.events.verdicts import (
     InstructionPart,
@@ -26,7 +27,6 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
     requests_of,
 )
-from quorum.storage.rundir import RunDir
 from quorum.streams.workers.gateway.answer_cache import Recall
 from tests.support.cli.commands import quorum
 from tests.support.connectors.models.own import PATIENCE_S, book_with

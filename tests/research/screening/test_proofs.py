@@ -13,6 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 import yaml
 
+from quorum.books.files import build_book
 from quorum.replay import process_pool
 from quorum.replay.settings import Sources
 from quorum.replay.synthetic.random_bars import bars_table, walk
@@ -22,11 +23,10 @@ from quorum.research.experiments import runner, sweep_runner
 from quorum.research.experiments.sweep import SharedData, settings_of
 from quorum.research.screening.account import TradingTerms
 from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
+from quorum.runs.study import UNFINISHED, Study
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.codec import encode
-from quorum.storage.book.files import build_book
-from quorum.storage.study import UNFINISHED, Study
 from tests.support.cli.commands import quorum
 
 NAME = "X/USD@test"

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.lake.kafka_record import packed
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.format.kafka_record import packed
 from quorum.replay.audit.extent import MAX_LAG_MIN
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.codec import encode
@@ -23,9 +23,9 @@ from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers
 from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.streams.workers.sequencer.deletions import deletion_alert
-from tests.support.archive.lake.lakes import fill as fill_lake
 from tests.support.cli.commands import quorum
 from tests.support.embedded.rig import BOOK, Rig, running
+from tests.support.lake.lakes import fill as fill_lake
 from tests.support.schemas.samples import sparse
 from tests.support.streams.lake_sessions import (
     NAME,

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from quorum.reports.state import WorkingOrder
+from quorum.projection.state import WorkingOrder
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import PositionChanged

@@ -6,9 +6,9 @@ import math
 from decimal import Decimal
 from pathlib import Path
 
+from quorum.books.fitting import Fitted
+from quorum.books.starter import book_yaml, write_book
 from quorum.replay.synthetic import Scenario, write_archive
-from quorum.storage.book.fitting import Fitted
-from quorum.storage.book.starter import book_yaml, write_book
 from tests.support.cli.commands import quorum
 
 INSTRUMENT = "BTC/USD@synthetic"

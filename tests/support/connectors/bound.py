@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 
-from quorum.connectors.environment import BINDINGS
 from quorum.connectors.keys import origin_of
+from quorum.runtime.environment import BINDINGS
 
 
 def bind(variables: str, *urls: str) -> None:

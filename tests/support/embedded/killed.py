@@ -11,13 +11,13 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from quorum.connectors.files.trust import trust
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.schemas.topics import JOURNAL, STRATEGY_STATES
 from quorum.streams.transports.embedded.log import EmbeddedLog
+from quorum.user_code.trust import trust
 from tests.support.embedded.rig import Rig
 from tests.support.patience import wait_for
 

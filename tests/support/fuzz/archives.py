@@ -23,8 +23,8 @@ import pyarrow.parquet as pq
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.reader.archive import archived_inputs, open_archive
+from quorum.books.files import load_book
 from quorum.schemas.errors import QuorumError
-from quorum.storage.book.files import load_book
 from tests.support.cli.commands import EXAMPLES
 from tests.support.fuzz.damage import damaged, search
 

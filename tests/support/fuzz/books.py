@@ -23,13 +23,13 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from quorum.connectors.environment import BINDINGS
+from quorum.books.files import load_book
 from quorum.connectors.feeds.settings import NewsApiFeed, RssFeed, XFeed, load_feeds
 from quorum.connectors.models.keys import address_of
+from quorum.runtime.environment import BINDINGS
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import check
 from quorum.schemas.errors import QuorumError
-from quorum.storage.book.files import load_book
 from quorum.streams.workers.feeds.feed_kinds import open_feed
 from tests.support.architecture.tree import ROOT
 from tests.support.patience import cpu_limit
@@ -105,9 +105,7 @@ def good() -> dict[Kind, tuple[str, ...]]:
     return {
         "book": (small + "strategy: {mode: advisory}\n", small + MODEL, *(path.read_text("utf-8") for path in books)),
         "feeds": ((ROOT / "examples/feeds.yaml").read_text("utf-8"),),
-        "prompt": tuple(
-            path.read_text("utf-8") for path in sorted((ROOT / "quorum/storage/book/prompts").glob("*.md"))
-        ),
+        "prompt": tuple(path.read_text("utf-8") for path in sorted((ROOT / "quorum/books/prompts").glob("*.md"))),
     }
 
 

@@ -13,7 +13,8 @@ from random import Random
 from tempfile import TemporaryDirectory
 from typing import Literal, NamedTuple
 
-from quorum.archive.sql.database import run_database
+from quorum.books.files import load_book
+from quorum.lake.sql.database import run_database
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.run import RunningReplay
@@ -25,11 +26,10 @@ from quorum.reports.explain.verdict import order_or_verdict, why_verdict
 from quorum.reports.league.calls import Calls
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.scorecard import calibrations
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.execution import OrderRequested
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import EXAMPLES, SESSION
 from tests.support.fuzz.damage import damaged, search
 from tests.support.replay.forging import seal

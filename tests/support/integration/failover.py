@@ -21,7 +21,7 @@ from confluent_kafka import KafkaError, Message, Producer
 
 from deploy.kafka.broker import Broker
 from deploy.kafka.three_brokers import ThreeBrokers
-from quorum.storage.book.files import load_book
+from quorum.books.files import load_book
 from quorum.streams.supervisor.restart_loop import Threads
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.settings import Kafka, partition_of

@@ -17,6 +17,7 @@ import yaml
 from confluent_kafka import Consumer, TopicPartition
 
 from deploy.kafka.broker import Broker
+from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -27,7 +28,6 @@ from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRej
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import JOURNAL, ORDERS, PROGRESS
-from quorum.storage.book.files import load_book
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.admin import create_topics

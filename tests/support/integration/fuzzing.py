@@ -18,6 +18,7 @@ import yaml
 from msgspec.structs import replace
 
 from deploy.kafka.broker import free_port
+from quorum.books.files import load_book
 from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import NS_PER_MS, derived_event
 from quorum.schemas.book.book import Book
@@ -27,7 +28,6 @@ from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.topics import JOURNAL, TOPICS
-from quorum.storage.book.files import load_book
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.commands import positions_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of

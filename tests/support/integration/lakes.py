@@ -13,12 +13,14 @@ from random import Random
 
 from confluent_kafka import Producer
 
-from quorum.archive.lake.chain_elements import SegmentManifest, read_link
-from quorum.archive.lake.kafka_record import KafkaRecord
-from quorum.archive.lake.layout import chain_folder
-from quorum.archive.lake.verify import verify
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import Store
+from quorum.lake.archiving.archiver import Archiver
+from quorum.lake.format.chain_elements import SegmentManifest, read_link
+from quorum.lake.format.kafka_record import KafkaRecord
+from quorum.lake.format.layout import chain_folder
+from quorum.lake.format.verify import verify
+from quorum.lake.restoring.restore import record_of
 from quorum.schemas.base import NS_PER_MS, Event, market_id
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import RecreatedError
@@ -29,10 +31,8 @@ from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import bounds, read_back
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
-from quorum.streams.workers.lake.archiver import Archiver
-from quorum.streams.workers.lake.restore import record_of
-from tests.support.archive.lake.reference import records_of
 from tests.support.integration.commits import wait_for_commits
+from tests.support.lake.reference import records_of
 from tests.support.patience import PATIENCE_S, is_reached
 
 ROOT = Path(__file__).parents[3]

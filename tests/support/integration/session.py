@@ -20,6 +20,8 @@ import yaml
 from confluent_kafka import Producer
 
 from quorum.archive.reader.archive import archived_inputs, open_archive
+from quorum.books.files import load_book
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own, encode
@@ -34,8 +36,6 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import FILL_TOPICS, ORDERS, TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.schemas.wire import key_of
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import RunDir
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.transports.kafka.lag import bounds_of

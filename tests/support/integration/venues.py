@@ -13,6 +13,7 @@ from typing import Any
 
 import yaml
 
+from quorum.books.files import load_book
 from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book, settings_of
@@ -22,7 +23,6 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.venue import Market
-from quorum.storage.book.files import load_book
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.testkit.venue.binance.spot import BinanceSpot

@@ -20,11 +20,11 @@ from urllib.request import urlopen
 
 from quorum.replay.cassette.find_questions import ArchiveSpan, record_span
 from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.runs.cassette import read_cassette
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import ModelCallEnded, VerdictGiven
-from quorum.storage.cassette import read_cassette
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 SERVERS = ("llama-server", "ollama")

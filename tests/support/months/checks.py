@@ -14,6 +14,7 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 from quorum.agents.goals.missed import MISSED
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import ConsensusReached
@@ -22,7 +23,6 @@ from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import PricePart, QuestionAsked
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.schemas.venue import TradeReport
-from quorum.storage.rundir import RunDir
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from tests.support.cli.commands import quorum
 from tests.support.months.books import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.storage.rundir import RunDir
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_text
 

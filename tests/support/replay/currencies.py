@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from quorum.storage.rundir import RunDir
+from quorum.runs.rundir import RunDir
 from tests.support.cli.markets import dates, import_bars, import_text, write_book
 
 DAYS = dates("2024-01-01", 20)

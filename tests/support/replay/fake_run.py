@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from quorum.runs.log import DERIVED_TOPICS, JOURNAL
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import AnalystSettings, Book, Instrument, ModelSettings
 from quorum.schemas.codec import encode
@@ -35,7 +36,6 @@ from quorum.schemas.events.verdicts import (
     VerdictGiven,
 )
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.log import DERIVED_TOPICS, JOURNAL
 
 START = 1_483_228_800 * NS_PER_S  # 2017-01-01
 MODELS = ("vader", "finance", "trend")

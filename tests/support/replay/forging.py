@@ -5,7 +5,7 @@ from __future__ import annotations
 from hashlib import sha256
 from pathlib import Path
 
-from quorum.storage.log import SUMS, FileLog, log_sha256_of, sums_text
+from quorum.runs.log import SUMS, FileLog, log_sha256_of, sums_text
 
 
 def seal(run: Path) -> None:

@@ -15,6 +15,7 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.runs.log import Log
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import (
     AnalystSettings,
@@ -30,7 +31,6 @@ from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.storage.log import Log
 from quorum.strategies.host.host import CodeHost
 from tests.support.replay.memorylog import MemoryLog
 

@@ -1,9 +1,9 @@
 from hashlib import sha256
 
+from quorum.runs.log import JOURNAL, FileLog, digest_of
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.log import JOURNAL, FileLog, digest_of
 
 
 class MemoryLog:

@@ -17,10 +17,10 @@ from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.reports.measures.answer_coverage import AnswerCoverage
+from quorum.runs.log import FileLog
+from quorum.runs.rundir import BOOK
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
-from quorum.storage.log import FileLog
-from quorum.storage.rundir import BOOK
 from tests.support.replay.market import Market
 from tests.support.replay.memorylog import MemoryLog
 

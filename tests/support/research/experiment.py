@@ -8,7 +8,7 @@ from typing import Any
 import orjson
 
 from quorum.replay.synthetic.random_bars import write_bars
-from quorum.storage.study import BACKTESTS
+from quorum.runs.study import BACKTESTS
 from tests.support.pinned import pinned
 
 INSTRUMENT = "BTC/USDT@sim"

@@ -18,7 +18,7 @@ from quorum.replay.process_pool import Result, Task
 from quorum.research.experiments import worker
 from quorum.research.experiments.outputs import RESULTS
 from quorum.research.experiments.summary import SUMMARY
-from quorum.storage.study import newest_study
+from quorum.runs.study import newest_study
 from tests.support.cli.commands import quorum
 from tests.support.pinned import pinned
 from tests.support.replay.archives import BTC, archive, bar

@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from quorum.books.files import build_book
 from quorum.market.frame import Frame
 from quorum.replay.settings import Sources
 from quorum.research.books import changed_settings
@@ -17,7 +18,6 @@ from quorum.research.experiments.sweep import SharedData
 from quorum.research.frames.archive import FrameArchive
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
-from quorum.storage.book.files import build_book
 
 ROWS = 120
 BOOKS_PER_MARKET = 5

@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.lake.kafka_record import KafkaRecord, packed
-from quorum.archive.lake.manifests import ManifestChain
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.format.kafka_record import KafkaRecord, packed
+from quorum.lake.format.manifests import ManifestChain
+from quorum.runs.log import FileLog
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.log import FileLog
 from quorum.streams.transports.embedded import archiver
 from quorum.streams.transports.embedded.segment_writer import write_segment
 from quorum.streams.transports.kafka.settings import partition_of

@@ -15,12 +15,12 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import MARKET_RANK, Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.runs.log import JOURNAL
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
-from quorum.storage.log import JOURNAL
 from quorum.strategies.host.host import CodeHost
 from quorum.streams.workers.paper.account import Order
 from tests.support.replay.exchange_cases import IDS, Case

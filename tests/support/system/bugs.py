@@ -132,14 +132,14 @@ BUGS = {
     "ignores-plan": Bug(
         "archiver",
         11,
-        "streams.workers.lake.segments",
+        "lake.archiving.segments",
         "planned = position.chain.plan(position.first, end)",
         "planned = end",
     ),
     "no-seek-after-failure": Bug(
         "archiver",
         10,
-        "streams.workers.lake.archiver",
+        "lake.archiving.archiver",
         "            self._consumer.seek(TopicPartition(*place, done.first))\n",
         "",
     ),

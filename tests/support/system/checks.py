@@ -15,10 +15,12 @@ from confluent_kafka import Message
 
 from quorum.agents.running import RunningBook
 from quorum.agents.state.snapshot import NEVER
-from quorum.archive.lake.chains import read_partition
-from quorum.archive.lake.records import segments_of
-from quorum.archive.lake.verify import verify
 from quorum.connectors.store.protocol import Store
+from quorum.lake.format.chains import read_partition
+from quorum.lake.format.records import segments_of
+from quorum.lake.format.verify import verify
+from quorum.lake.restoring.restore import record_of
+from quorum.runs.log import DERIVED_TOPICS
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -49,13 +51,11 @@ from quorum.schemas.topics import (
     VERDICTS,
     identity,
 )
-from quorum.storage.log import DERIVED_TOPICS
 from quorum.strategies.host.follower import StrategyFollower
 from quorum.strategies.runtime import live
 from quorum.streams.transports.kafka import wire
 from quorum.streams.transports.kafka.records import entries_of, position_of, read_own
 from quorum.streams.workers.desk.progress import processed
-from quorum.streams.workers.lake.restore import record_of
 from quorum.streams.workers.paper.account import PaperBook
 from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.executor.invariants import check_lives, check_placements

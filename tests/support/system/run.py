@@ -14,7 +14,6 @@ from hashlib import blake2b
 from typing import cast
 from unittest.mock import patch
 
-from quorum.connectors.files.trust import is_trusted, may_run_live
 from quorum.connectors.models import provider_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
@@ -25,6 +24,7 @@ from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.strategy.process import FollowerProcess
 from quorum.testkit.venue.engine import MatchingEngine
 from quorum.testkit.venue.faults import Faults
+from quorum.user_code.trust import is_trusted, may_run_live
 from tests.support.system.checks import BookChecks, Missing, Topics, check_lake, lake_is_behind
 from tests.support.system.kafka.broker import Broker
 from tests.support.system.kernel import START, Kernel, Task, ViolationError

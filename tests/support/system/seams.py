@@ -38,7 +38,7 @@ PACKAGES = (
     "quorum.strategies.runtime",
     "quorum.streams.",
     "quorum.connectors.models",
-    "quorum.archive.lake.",
+    "quorum.lake.format.",
     "quorum.connectors.store.protocol",
 )
 IMPORTED_LATE = ("quorum.streams.workers.gateway.gateway",)

@@ -11,6 +11,7 @@ from confluent_kafka import KafkaException, Message, TopicPartition
 
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.venues.protocol import Venue
+from quorum.lake.archiving.archiver import Archiver
 from quorum.schemas import base
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import KafkaError, QuorumError, ReplacedError
@@ -24,7 +25,6 @@ from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk.agent import DeskAgent
 from quorum.streams.workers.executor.worker import VenueExecutor
-from quorum.streams.workers.lake.archiver import Archiver
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.strategy.agent import StrategyAgent

@@ -14,16 +14,16 @@ import msgspec
 
 from quorum.agents.running import RunningBook
 from quorum.agents.state.consensus import OutcomesState
-from quorum.archive.lake.kafka_record import KafkaRecord
+from quorum.books.files import load_book
+from quorum.lake.format.kafka_record import KafkaRecord
 from quorum.replay.audit.run import audit
+from quorum.runs.rundir import BOOK
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.operations import JournalProcessed, StateSaved
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS, STRATEGY_STATES
-from quorum.storage.book.files import load_book
-from quorum.storage.rundir import BOOK
 from quorum.strategies.host.follower import StrategyFollower
 from quorum.streams.transports.kafka.wire import unpack
 from quorum.streams.workers.desk.bookhost import BookHost

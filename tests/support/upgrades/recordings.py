@@ -8,10 +8,10 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.archive.lake.kafka_record import KafkaRecord
-from quorum.archive.lake.records import records_in
-from quorum.archive.lake.verify import verify
 from quorum.connectors.store.opening import open_store
+from quorum.lake.format.kafka_record import KafkaRecord
+from quorum.lake.format.records import records_in
+from quorum.lake.format.verify import verify
 from quorum.testkit.venue.server import HttpRequest
 
 ROOT = Path(__file__).parents[3]

@@ -18,8 +18,9 @@ import pytest
 import yaml
 from confluent_kafka import Consumer, TopicPartition
 
-from quorum.archive.lake.verify import verify
+from quorum.books.files import load_book
 from quorum.connectors.store.opening import open_store
+from quorum.lake.format.verify import verify
 from quorum.replay.audit.run import audit
 from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
@@ -30,7 +31,6 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.schemas.topics import TOPICS_OF
-from quorum.storage.book.files import load_book
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.lag import bounds_of

@@ -8,19 +8,19 @@ from pathlib import Path
 import msgspec
 import numpy as np
 
-from quorum.connectors.files.code import read_source
-from quorum.connectors.files.consent import admit, vouch_for
-from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.files.untrusted_paths import file_sha256
 from quorum.research.learning.boost.train import Examples, WalkForwardPeriod, hit_rate
 from quorum.research.learning.card import CARD, Card, Measurement, training_software, write_card
 from quorum.research.learning.data.runs import round_trip_bps
+from quorum.runs.atomic_folder import NewFolder, other_files
+from quorum.runs.label import LABEL
+from quorum.runs.rundir import BOOK, RUN_FILES
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
-from quorum.storage.atomic_folder import NewFolder, other_files
-from quorum.storage.label import LABEL
-from quorum.storage.rundir import BOOK, RUN_FILES
+from quorum.user_code.code import read_source
+from quorum.user_code.consent import admit, vouch_for
 
 RULE = "boost.py"
 MODELS = "boost.json"

@@ -10,22 +10,22 @@ from msgspec.structs import replace
 
 from quorum.agents.policy.ways_of_asking import horizon_min
 from quorum.archive.reader.archive import open_archive
-from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.display import formats
+from quorum.files.untrusted_paths import file_sha256
 from quorum.market.frame import Frame
 from quorum.research.learning.data.concepts import concept_examples
 from quorum.research.learning.data.examples import SPLITS, ExamplesManifest, TrainingExample, write_examples
 from quorum.research.learning.data.headlines import headline_examples
 from quorum.research.learning.data.runs import explanation_examples, outcome_examples, teacher_examples
 from quorum.research.learning.data.splitting import default_starts, split_examples
+from quorum.runs.atomic_folder import check_new
+from quorum.runs.log import log_sha256_of
+from quorum.runs.replay_inputs import Replayed, local_places
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.atomic_folder import check_new
-from quorum.storage.log import log_sha256_of
-from quorum.storage.replay_inputs import Replayed, local_places
-from quorum.storage.rundir import RunDir
 
 SOURCE_DIGITS = 16
 MS_PER_MIN = 60_000

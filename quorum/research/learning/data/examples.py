@@ -11,9 +11,9 @@ from typing import Literal, get_args
 import msgspec
 
 from quorum.connectors.models.own.short_prompt import FORM, VOTES
+from quorum.runs.atomic_folder import NewFolder
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, VerdictRequested
-from quorum.storage.atomic_folder import NewFolder
 
 Kind = Literal["headline", "outcome", "teacher", "concept", "explanation"]
 KINDS: tuple[Kind, ...] = get_args(Kind)

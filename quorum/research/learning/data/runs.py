@@ -13,6 +13,8 @@ from quorum.connectors.models.own.short_prompt import VOTES, short_prompt, shown
 from quorum.market.calendar import calendars, clocks
 from quorum.market.frame import BAR, Frame
 from quorum.research.learning.data.examples import Kind, TrainingExample
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import ArchiveError
@@ -26,8 +28,6 @@ from quorum.schemas.events.verdicts import (
     requests_of,
 )
 from quorum.schemas.zones import DAY_S
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
 
 LATE_SHARE = 0.5
 """An outcome may be measured this share of its horizon late. After a longer gap in the data, it has none."""

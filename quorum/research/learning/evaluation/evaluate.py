@@ -9,11 +9,10 @@ from pathlib import Path
 import msgspec
 import numpy as np
 
-from quorum.connectors.files.atomic_writes import atomic_write
-from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.voters import VOTERS
 from quorum.display import formats
+from quorum.files.atomic_writes import atomic_write
 from quorum.reports.measures.no_trade import READS_PRICES
 from quorum.research.learning.card import Card, Measurement, read_card, write_card
 from quorum.research.learning.data.examples import VOTING, Kind, TrainingExample, read_manifest, read_split, sample
@@ -31,6 +30,7 @@ from quorum.research.learning.evaluation.voters import (
 )
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import ArchiveError
+from quorum.user_code.weights import read_weights
 
 EVALUATION = "evaluation.json"
 FEW_CASES = 100

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import huggingface_hub.utils
 
-from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.files.untrusted_paths import file_sha256
 from quorum.schemas.errors import ArchiveError
 
 FILES = ("config.json", "tokenizer*.json", "model*.safetensors", "model.safetensors.index.json")

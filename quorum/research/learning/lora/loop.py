@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import msgspec
 import torch
 
-from quorum.connectors.files.atomic_writes import atomic_write
+from quorum.files.atomic_writes import atomic_write
 from quorum.research.learning.data.examples import KINDS, TrainingExample
 from quorum.research.learning.lora.network import Network
 from quorum.research.learning.lora.settings import CurvePoint, LoraSettings, batches_of, best_of, should_stop

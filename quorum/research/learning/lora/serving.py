@@ -18,14 +18,14 @@ import orjson
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
-from quorum.connectors.files.atomic_writes import atomic_write
-from quorum.connectors.files.untrusted_paths import file_sha256
-from quorum.connectors.files.weights import TRAINED_KEY, read_weights
 from quorum.connectors.models.own.short_prompt import CHAT_TEMPLATE
+from quorum.files.atomic_writes import atomic_write
+from quorum.files.untrusted_paths import file_sha256
 from quorum.research.learning.card import CARD, Card, read_card, write_card
+from quorum.runs.atomic_folder import NewFolder, check_new
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.atomic_folder import NewFolder, check_new
+from quorum.user_code.weights import TRAINED_KEY, read_weights
 
 Quantization = Literal["F16", "Q8_0", "Q5_K_M", "Q4_K_M"]
 QUANTIZER = "llama-quantize"

@@ -12,9 +12,9 @@ import msgspec
 import numpy as np
 import torch
 
-from quorum.connectors.files.atomic_writes import atomic_write
-from quorum.connectors.files.locks import lock_file
 from quorum.connectors.models.own.short_prompt import FORM
+from quorum.files.atomic_writes import atomic_write
+from quorum.files.locks import lock_file
 from quorum.reports.pages.figures import Line, LineChart
 from quorum.reports.pages.run_report import write_page
 from quorum.research.learning.card import CARD, Card, Measurement, training_software, write_card
@@ -25,9 +25,9 @@ from quorum.research.learning.lora.loop import TrainingProgress, fit
 from quorum.research.learning.lora.network import Network
 from quorum.research.learning.lora.serving import GGUF, MERGED, Quantization, is_convertible, write_served
 from quorum.research.learning.lora.settings import CurvePoint, LoraSettings, best_of
+from quorum.runs.atomic_folder import check_new
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.atomic_folder import check_new
 
 PLAN = "training.json"
 CHECKPOINT = "checkpoint.pt"

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from quorum.storage.point_in_time import Known
+from quorum.replay.point_in_time import Known
 from tests.support.connectors.models.agent.rig import market
 from tests.support.connectors.models.scripted_model import Scripted, scripted
 

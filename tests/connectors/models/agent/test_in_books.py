@@ -11,18 +11,18 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.files.trust import trust
 from quorum.connectors.voters import computed
 from quorum.connectors.voters.protocol import abstention
 from quorum.replay.cassette.ask_models import ModelQueue
 from quorum.replay.cassette.gateway import answered
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.reports.explain.verdict import why_verdict
+from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
 from quorum.streams.transports.embedded.gateway import EmbeddedGateway
+from quorum.user_code.trust import trust
 from tests.support.agents.builders import BTC as LIVE_BTC
 from tests.support.cli.commands import quorum
 from tests.support.cli.own_voters import REPLAY, TEST, _in_an_empty_folder, succeeds, write_book  # noqa: F401

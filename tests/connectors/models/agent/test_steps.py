@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.http_errors import refusal
 from quorum.connectors.voters import Failure, Opinion
+from quorum.replay.point_in_time import Known
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import HistoryGiven, PastBar
@@ -25,7 +26,6 @@ from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVett
 from quorum.schemas.events.market import SeriesPublished
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.events.verdicts import PORTFOLIO, ToolCalled
-from quorum.storage.point_in_time import Known
 from tests.support.connectors.models.agent.rig import HELLO, NOW, Gateway, book_of, call
 from tests.support.connectors.models.asking import KEY, USED_USD, keys, question, settings_of  # noqa: F401
 from tests.support.connectors.models.own import BUY, voter_of

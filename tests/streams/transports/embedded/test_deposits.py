@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.api.chart.view import chart_of
-from quorum.reports.timeline.run_loader import read_timeline
+from quorum.projection.timeline.run_loader import read_timeline
 from tests.support.agents.builders import BTC, at
 from tests.support.embedded.rig import BOOK, running
 

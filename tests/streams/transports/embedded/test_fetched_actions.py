@@ -15,7 +15,6 @@ from quorum.agents.step import step
 from quorum.connectors.feeds.alpaca import AlpacaStocks
 from quorum.connectors.feeds.from_instruments import implied_feeds
 from quorum.connectors.feeds.market_events import bar_of
-from quorum.connectors.files.trust import trust
 from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
@@ -31,6 +30,7 @@ from quorum.streams.workers.feeds.feed_kinds import open_feed
 from quorum.testkit.venue.alpaca import Alpaca
 from quorum.testkit.venue.broker import Broker, stock, time_on
 from quorum.testkit.venue.faults import Faults
+from quorum.user_code.trust import trust
 from tests.support.agents.builders import make_book
 from tests.support.connectors.feeds.faulty_venue import VirtualTime
 from tests.support.embedded.rig import Rig, running

@@ -17,8 +17,8 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from quorum.connectors.files.trust import own_folder
-from quorum.connectors.files.user_folders import books_folder
+from quorum.books.files import load_book
+from quorum.files.user_folders import books_folder
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.execution import OrderFilled
@@ -26,11 +26,11 @@ from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import EXECUTORS, TOPIC_OF
-from quorum.storage.book.files import load_book
 from quorum.streams.hosting.book_conflicts import check_admissible, release_accounts, remember_kafka
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.testkit.venue.server import HttpResponse, serve
 from quorum.testkit.venue.simulation import Simulation
+from quorum.user_code.trust import own_folder
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.embedded.paper import arguments, await_entries, entries, paper
 from tests.support.patience import PATIENCE_S, wait_for

@@ -21,13 +21,14 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from quorum.books.files import load_book, trust_books
 from quorum.connectors.alerts.channels import open_channels
 from quorum.connectors.alerts.message import fitted, message_of
 from quorum.connectors.alerts.routes import TELEGRAM_ENV, Routes, SummaryTime, load_routes
 from quorum.connectors.alerts.telegram_bot import API_ENV, TelegramBot
 from quorum.connectors.alerts.transports import DeliveryError
-from quorum.connectors.environment import keys_restored, withhold_keys
 from quorum.display.formats import moment, parse_iso
+from quorum.runtime.environment import keys_restored, withhold_keys
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.accounting import PositionChanged
@@ -35,7 +36,6 @@ from quorum.schemas.events.control import BookPaused, Command, TradeRequested
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.notices import DeliveryChanged
 from quorum.schemas.topics import FILLS, JOURNAL
-from quorum.storage.book.files import load_book, trust_books
 from quorum.streams.supervisor.restart_loop import Threads
 from quorum.streams.transports.embedded.alerter import EmbeddedAlerter
 from quorum.streams.transports.embedded.log import EmbeddedLog

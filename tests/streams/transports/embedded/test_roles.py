@@ -25,7 +25,6 @@ from quorum.api.served_books import ServedBooks
 from quorum.cli.live.paper_dashboard import Terminal
 from quorum.connectors.alerts.channels import open_channels
 from quorum.connectors.alerts.routes import load_routes
-from quorum.connectors.files.trust import trust
 from quorum.reports.explain.why_not import why_not
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -53,6 +52,7 @@ from quorum.streams.transports.embedded.executor import EmbeddedHalts
 from quorum.streams.transports.embedded.gateway import EmbeddedGateway
 from quorum.streams.workers.alerts.delivery import Dispatch
 from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
+from quorum.user_code.trust import trust
 from tests.support.agents.builders import BTC, make_book
 from tests.support.api.serving import Server, serving
 from tests.support.cli.commands import quorum, refusal

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.connectors.files.trust import trust, trust_folder
+from quorum.books.files import load_book
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled
@@ -17,8 +17,8 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, StrategySaved
 from quorum.schemas.events.targets import StrategyFailed, TargetsStated
-from quorum.storage.book.files import load_book
 from quorum.streams.workers.strategy import process, worker
+from quorum.user_code.trust import trust, trust_folder
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import quorum
 from tests.support.embedded.rig import Rig, running

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from quorum.connectors.files.trust import trust
 from quorum.schemas.events.verdicts import QuestionAsked
+from quorum.user_code.trust import trust
 from tests.support.agents.answers import verdict
 from tests.support.agents.builders import BTC
 from tests.support.agents.voted_weights import book_of

@@ -17,7 +17,7 @@ from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer
 
-from quorum.connectors.environment import WITHHELD
+from quorum.runtime.environment import WITHHELD
 from quorum.schemas.errors import KafkaError
 from quorum.streams.transports.kafka import tokens
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_from

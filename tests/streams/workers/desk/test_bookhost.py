@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorum.agents.accounts import agent as accounts
-from quorum.reports.projection import Projection
+from quorum.projection.projection import Projection
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.codec import decode_own, encode

@@ -8,9 +8,9 @@ from decimal import Decimal
 import msgspec
 import pytest
 
-from quorum.archive.processed.sentiment import LEXICONS
 from quorum.connectors.models.comprehend import cost
 from quorum.connectors.models.provider import FREE, CallError
+from quorum.lake.processed.sentiment import LEXICONS
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted

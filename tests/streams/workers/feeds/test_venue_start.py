@@ -20,7 +20,6 @@ from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
 from quorum.connectors.feeds.protocol import Since
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind
 from quorum.connectors.feeds.watchdog import InstrumentWatch
-from quorum.connectors.files.trust import trust
 from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -34,6 +33,7 @@ from quorum.streams.workers.feeds.feed_kinds import open_feed
 from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from quorum.testkit.venue.simulation import Simulation
 from quorum.testkit.venue.tape import candles
+from quorum.user_code.trust import trust
 from tests.support.agents.builders import bar, make_book, minutes_of
 from tests.support.agents.scene import all_of, only
 from tests.support.connectors.venues.rig import Clock

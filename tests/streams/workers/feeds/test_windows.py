@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.lake.columns import bar_events
-from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
-from quorum.archive.processed.sentiment import LEXICONS
+from quorum.lake.format.columns import bar_events
+from quorum.lake.processed.bars import INTERVALS, LATENESS_NS, bars_of
+from quorum.lake.processed.sentiment import LEXICONS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.workers.feeds.windows import Watermark, Windows, bar_windows, sentiment_windows

@@ -11,13 +11,13 @@ import pytest
 from faust.serializers import codecs
 from msgspec.structs import replace
 
-from quorum.archive.lake.kafka_record import KafkaRecord
-from quorum.archive.lake.manifests import ManifestChain
-from quorum.archive.lake.records import segments_of
 from quorum.archive.reader.refused_records import read_refused
-from quorum.archive.sql.database import lake_database
-from quorum.archive.sql.views import view_name
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.format.kafka_record import KafkaRecord
+from quorum.lake.format.manifests import ManifestChain
+from quorum.lake.format.records import segments_of
+from quorum.lake.sql.database import lake_database
+from quorum.lake.sql.views import view_name
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.dialects import plain_key

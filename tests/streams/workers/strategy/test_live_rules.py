@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from quorum.agents.policy.setting_changes import differences
 from quorum.archive.reader.archive import open_archive
-from quorum.connectors.files.trust import trust
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.codec import decode, encode
@@ -18,11 +17,12 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted, TradeApproved
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.targets import StrategyFailed
-from quorum.storage.warm_up_bars import histories
 from quorum.strategies.host.follower import StrategyFollower
 from quorum.streams.ops.change_preview import rule_effects
+from quorum.streams.ops.warm_up_bars import histories
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import Intake, alert_about
+from quorum.user_code.trust import trust
 from tests.support.agents.builders import BTC, ETH, at, bar, make_input, resume
 from tests.support.agents.scene import all_of, only
 from tests.support.replay import archives

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from quorum.agents.desk import Desk
 from quorum.agents.step import on_market_data, step
-from quorum.connectors.files.calendars import with_calendars
+from quorum.archive.calendars import with_calendars
 from quorum.market.frame import BAR, QUOTE, Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.exchange.instrument_orders import Listing

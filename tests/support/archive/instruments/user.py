@@ -9,11 +9,11 @@ from typing import Any
 
 import orjson
 
+from quorum.archive.calendars import stored
 from quorum.archive.instruments.definition import Facts
-from quorum.connectors.files.calendars import stored
+from quorum.books.definitions import definitions_in
+from quorum.books.files import load_book
 from quorum.schemas.book.book import Book
-from quorum.storage.book.definitions import definitions_in
-from quorum.storage.book.files import load_book
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates
 

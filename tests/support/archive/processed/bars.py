@@ -5,7 +5,7 @@ from __future__ import annotations
 from fractions import Fraction
 from typing import Any
 
-from quorum.archive.processed.bars import LATENESS_NS
+from quorum.lake.processed.bars import LATENESS_NS
 from tests.support.archive.processed.trades import Trade
 
 

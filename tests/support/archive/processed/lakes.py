@@ -7,10 +7,10 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.archive.lake.kafka_record import KafkaRecord, packed
-from quorum.archive.lake.layout import raw_table
-from quorum.archive.lake.records import files_of
 from quorum.connectors.store.protocol import FolderStore
+from quorum.lake.format.kafka_record import KafkaRecord, packed
+from quorum.lake.format.layout import raw_table
+from quorum.lake.format.records import files_of
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.topics import TOPICS_OF

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from quorum.reports.timeline.run_loader import add_events
-from quorum.reports.timeline.spilled_events import Shelf
-from quorum.reports.timeline.timeline import Timeline
+from quorum.projection.timeline.run_loader import add_events
+from quorum.projection.timeline.spilled_events import Shelf
+from quorum.projection.timeline.timeline import Timeline
 from quorum.schemas.book.book import book_of
 from quorum.schemas.events.lifecycle import BookChanged
 from tests.support.simulation.hostile import Run

@@ -8,9 +8,9 @@ from quorum.agents.breakers.windows import fall_pct
 from quorum.agents.desk import Desk
 from quorum.agents.risk.approvals import awaiting_person
 from quorum.agents.state.snapshot import NEVER
-from quorum.reports.state import BookState
-from quorum.reports.timeline.run_loader import add_events
-from quorum.reports.timeline.timeline import Timeline
+from quorum.projection.state import BookState
+from quorum.projection.timeline.run_loader import add_events
+from quorum.projection.timeline.timeline import Timeline
 from tests.support.agents.scene import Scene
 
 

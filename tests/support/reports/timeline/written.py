@@ -6,8 +6,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.reports.timeline.run_loader import add_events
-from quorum.reports.timeline.timeline import Timeline
+from quorum.projection.timeline.run_loader import add_events
+from quorum.projection.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book, Instrument
 from tests.support.agents.builders import BTC, bar

@@ -19,6 +19,7 @@ from quorum.market.frame import Frame
 from quorum.replay.cassette.gateway import answered
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK, RANK_OF, TARGETS_RANK
 from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.runs.log import FileLog
 from quorum.schemas.base import E, Event, market_id
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.codec import encode
@@ -28,7 +29,6 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import QuestionAsked
-from quorum.storage.log import FileLog
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.moments import Closed
 

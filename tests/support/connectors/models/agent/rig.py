@@ -22,13 +22,13 @@ from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.voters import Answer, computed
 from quorum.connectors.voters.protocol import abstention
 from quorum.replay.backtest import Data, backtest
+from quorum.replay.point_in_time import Known
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.checks import check
 from quorum.schemas.events.verdicts import CallEvent
-from quorum.storage.point_in_time import Known
 from tests.support.connectors.models.asking import question
 from tests.support.connectors.models.own import BUY, PATIENCE_S
 from tests.support.connectors.models.scripted_model import Scripted

@@ -1,0 +1,294 @@
+"""Reads books from their files."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterable, Sequence
+from copy import deepcopy
+from difflib import get_close_matches
+from hashlib import sha256
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from quorum.archive.calendars import with_calendars
+from quorum.books.definitions import with_definitions
+from quorum.books.hints import explained
+from quorum.books.overrides import assignments, overridden
+from quorum.books.prompt_file import prompt_of
+from quorum.books.read_errors import reading
+from quorum.books.universe import with_archive, with_universe, without_places
+from quorum.connectors.store.protocol import S3_PREFIX, place_of
+from quorum.files.strict_yaml import read_yaml
+from quorum.runs.time_span import parse_time
+from quorum.runtime.environment import JOB, is_job
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.book.migration import migrated, without_retired
+from quorum.schemas.book.parse import parse_book, with_values
+from quorum.schemas.errors import BookError
+from quorum.strategies.library import library
+from quorum.user_code.code import read_code
+from quorum.user_code.consent import admit, gets_keys
+from quorum.user_code.trust import allow_without_keys, trust
+from quorum.user_code.weights import read_weights
+
+BUILT_IN = "ema_cross", "none", "portfolio_vote", "external"
+"""Values of `strategy.rule` that stand for no file."""
+DATA_FILES = (".csv", ".parquet", ".feather", ".xlsx", ".xls", ".ods")
+MAX_FOLDER_CHARS = 120
+ReadCode = Callable[[Path], Code]
+
+
+def load_book(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> Book:
+    """Read a BOOK.yaml, or the book.json of a run, to run it. Raises BookError with file, field and reason."""
+    return build_book(read_settings(path, overrides, archive), path)
+
+
+def build_book(settings: dict[str, Any], path: Path, *, is_sample: bool = False) -> Book:
+    """Build and validate a book from settings, as if they were read from the file `path`. This runs its Python files.
+
+    Raises BookError like `load_book`. `is_sample` is for a book that only tries out a rule and is never traded; it
+    skips `require_checked`.
+    """
+    book = admit_book(settings, path)
+    if not is_sample:
+        require_checked(book, path)
+    if book.code or any(book.prompts):
+        from quorum.strategies.runtime import check_code
+
+        check_code(book)
+    return book
+
+
+def admit_book(settings: dict[str, Any], path: Path) -> Book:
+    """Build a book, and check that its Python files are trusted, without running them.
+
+    For an untrusted file, ask the user or withhold the secret keys.
+    """
+    files: dict[Path, Code] = {}
+    book = parse_settings(settings, path, lambda file: files.setdefault(file, named_code(file)))
+    admit(files, [each.api_key_env for each in book.models.values()])
+    return book
+
+
+def book_digest(book: Book) -> str:
+    """Return the SHA-256 of all settings, including the contents of the files that they name."""
+    return sha256(msgspec.json.encode(book, order="deterministic")).hexdigest()
+
+
+def require_checked(book: Book, path: Path) -> None:
+    """In a job started by the web server, raise BookError unless the book is exactly one that the server approved."""
+    if is_job() and book_digest(book) not in os.environ[JOB].split():
+        raise BookError(f"{path}: its settings changed after the server checked them; read them, then start again")
+
+
+def inspect_book(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> Book:
+    """Read a book without running its Python files, so without checking that they match its settings."""
+    return parse_settings(read_settings(path, overrides, archive), path)
+
+
+def parse_settings(settings: dict[str, Any], path: Path, read: ReadCode = read_code) -> Book:
+    """Build a book like `build_book`, without running any of its Python files."""
+    data = _load_files(deepcopy(settings), path, read)
+    try:
+        listed = with_definitions(with_universe(data, path.parent), path.parent)
+        return without_places(parse_book(with_calendars(listed)), data)
+    except BookError as error:
+        raise BookError(f"{path}: {explained(str(error), settings)}") from None
+
+
+def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> dict[str, Any]:
+    """Read a book's settings, then apply the environment's overrides, then each `PATH=VALUE` of `--set`.
+
+    `archive` is that of `--archive`. Raises BookError if the file is unreadable or empty, or a path names no setting.
+    """
+    data = written_settings(path)
+    data = migrated(data) if _is_stored(path) else with_instruments(overridden(without_retired(data), path), path)
+    return with_archive(with_values(data, assignments(overrides)) if overrides else data, path.parent, archive)
+
+
+def written_settings(path: Path) -> dict[str, Any]:
+    """Read a book's file as it is. Raises BookError if it is unreadable or empty."""
+    if path.suffix == ".py":
+        raise BookError(f"{path}: is a strategy file, not a book; `quorum new BOOK.yaml --rule {path}` creates one")
+    if path.suffix in DATA_FILES:
+        raise BookError(f"{path}: is data, not a book; run `quorum import {path}`, then `quorum new BOOK.yaml`")
+    if path.is_dir():
+        raise BookError(f"{path}: is a folder, not a book; name a BOOK.yaml, which `quorum new BOOK.yaml` creates")
+    other = path.with_suffix(".yaml")
+    advice = f"did you mean {other}?" if other.is_file() else "`quorum new BOOK.yaml` creates a book"
+    if path.name.isupper() and not other.is_file():
+        advice = f"for a ticker, `quorum new BOOK.yaml --ticker {path.name}` fetches its data and creates a book"
+    absence = "no such file" if path.suffix or other.is_file() else f"no such file or folder in {Path.cwd()}"
+    with reading(path, f"{absence}; {advice}"):
+        data = read_yaml(path)
+    if data is None:
+        raise BookError(f"{path}: is empty; `quorum new BOOK.yaml` creates a book")
+    if not isinstance(data, dict):
+        raise BookError(f"{path}: contains no book settings; `quorum new BOOK.yaml` creates a book")
+    return data
+
+
+def with_instruments(data: dict[str, Any], book: Path) -> dict[str, Any]:
+    """If a book's `instruments` is the name of a file, return its settings with that file's list in its place."""
+    if not isinstance(data.get("instruments"), str):
+        return data
+    file = book.parent / data["instruments"]
+    with reading(file):
+        listed = read_yaml(file) if file.is_file() else None
+    if not isinstance(listed, list):
+        raise BookError(f"{book}: instruments must be a list, or name a YAML file with a list, which {file} is not")
+    return data | {"instruments": listed}
+
+
+def _is_stored(path: Path) -> bool:
+    """Return whether a file is the book of a run."""
+    if path.suffix != ".json":  # spares the import of pyarrow
+        return False
+    from quorum.runs.rundir import BOOK
+
+    return path.name == BOOK
+
+
+def _load_files(data: dict[str, Any], path: Path, read: ReadCode) -> dict[str, Any]:
+    """Replace the file names in a book's settings with what the files contain, and return the settings.
+
+    Names are relative to the folder of `path`, the book's file, which need not exist. Raises BookError if a file cannot
+    be used.
+    """
+    voters = data.get("models")
+    for section in data.get("analysts"), *(voters.values() if isinstance(voters, dict) else ()):
+        if isinstance(section, dict) and isinstance(section.get("prompt"), str):
+            section["prompt"] = prompt_of(section["prompt"], path.parent)
+    documents = data.get("documents")
+    if isinstance(documents, dict) and isinstance(documents.get("library"), str):
+        documents["library"] = str((path.parent / documents["library"]).absolute())
+    strategy = data.get("strategy")
+    if isinstance(strategy, dict) and strategy.get("rule", "none") not in BUILT_IN:
+        strategy["rule"] = _rule_named(strategy["rule"], path, read)
+    risk = data.get("risk")
+    if isinstance(risk, dict) and risk.get("code") is not None:
+        risk["code"] = _code_of(risk["code"], path, "risk.code", read)
+    models = data.get("models")
+    for name, model in models.items() if isinstance(models, dict) else ():
+        if isinstance(model, dict) and model.get("code") is not None:
+            model["code"] = _code_of(model["code"], path, f"models.{name}.code", read)
+        if isinstance(model, dict) and model.get("weights") is not None:
+            model["weights"] = _weights_of(model["weights"], path, f"models.{name}.weights")
+    return data
+
+
+def _weights_of(named: object, path: Path, setting: str) -> object:
+    """Return the file that a book names by its path, or by a relative path and the digest that it must have."""
+    match named:
+        case str():
+            return read_weights(path.parent / named)
+        case {"path": str(file), "sha256": pinned} if not Path(file).is_absolute():
+            found = read_weights(path.parent / file)
+            if found.sha256 != pinned:
+                raise BookError(f"{path}: {setting}: {file} does not match the sha256 in the book; restore the file")
+            return found
+    return named
+
+
+def _rule_named(name: object, path: Path, read: ReadCode) -> Code:
+    """Return a rule of the library, or a file beside the book at `path`. Source in the book itself is refused."""
+    if isinstance(name, Code):  # a caller has read it; no YAML or JSON gives this type
+        return name
+    if isinstance(name, str) and name.endswith(".py"):
+        return _code_of(name, path, "strategy.rule", read)
+    if isinstance(name, str) and name in library():
+        return library()[name]
+
+    files = [file.name for file in path.parent.glob("*.py")]
+    close = get_close_matches(str(name), [*files, *BUILT_IN, *library()], n=1)
+    guess = f"; did you mean {close[0]}?" if close else ""
+    raise BookError(f"{path}: strategy.rule must name a .py file, or a rule from `quorum strategy list`{guess}")
+
+
+def _code_of(reference: object, book: Path, setting: str, read: ReadCode) -> Code:
+    """Read the Python file that a setting names. Raises BookError for inline source, and for the book of a run."""
+    if not isinstance(reference, str) or _is_stored(book):
+        raise BookError(
+            f"{book}: {setting}: code inside a book or a run is never run; name a .py file in a BOOK.yaml of your own"
+        )
+    return read(book.parent / reference)
+
+
+def named_code(path: Path) -> Code:
+    """Read a Python file that the user named, in order to run it. Raises BookError.
+
+    In a job of the server, the text that was read must be trusted: the file may have changed since the server's check.
+    """
+    code = read_code(path)
+    if is_job():
+        from quorum.strategies.runtime import require_trusted
+
+        require_trusted(code)
+    return code
+
+
+def trust_books(books: Iterable[Book]) -> None:
+    """Let live workers on this machine run the Python files of books that `load_book` read.
+
+    This grants no new access: a file that ran without the secret keys in this process gets none in the workers.
+    """
+    from quorum.strategies.runtime import check_live_code
+
+    for book in books:
+        check_live_code(book)
+        for code in book.code:
+            if gets_keys(code):
+                trust(code)
+            else:
+                allow_without_keys(code)
+
+
+def archive_of(book: Book, path: Path, option: str | None) -> Path | str:
+    """Return the archive to replay: the one given, or the book's own, relative to the book's file.
+
+    The result is a path, or a string that starts with `s3://`. Raises BookError if there is neither.
+    """
+    if option is not None:
+        return place_of(option)
+    if not book.archive:
+        raise BookError(f"{path}: has no archive; set `archive` in the book, or use --archive PATH")
+    return book.archive if book.archive.startswith(S3_PREFIX) else path.parent / book.archive
+
+
+def period_of(book: Book, given: tuple[int | None, int | None]) -> tuple[int | None, int | None]:
+    """Return the start and end of a replay, in ns: those given, or else the book's. Raises BookError if it is empty."""
+    start = parse_time(book.replay.start or None) if given[0] is None else given[0]
+    end = parse_time(book.replay.end or None) if given[1] is None else given[1]
+    if start is not None and end is not None and end <= start:
+        own = f"replay.from is {book.replay.start}" if given[0] is None else f"replay.to is {book.replay.end}"
+        raise BookError(f"book {book.name}: {own}, which leaves nothing to replay; give both --from and --to")
+    return start, end
+
+
+def cassette_of(book: Book, path: Path) -> Path | None:
+    """Return the path of a book's `replay.cassette`, resolved from the book's file `path`.
+
+    Return None if the book names no cassette or asks no external model.
+    """
+    return path.parent / book.replay.cassette if book.replay.cassette and book.asks_outside else None
+
+
+def run_folder(book: Book, path: Path, overrides: Sequence[str] | None = None) -> Path:
+    """Return the default folder of a book's run: runs/ plus the stem of the book's file, and what `--set` changed.
+
+    The file's name is used because copies of a book often keep the book's name. Raises BookError if the folder contains
+    the run of another book.
+    """
+    from quorum.runs.rundir import BOOK, RunDir
+
+    changes = (re.sub(r"[^\w.=]+", "_", each) for each in overrides or ())
+    folder = Path("runs") / "+".join([path.stem, *changes])[:MAX_FOLDER_CHARS]
+    if (folder / BOOK).is_file() and (other := RunDir(folder).book().name) != book.name:
+        raise BookError(
+            f"{folder}: contains a run of the book {other!r}, not of {book.name!r}; choose another folder with --out"
+        )
+    return folder

@@ -1,0 +1,193 @@
+"""Changes a book's settings from outside its file: by `--set`, by `--vary`, and from the environment.
+
+The variable `QUORUM_RISK_ORDER_PCT=5` sets `risk.order_pct`.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from decimal import Decimal, InvalidOperation
+from difflib import get_close_matches
+from functools import cache
+from math import floor
+from pathlib import Path
+from types import NoneType
+from typing import TYPE_CHECKING, Any, get_args, get_type_hints
+
+from quorum.runtime.environment import VARIABLES
+from quorum.schemas.errors import BookError
+
+if TYPE_CHECKING:
+    from quorum.schemas.book.parse import Scalar
+
+MAX_VALUES = 100_000
+MAX_DIGITS = 30
+GROUP_DIGITS = 3
+PREFIX = "QUORUM_"
+SHORT_NAMES = {
+    "CONFIDENCE_THRESHOLD": "risk.confidence_threshold",
+    "MIN_SIMILAR_TRADES": "rag.min_similar_trades",
+    "MIN_WEIGHTED_WIN_RATE": "rag.min_weighted_win_rate",
+}
+_FIXED = ("strategy.rule", "risk.code", "analysts.prompt")
+"""No variable may choose the code that runs, or what is sent to whom."""
+_SHARED = {"venue"}
+"""Sections whose prefix has other uses: `QUORUM_VENUE_…` also holds API keys."""
+_TYPO_LIKENESS = 0.9
+_ONE_LETTER_OFF = 0.94
+
+
+def overridden(data: dict[str, Any], path: Path) -> dict[str, Any]:
+    """Return a book's settings with overrides from environment variables, such as `QUORUM_RISK_ORDER_PCT=5`.
+
+    Each override is reported on standard error, with `path` as the book's file. Raises BookError.
+    """
+    variables = _variables(VARIABLES)
+    if not variables:
+        return data
+    from quorum.schemas.book.parse import with_values
+
+    for setting, name in variables.items():
+        sys.stderr.write(f"quorum: {path}: {name} sets {setting} to {VARIABLES[name]}\n")
+    return with_values(data, environment_values())
+
+
+def environment_values() -> dict[str, Scalar | None]:
+    """Return the values that the environment sets, by their paths in a book. Raises BookError."""
+    return {setting: parse_value(VARIABLES[name]) for setting, name in _variables(VARIABLES).items()}
+
+
+def _variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the variable that overrides each setting. An empty one counts as unset, as Compose passes those."""
+    known = SHORT_NAMES | {
+        PREFIX + path.replace(".", "_").upper(): path for path in setting_paths() if path not in _FIXED
+    }
+    found: dict[str, str] = {}
+    for name, value in sorted(environment.items()):
+        if value and name in known:
+            other = found.setdefault(known[name], name)
+            if environment[other] != value:
+                raise BookError(f"{other} and {name} give {known[name]} different values; unset one")
+        elif value:
+            _refuse_typo(name, known)
+    return found
+
+
+@cache
+def setting_paths() -> tuple[str, ...]:
+    """Return the path of every setting in a section of the book."""
+    from quorum.schemas.book.book import Book
+
+    return tuple(
+        f"{section}.{name}"
+        for section, hint in get_type_hints(Book).items()
+        for kind in (get_args(hint) if NoneType in get_args(hint) else (hint,))
+        for name in getattr(kind, "__struct_encode_fields__", ())
+    )
+
+
+def _refuse_typo(name: str, known: Mapping[str, str]) -> None:
+    """Raise BookError if a variable looks like an override. Its value may be a secret, and is never shown."""
+    if name.startswith(PREFIX):
+        rest = name.removeprefix(PREFIX).lower()
+        sections = {path.partition(".")[0] for path in known.values()} - _SHARED
+        is_in_section = rest.partition("_")[0] in sections or rest == "cash"
+        close = [each for each, path in known.items() if path.endswith(f".{rest}") and "_" in rest]
+        close += get_close_matches(name, known, n=1, cutoff=_TYPO_LIKENESS)
+    else:
+        is_in_section = False
+        close = get_close_matches(name, SHORT_NAMES, n=1, cutoff=_ONE_LETTER_OFF)
+    if close or is_in_section:
+        advice = f"did you mean {close[0]}?" if close else "unset it, or see docs/books.md"
+        raise BookError(f"the variable {name} names no setting that can be overridden; {advice}")
+
+
+def assignments(texts: Iterable[str]) -> dict[str, Any]:
+    """Parse each `PATH=VALUE` of `--set`; a list or a section is written as in YAML. Raises BookError."""
+    from quorum.files.strict_yaml import InvalidFileError, parse_yaml
+
+    values: dict[str, Any] = {}
+    for text in texts:
+        path, equals, value = text.partition("=")
+        if not equals or not path:
+            raise BookError(f"--set {text!r}: write PATH=VALUE, as in risk.order_pct=5")
+        if path in values:
+            raise BookError(f"--set {path} is given twice; keep one")
+        try:
+            values[path] = parse_yaml(value) if value.startswith(("[", "{", '"', "'")) else parse_value(value)
+        except InvalidFileError as error:
+            raise BookError(f"--set {path}: {error}") from None
+    return values
+
+
+def variations(texts: Iterable[str]) -> dict[str, Sequence[Scalar]]:
+    """Parse each `--vary`, and return the values by path. Raises BookError, also if a path is given twice."""
+    varied: dict[str, Sequence[Scalar]] = {}
+    for place, values in map(parse_vary, texts):
+        if place in varied:
+            raise BookError(f"--vary {place} is given twice; list its values once, as in {place}=A,B,C")
+        varied[place] = values
+    return varied
+
+
+def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
+    """Parse `PATH=FROM:TO:STEP`, both ends inclusive, or `PATH=A,B,C`. Raises BookError on anything else."""
+    place, equals, values = text.partition("=")
+    if not equals or not place or not values:
+        raise BookError(f"--vary {text!r}: write PATH=FROM:TO:STEP or PATH=A,B,C, as in risk.order_pct=1:20:1")
+    if "=" in values:
+        raise BookError(f"--vary {text!r}: give each setting its own --vary")
+    if question := doubt_about_commas(values):
+        raise BookError(f"--vary {text!r}: {question}")
+    parts = values.split(":")
+    if len(parts) == 1:
+        return place, [parse_scalar(value.strip()) for value in values.split(",")]
+    try:
+        first, last, step = numbers = [Decimal(each) for each in parts]
+        if any(abs(each.adjusted()) > MAX_DIGITS for each in numbers):  # counting to 1e999999 would take minutes
+            raise BookError(f"--vary {text!r}: write numbers between 1e-{MAX_DIGITS} and 1e{MAX_DIGITS}, or 0")
+        count = floor((last - first) / step) + 1
+    except (InvalidOperation, ValueError, ZeroDivisionError, OverflowError):
+        raise BookError(f"--vary {text!r}: FROM, TO and STEP must be numbers, and STEP not zero") from None
+    if not 1 <= count <= MAX_VALUES:
+        raise BookError(f"--vary {text!r}: gives {max(count, 0):,} values; it must give 1 to {MAX_VALUES:,}")
+    return place, [parse_scalar(format(first + n * step, "f")) for n in range(count)]
+
+
+def doubt_about_commas(values: str) -> str:
+    """Return a question if a list's commas or spaces may be parts of its numbers, as in `10,500, 20,250`; else ""."""
+    between_digits = set(re.findall(r"(?<=\d)(?:,| +)(?=\d)", values))
+    has_others = re.search(r",\s|\s,|[;:]|\b(to|by)\b", values)
+    is_mixed = len(between_digits) + bool(has_others) > 1
+    has_padded_group = re.search(r"\d[, ]0\d\d(?!\d)", values)  # the end of 10,000 or 1 050
+    if not (is_mixed or has_padded_group):
+        return ""
+    joined = re.search(r"(\d+)[, ]+(\d+)", re.sub(r",\s|\s,", ";", values))
+    assert joined  # noqa: S101 - it has matched above
+    whole, rest = joined.groups()
+    number = whole + rest if len(rest) == GROUP_DIGITS and whole != "0" else f"{whole}.{rest}"
+    return f"is {joined[0]} one number or two? Write it as {number}, or put a comma and a space between all values"
+
+
+def check_not_varied(overrides: Sequence[str] | None, varied: Iterable[str]) -> None:
+    """Raise BookError if `--set` names a setting that the sweep varies, because its value would never be used."""
+    if both := sorted(assignments(overrides or ()).keys() & set(varied)):
+        raise BookError(f"--set {both[0]} would have no effect, because the sweep varies that setting; omit it")
+
+
+def parse_value(text: str) -> Scalar | None:
+    """Parse the value of a setting that may be turned off with `null`."""
+    return None if text == "null" else parse_scalar(text)
+
+
+def parse_scalar(text: str) -> Scalar:
+    """Parse the value of a setting: true, false, a number, or else text."""
+    if text in ("true", "false"):
+        return text == "true"
+    for kind in (int, float):
+        with suppress(ValueError):
+            return kind(text)
+    return text

@@ -1,0 +1,109 @@
+"""Reads from the archive of `quorum ask` what its book has not seen yet."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from hashlib import sha256
+from heapq import merge
+from operator import attrgetter
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from quorum.agents.consensus.chart import PromptCharts, readings_in
+from quorum.agents.desk import Desk
+from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive
+from quorum.cli.ask.session import OPERATOR
+from quorum.replay.warm_up_events import WarmUpBuilder, bar_tables
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, text_keys_of
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode_lines
+from quorum.schemas.events.control import HistoryGiven
+from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.texts import FILINGS, NewsPublished
+from quorum.schemas.fields import MAX_ITEMS
+
+NEWS_NS = 4 * NS_PER_DAY
+"""How old a story may be when it is first read. After a long weekend, this includes Friday evening."""
+FILINGS_NS = 7 * NS_PER_DAY
+RECENT_NS = 30 * NS_PER_DAY
+"""A time in which any listed instrument has a price."""
+
+
+class ArchiveInputs:
+    """The archive as of a time, in ns. Methods raise ArchiveError."""
+
+    def __init__(self, archive: Path, now: int) -> None:
+        self._archive = archive
+        self._now = now
+
+    def prices_since(self, book: Book, since: int) -> list[Event]:
+        """Return the bars and corporate actions from a time on."""
+        with suppress(NoMarketDataError):
+            return [*_prices(open_archive(self._archive, book, since, self._now))]
+        return []
+
+    def start_of(self, book: Book, instrument: str) -> tuple[list[HistoryGiven], list[Event]]:
+        """Return what starts a new instrument: its history before the last bar, and then that bar and its actions."""
+        alone = _only(book, instrument)
+        last_frame = [*open_archive(self._archive, alone, self._now - RECENT_NS, self._now).frames()][-1]
+        cut = last_frame.observed_at.item(-1)
+        return self.history_of(book, instrument, until=cut), self.prices_since(alone, cut)
+
+    def history_of(self, book: Book, instrument: str, until: int = 0, candles: int = 0) -> list[HistoryGiven]:
+        """Return the bars before a time or the present that warm a book up, adjusted for the actions until then."""
+        alone = _only(book, instrument)
+        until = until or self._now
+        with suppress(NoMarketDataError):  # it may have been listed yesterday
+            past = open_archive(self._archive, alone, None, until)
+            frames = [*past.unsplit_frames(in_latest_shares=True)]
+            bars = bar_tables(frames, alone, book.features.bar_s)
+            builder = WarmUpBuilder(alone, candles=candles)
+            return builder.events(bars, lambda: frames, until - 1, OPERATOR, past.corporate_actions())
+        return []
+
+    def tick(self, instrument: str, price: float) -> TradeTicked:
+        """Return the present price in a running session, as an event. Its size is unknown."""
+        now = self._now
+        id_ = f"{instrument}/present/{now}"
+        return TradeTicked(id=id_, key=instrument, occurred_at=now, observed_at=now, price=price, size=1.0)
+
+    def about(self, desk: Desk, instrument: str) -> tuple[list[HistoryGiven], list[Event]]:
+        """Return an instrument's latest figures, if it has any, and its recent texts."""
+        book = desk.book
+        archive = open_archive(self._archive, _only(book, instrument), self._now - RECENT_NS, self._now + 1)
+        keys = text_keys_of(instrument)
+        texts = [each for each in archive.texts(self._now - FILINGS_NS) if each.key in keys and self._is_recent(each)]
+
+        chart = desk.derived(PromptCharts)
+        series = next(archive.frames()).series
+        names = (*chart.series, *chart.optional)
+        readings = tuple(each for name in names for each in readings_in(series, name, 0, instrument, self._now))
+        figures = HistoryGiven(
+            id=f"{book.name}/figures/{instrument}/{sha256(encode_lines(readings)).hexdigest()[:16]}",
+            key=book.name,
+            occurred_at=self._now,
+            observed_at=self._now,
+            operator=OPERATOR,
+            instrument=instrument,
+            interval_ns=book.features.bar_s * NS_PER_S,
+            bars=(),
+            readings=readings[-MAX_ITEMS:],
+        )
+        return [figures] if readings else [], texts
+
+    def _is_recent(self, text: Event) -> bool:
+        is_filing = isinstance(text, NewsPublished) and text.source == FILINGS
+        return is_filing or text.observed_at >= self._now - NEWS_NS
+
+
+def _only(book: Book, instrument: str) -> Book:
+    own = tuple(each for each in book.instruments if each.id == instrument)
+    return replace(book, instruments=own, analysts=replace(book.analysts, market=""))
+
+
+def _prices(archive: Archive) -> Iterator[Event]:
+    """Yield an archive's bars and corporate actions in order of time."""
+    bars = (frame.event(row, "", 0) for frame in archive.frames() for row in range(len(frame)))
+    return merge(bars, archive.corporate_actions(), key=attrgetter("observed_at"))

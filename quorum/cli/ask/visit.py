@@ -1,0 +1,283 @@
+"""One run of `quorum ask`, from the downloads to the printed result."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import date, datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import NamedTuple, cast
+
+import typer
+
+from quorum.agents.desk import Desk, InstrumentState
+from quorum.archive.backfill.ticker import parse_ticker
+from quorum.archive.reader.archive import NoMarketDataError
+from quorum.cli.ask.account import UserAccount
+from quorum.cli.ask.book import CASSETTE, AskFolder, for_desk, positions_in
+from quorum.cli.ask.corrections import catch_up
+from quorum.cli.ask.inputs import ArchiveInputs
+from quorum.cli.ask.opinions import consensus_of, opinion_on
+from quorum.cli.ask.session import AskSession, ask_session
+from quorum.cli.ask.standing import Standing, asked_since, still_standing
+from quorum.cli.ask.votes import Panel
+from quorum.cli.league_tables import print_league
+from quorum.cli.printing import FAILED, confirm, emphasize, fail, print_json, say, tell
+from quorum.connectors.models.prices import likely_reply_tokens, price_of, worst_calls
+from quorum.connectors.sources.service import ns_on
+from quorum.display.console import staged_progress
+from quorum.display.output import dollars, printable
+from quorum.replay.cassette.ask_models import Recording
+from quorum.reports.league.table import horizon_days, stake_of
+from quorum.reports.pages.opinions import Opinions, SymbolOpinion, symbol_lines
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.book.book import Book
+
+QUESTION_TOKENS = 4_000
+"""About what a question with news and statements has."""
+UNCONFIRMED_USD = 1
+"""The most that a script's question beyond the daily job may be expected to cost without `--yes`."""
+
+
+class AskOptions(NamedTuple):
+    """The options of `quorum ask`, as they were typed."""
+
+    symbols: Sequence[str]
+    models: Sequence[str]
+    prompts: Sequence[str]
+    held: Sequence[str]
+    cash: str
+    alerts: Path | None
+    again: bool
+    save: bool
+    yes: bool
+    as_json: bool
+
+
+def visit(path: Path, options: AskOptions) -> None:
+    """Ask about today, and print the result. Exits with 1 if a symbol or a model has no answer. Raises QuorumError."""
+    now = time.time_ns()
+    folder = AskFolder(path, now)
+    folder.choose_models(options.models, options.prompts)
+    folder.choose_holdings(options.held, options.cash)
+    sender = None
+    if options.alerts:
+        from quorum.cli.ask.alerts import SummarySender
+
+        sender = SummarySender(options.alerts, folder.name)
+    chosen = folder.choose_symbols(options.symbols)
+    if not chosen:
+        fail(*folder.failures)
+    book = folder.book()
+    _settle_job(folder, book, chosen, options)
+
+    if not (options.symbols or options.again):
+        chosen = _with_session(folder, chosen, now)
+    with ask_session(path, book.name) as session:
+        found = _Visit(session, folder, book, now).opinions(chosen, again=options.again)
+
+    unsent = sender.send(found) if sender else []
+    if options.as_json:
+        print_json(found)
+    else:
+        _print(found)
+    tell(*found.problems, *unsent)
+
+    has_silent_model = any(vote.action is None for each in found.symbols for vote in each.votes)
+    if has_silent_model or folder.failures or unsent:
+        raise typer.Exit(FAILED)
+
+
+def _settle_job(folder: AskFolder, book: Book, chosen: Sequence[str], options: AskOptions) -> None:
+    """Have the user confirm what goes beyond the daily job, save it if they want, and say what becomes of the job."""
+    instruments, models = folder.job
+    is_beyond = not ({*chosen} <= {*instruments} and {*book.analysts.models} <= {*models})
+    usd = len(chosen) * _likely_usd(book)
+    if is_beyond and usd and (sys.stdin.isatty() or usd > UNCONFIRMED_USD):
+        price = f"about {dollars(usd)}"
+        confirm(f"Ask {len(chosen) * len(book.asked):,} questions for {price}?", f"spending {price}", yes=options.yes)
+
+    if options.save or folder.is_new:
+        folder.save()
+        saved = [*dict.fromkeys([*instruments, *chosen])]
+        before = "" if folder.is_new else f"; before, it asked {_job_in_words(instruments, models)}"
+        price = f", for about {dollars(len(saved) * _likely_usd(book))} a day" if usd else ""
+        tell(f"the daily job in {folder.file} asks {_job_in_words(saved, book.analysts.models)}{price}{before}")
+    elif is_beyond or options.held or options.cash:
+        tell(f"this holds only for now; add --save to change the daily job in {folder.file}")
+
+
+def _likely_usd(book: Book) -> Decimal:
+    """Return a guess of what one vote of all models costs."""
+    dearest = (worst_calls(book, name, 0)[2] for name in book.asked)
+    return sum((price_of(each).cost(QUESTION_TOKENS, likely_reply_tokens(each)) for each in dearest), Decimal(0))
+
+
+def _job_in_words(instruments: Sequence[str], models: Sequence[str]) -> str:
+    return f"{', '.join(models)} about {', '.join(map(_symbol, instruments))}"
+
+
+def _symbol(instrument: str) -> str:
+    """Return an instrument's ticker, with its currency only if it is a coin that is not priced in dollars."""
+    ticker = parse_ticker(instrument)
+    return ticker.market_name.removesuffix("/USD") if ticker.is_coin else ticker.base
+
+
+def _with_session(folder: AskFolder, instruments: Sequence[str], now: int) -> list[str]:
+    """Return the instruments whose market trades on the user's present day, and note the others."""
+    today = datetime.fromtimestamp(now // NS_PER_S).date()  # noqa: DTZ006 - the user's own day is meant
+    resting = [name for name in instruments if not _has_session(name, today, now)]
+    if resting:
+        symbols = ", ".join(map(_symbol, resting))
+        folder.downloads.warnings[f"there is no session today for {symbols}; to ask anyway, name it"] = None
+    return [name for name in instruments if name not in resting]
+
+
+def _has_session(instrument: str, today: date, now: int) -> bool:
+    ticker = parse_ticker(instrument)
+    if calendar := ticker.calendar:
+        return ns_on(today) in calendar.days or bool(calendar.closes_at(now))
+    return ticker.is_coin or today.isoweekday() <= 5  # noqa: PLR2004 - Friday
+
+
+class _Visit:
+    """Brings the book's log up to the present, and holds the votes that are due."""
+
+    def __init__(self, session: AskSession, folder: AskFolder, book: Book, now: int) -> None:
+        self._session = session
+        self._folder = folder
+        self._downloads = folder.downloads
+        self._book = book
+        self._now = now
+        self._inputs = ArchiveInputs(folder.archive, now)
+
+    def opinions(self, chosen: Sequence[str], *, again: bool) -> Opinions:
+        """Return the votes on some instruments. Unless `again` is set, one that still stands is not held anew."""
+        desk = self._take_prices()
+        current = [name for name in chosen if self._has_present_price(desk.instruments[name])]
+        account = UserAccount(desk, positions_in(self._book), self._book.holdings.cash)
+
+        self._downloads.add_texts([desk.instruments[name].spec for name in current])
+        for name in current:
+            for events in self._inputs.about(desk, name):
+                self._session.take(events)
+
+        votes, bill = self._vote(current, account, again=again)
+        return self._result({name: each for name, each in votes.items() if each.verdicts}, account, bill)
+
+    def _take_prices(self) -> Desk:
+        """Download and journal the prices since the last visit, under this visit's settings. Return the desk."""
+        session = self._session
+        own = [each.id for each in self._book.instruments]
+        earlier = [each.name for each in session.desk.listed if self._is_followed(each)] if session.desk else []
+        tickers = {name: parse_ticker(name) for name in (*own, *earlier)}
+        self._downloads.add_prices(tickers.values())
+
+        # The days since the last visit pass under the old settings, so that yesterday's orders still fill.
+        catch_up(session, self._inputs)
+        desk = session.change_settings(for_desk(self._book, session.desk.book if session.desk else None))
+        for name in [each.name for each in desk.listed if not each.market.priced_at]:
+            try:
+                history, prices = self._inputs.start_of(desk.book, name)
+            except NoMarketDataError:
+                continue
+            session.take(history)
+            session.take(prices)
+
+        ticks = []
+        for name, ticker in tickers.items():
+            latest = self._downloads.prices.get(ticker.market_name)
+            if latest is None:
+                self._downloads.warnings[self._downloads.errors[ticker.market_name]] = None
+            elif latest.price and not latest.missing:
+                ticks.append(self._inputs.tick(name, latest.price))
+        session.take(ticks)
+        return desk
+
+    def _is_followed(self, instrument: InstrumentState) -> bool:
+        """Return whether an instrument of an earlier visit still needs prices, as for a call that is open."""
+        since_answer_ns = instrument.clock.age(
+            self._session.last_answered_at(instrument.name), instrument.market.closed_at
+        )
+        has_open_call = since_answer_ns <= (horizon_days(self._book) + 1) * NS_PER_DAY
+        return has_open_call or bool(instrument.position.quantity) or not instrument.spec.traded
+
+    def _has_present_price(self, instrument: InstrumentState) -> bool:
+        """Return whether a vote would be on the present price. If not, note that as a failure."""
+        symbol = _symbol(instrument.name)
+        latest = self._downloads.prices.get(parse_ticker(instrument.name).market_name)
+        if latest is None or latest.missing or not instrument.market.priced_at:
+            why = latest.missing if latest and latest.missing else "its prices are old"
+            self._folder.failures.append(f"{symbol} is not asked about, since {why}; try again later")
+            return False
+        self._downloads.warnings |= dict.fromkeys(f"{symbol}: {each}" for each in latest.downloaded.warnings)
+        return True
+
+    def _vote(self, names: Sequence[str], account: UserAccount, *, again: bool) -> tuple[dict[str, Standing], Decimal]:
+        """Return the vote on each instrument, and what the new ones have cost in USD."""
+        session = self._session
+        book = cast("Desk", session.desk).book
+        votes = {}
+        cassette = self._folder.file.with_name(CASSETTE)
+        since = self._now - 2 * NS_PER_DAY  # no budget counts older calls, and no question of today was asked then
+        with Recording(book, cassette, f"ask-{self._now}", since=since) as recording, staged_progress() as show:
+            panel = Panel(book, recording)
+            for done, name in enumerate(names):
+                show("asking the models", done, len(names))
+                request = session.vote_request(name, account.part(name))
+                standing = Standing() if again else still_standing(session, request)
+                if not standing.is_settled(book):
+                    seq = session.seq
+                    panel.vote(session, request, standing.answers(book))
+                    new = asked_since(session, name, seq)
+                    standing = Standing([*standing.questions, *new.questions], new.verdicts)
+                votes[name] = standing
+            return votes, recording.paid()
+
+    def _result(self, votes: Mapping[str, Standing], account: UserAccount, bill: Decimal) -> Opinions:
+        session = self._session
+        book = self._book
+        positions = account.advice({name: consensus_of(session, each) for name, each in votes.items()})
+        symbols = [opinion_on(session, _symbol(name), each, positions[name]) for name, each in votes.items()]
+        refused = [f"the book has not taken an input: {each}" for each in session.refusals()]
+        league = session.league()
+        return Opinions(
+            folder=str(self._folder.file.parent),
+            currency=book.currency,
+            symbols=symbols,
+            league=league,
+            records={row.model: row for row in league.rows if row.kind == "model" and not row.is_retired},
+            horizon_days=horizon_days(book),
+            stake=stake_of(book),
+            bill_usd=bill,
+            problems=[*self._folder.failures, *self._downloads.warnings, *refused, *_failed_models(symbols)],
+        )
+
+
+def _failed_models(symbols: Sequence[SymbolOpinion]) -> Iterator[str]:
+    """Yield one sentence for each model that has failed, with its first reason."""
+    failed: dict[str, dict[str, str]] = {}
+    for each in symbols:
+        for vote in (vote for vote in each.votes if vote.action is None):
+            failed.setdefault(vote.model, {})[each.symbol] = vote.reason
+    for model, reasons in failed.items():
+        reason = printable(next(iter(reasons.values())))
+        yield f"{model} has not answered on {', '.join(reasons)} ({reason}); asking again repeats only those"
+
+
+def _print(found: Opinions) -> None:
+    for opinion in found.symbols:
+        heading, *lines = symbol_lines(opinion, found)
+        emphasize(heading)
+        say(*lines, "")
+
+    print_league(found.league, found.folder)
+
+    bill = f"This cost {dollars(found.bill_usd)}." if found.bill_usd else "This cost nothing."
+    say(f"{bill} No order was sent.")
+    for vote in [vote for each in found.symbols for vote in each.votes][:1]:
+        command = shlex.join(["quorum", "why", vote.verdict[:8], "--run", found.folder])
+        say(f"The whole question and answer: {command}")

@@ -1,0 +1,1 @@
+"""Copies every topic from Kafka to the lake."""

@@ -1,0 +1,1 @@
+"""The lake's files: their layout and columns, and the hash chain that verifies them."""

@@ -1,0 +1,1 @@
+"""Reads a book's log from a lake, without a broker."""

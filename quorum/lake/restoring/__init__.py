@@ -1,0 +1,1 @@
+"""Writes topics from the lake back to Kafka."""

@@ -1,0 +1,100 @@
+"""What a sweep, an experiment and an arena have in common, stored in their folders for the list of runs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+from typing import Literal, get_args
+
+import msgspec
+
+from quorum.files.untrusted_paths import check_plain
+from quorum.runs.atomic_folder import PARTIAL, NewFolder, with_subfolders
+from quorum.runs.swept_books import SWEPT
+from quorum.schemas.book.parse import Scalar
+from quorum.schemas.codec import UNREADABLE
+from quorum.schemas.errors import ArchiveError
+
+STUDY = "study.json"
+_LUCK = "daily_returns.parquet", "chosen.json"
+_TABLES = "results.parquet", "row_returns.parquet"
+STUDY_FILES = {
+    "sweep": with_subfolders((STUDY, "sweep.csv", "sweep.html", SWEPT, *_LUCK), PARTIAL),
+    "experiment": with_subfolders((STUDY, "experiment.html", "experiment_summary.json", *_TABLES, *_LUCK), PARTIAL),
+    "arena": with_subfolders((STUDY, "arena.html", "arena.json"), PARTIAL),
+}
+"""The results that each kind of study writes into its folder. A cassette in that folder is not among them."""
+BACKTESTS = "finished.sqlite"
+"""The finished backtests from which an experiment or an arena resumes."""
+UNFINISHED = ".unfinished"
+"""The subfolder in which a sweep keeps its `BACKTESTS` until it is complete."""
+Ending = Literal["unfinished", "some failed", "complete"]
+"""How a study ended, from worst to best. It is unfinished if it was interrupted, or if no row has a result."""
+
+
+def ending_of(have_failed: Collection[bool]) -> Ending:
+    """Return how a study ended that was not interrupted, given for each row whether it failed."""
+    if all(have_failed):
+        return "unfinished"
+    return "some failed" if any(have_failed) else "complete"
+
+
+class StudyRow(msgspec.Struct, frozen=True):
+    """One configuration in a sweep, an experiment or an arena.
+
+    `note` says why it is excluded from winning, or is empty.
+    """
+
+    setting: dict[str, Scalar | None]
+    metrics: dict[str, float | None]
+    note: str = ""
+    cells: dict[str, str] = {}
+    """By heading: what a table shows instead, such as figures with their intervals."""
+    is_proved: bool = True
+    """Whether the figures come from the full engine, and not from screening."""
+
+
+class Study(msgspec.Struct, frozen=True):
+    """The ranked results of a sweep, an experiment or an arena, with the significance on whether the best could be
+    luck.
+    """
+
+    kind: Literal["sweep", "experiment", "arena"]
+    significance: str
+    caveats: list[str]
+    rows: list[StudyRow]
+    is_replayable: bool = False
+    """Whether a row can be replayed as a full run. That takes a sweep whose strategy was no function in a notebook."""
+    ending: Ending = "complete"
+
+    @classmethod
+    def read(cls, folder: Path) -> Study:
+        """Read the study in a folder. Raises ArchiveError."""
+        try:
+            check_plain(folder)
+            return _decoded(folder)
+        except (OSError, *UNREADABLE) as error:
+            raise ArchiveError(f"{folder / STUDY}: cannot be read: {error}") from None
+
+    def write(self, folder: Path) -> None:
+        """Write the study into a folder."""
+        (folder / STUDY).write_bytes(msgspec.json.encode(self))
+
+
+def _decoded(folder: Path) -> Study:
+    return msgspec.json.decode((folder / STUDY).read_bytes(), type=Study)
+
+
+def publish_study(new: NewFolder) -> None:
+    """Replace the study in a folder by the one in `new`. If that one ended worse, put it in `partial` instead."""
+    rank = get_args(Ending).index
+    is_worse = False
+    with suppress(FileNotFoundError, *UNREADABLE):  # there is no earlier study, or it is damaged
+        is_worse = rank(_decoded(new.path).ending) < rank(_decoded(new.out).ending)
+    new.publish(PARTIAL if is_worse else "")
+
+
+def newest_study(out: Path) -> Path:
+    """Return the folder of the study that `publish_study` has just written for `out`: that one, or `out/partial`."""
+    return out / PARTIAL if (out / PARTIAL / STUDY).is_file() else out

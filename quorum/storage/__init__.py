@@ -1,1 +1,0 @@
-"""Reads and writes what Quorum keeps in files: books, archives, cassettes, logs and the folders of runs."""

@@ -1,1 +1,0 @@
-"""The lake: archives, restores, exports and replays topics."""

@@ -32,9 +32,10 @@ from quorum.schemas.events.accounting import PositionChanged
 from tests.support.api.assistant import connected, in_process
 from tests.support.api.serving import Server
 from tests.support.cli.commands import ROOT, refusal
+from tests.support.manual import section
 from tests.support.patience import PATIENCE_S
 
-DOCS = (ROOT / "docs" / "integrate.md").read_text()
+DOCS = section("integrate.md", "The API")
 
 
 @pytest.mark.slow

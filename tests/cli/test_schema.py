@@ -18,6 +18,7 @@ from quorum.schemas.codec import MAX_RECORD_BYTES, encode
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import EVENT_TYPES
+from tests.support.manual import section
 from tests.support.schemas.samples import GOLDEN, sparse
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -178,7 +179,7 @@ def test_rejects_a_missing_or_damaged_file_in_one_sentence(tmp_path: Path) -> No
 
 
 def blocks(language: str) -> list[str]:
-    page = (DOCS / "integrate.md").read_text()
+    page = section("integrate.md", "Send your own events")
     return re.findall(rf"^```{language}\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
 
 

@@ -40,6 +40,7 @@ from tests.support.api.fixtures import run  # noqa: F401 - a fixture
 from tests.support.api.serving import Server
 from tests.support.cli.commands import ROOT
 from tests.support.integration.served import serving_live
+from tests.support.manual import section
 from tests.support.patience import PATIENCE_S
 
 PUBLIC = {"/login", "/login.js", "/login.css"}
@@ -305,7 +306,7 @@ def test_the_examples_in_the_docs_run(
 ) -> None:
     if shutil.which(tool) is None:
         pytest.skip(f"the API's example was NOT tested: {tool} not found")
-    code = "".join(re.findall(rf"```{language}\n(.*?)```", (ROOT / "docs" / "integrate.md").read_text(), re.DOTALL))
+    code = "".join(re.findall(rf"```{language}\n(.*?)```", section("integrate.md", "The API"), re.DOTALL))
     variables = {"QUORUM_URL": served.server.url, "QUORUM_TOKEN": served.server.token("operate"), "no_proxy": "*"}
     out = subprocess.check_output(command, input=code, env=os.environ | variables, text=True, timeout=PATIENCE_S)
     assert [each for each in expected if each not in out] == []

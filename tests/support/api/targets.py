@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import msgspec
 import yaml
 
 from quorum.schemas.book.book import Book
+from tests.support.manual import section
 
-PAGE = (Path(__file__).parents[3] / "docs" / "integrate.md").read_text("utf-8")
+PAGE = section("integrate.md", "Write a strategy in any language")
 BLOCKS = dict(re.findall(r"```(\w+)\n(.*?)```", PAGE, re.DOTALL))
 BOOK = msgspec.convert(yaml.safe_load(BLOCKS["yaml"]), Book)
 COIN = BOOK.instruments[0].id

@@ -1,6 +1,7 @@
 """Take the screenshots of docs/ui.md: `python -m benchmarks.screenshots`.
 
-Needs Chromium, a JDK and real data.
+Needs Chromium, a JDK and real data. `python -m benchmarks.workbench CSV --pictures docs/img/ui` takes the others,
+except the waterfall and the trade among order blocks.
 """
 
 from __future__ import annotations

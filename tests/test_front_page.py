@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import urllib.request
 from collections.abc import Iterator
 from itertools import takewhile
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from deploy.kafka.broker import free_port
+from quorum.schemas.codec import decode
+from quorum.schemas.topics import TOPIC_OF
 from tests.support.architecture.tree import ROOT
+from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.installed import BLOCK, HINT, User, copy_of_the_clone, new_user
 from tests.support.patience import wait_for
+from tests.support.s3 import s3_client
 
 pytestmark = pytest.mark.slow
 
@@ -26,6 +32,7 @@ SET_UP = ("make demo", "make test")
 """A nightly test runs the first, and this suite is the second."""
 ASK = "quorum ask"
 PAPER = "quorum paper"
+S3 = "s3://bucket/archive"
 """The lines with these words have tests of their own."""
 
 
@@ -42,7 +49,7 @@ def test_the_examples_and_the_page_need_no_extra(user: User) -> None:
     for name, language, code in BLOCK.findall(README):
         if name and language != "sh":
             user.save(folder / name, code)
-    lines = [line for line in LINES if not line.startswith((*SET_UP, ASK, PAPER))]
+    lines = [line for line in LINES if not line.startswith((*SET_UP, ASK, PAPER)) and S3 not in line]
     printed = {line: user.run(line, folder) for line in lines}
     assert any("place " in output for line, output in printed.items() if "consume_orders" in line)
 
@@ -72,6 +79,33 @@ def test_paper_trades_after_the_installation_that_it_asks_for(user: User) -> Non
         assert process.stdout is not None
         printed = list(takewhile(lambda line: " Bought " not in line and " Sold " not in line, process.stdout))
         assert process.poll() is None, "".join(printed)
+
+
+def test_the_producer_sends_a_valid_event_to_its_topic(monkeypatch: pytest.MonkeyPatch) -> None:
+    client = Mock()
+    monkeypatch.setitem(sys.modules, "confluent_kafka", client)
+    exec(next(code for _, _, code in BLOCK.findall(README) if "Producer" in code), {})
+    (topic,), record = client.Producer.return_value.produce.call_args
+    event = decode(record["value"].encode())
+    assert (topic, record["key"]) == (TOPIC_OF[type(event)], event.key)
+
+
+def test_the_replay_reads_the_examples_from_s3(
+    s3_server: str, s3_lake: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bucket = s3_lake.split("/")[2]
+    client = s3_client(s3_server)
+    for file in filter(Path.is_file, (EXAMPLES / "archive").rglob("*")):
+        client.upload_file(str(file), bucket, file.relative_to(EXAMPLES).as_posix())
+
+    # Only the book is copied, so the replay cannot fall back on the local archive.
+    monkeypatch.chdir(tmp_path)
+    Path("examples").mkdir()
+    shutil.copy(EXAMPLES / "btc.yaml", "examples")
+    line = next(line for line in LINES if S3 in line)
+    ended = quorum(*line.replace(S3, f"s3://{bucket}/archive").split()[1:])
+    assert ended.code == 0, ended.err
+    assert "OrderRequested" in next(tmp_path.glob("runs/*/log/orders.jsonl")).read_text("utf-8")
 
 
 @pytest.mark.nightly

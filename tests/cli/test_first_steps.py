@@ -25,7 +25,7 @@ WHAT_IF = "replay", "runs/rsi", "--set=strategy.with.buy=35"
 
 @pytest.fixture(autouse=True)
 def _own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The folder after the README's steps up to `quorum new`."""
+    """A folder with a rule, imported bars, and the book that `quorum new` writes for them."""
     monkeypatch.setenv("QUORUM_TRUST_DIR", str(tmp_path / "trust"))
     (tmp_path / "work").mkdir(mode=0o755)
     monkeypatch.chdir(tmp_path / "work")

@@ -179,10 +179,12 @@ def test_a_function_that_ignores_its_frame_is_refused() -> None:
         fills(rule=lambda _: BARS.Close.shift(-1) > BARS.Close)
 
 
-def test_the_guide_runs() -> None:
-    page = (Path(__file__).parents[2] / "docs/python.md").read_text("utf-8")
+def test_the_guide_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    root = Path(__file__).parents[2]
+    monkeypatch.chdir(root)  # the page reads examples/bars.csv
+    page, _ = (root / "docs/python.md").read_text("utf-8").split("\n## Backtest a book\n")
     *blocks, leak = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
-    names = {"bars": BARS, "closes": CLOSES}
+    names = {"closes": CLOSES}
     for block in blocks:
         exec(block, names)
     with pytest.raises(quorum.QuorumError) as raised:

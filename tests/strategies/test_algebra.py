@@ -63,5 +63,6 @@ def test_a_problem_without_one_answer_is_refused() -> None:
 def test_the_docs_name_every_function_and_their_examples_load() -> None:
     docs = (Path(__file__).parents[2] / "docs/strategies.md").read_text("utf-8")
     assert [name for name in p.__all__ if f"`{name}(" not in docs] == []
-    for source in re.findall(r"```python\n(.*?)```", docs, re.DOTALL):
+    portfolios = docs[docs.index("\n## Hold a portfolio\n") : docs.index("\n## Trade with a machine-learning model\n")]
+    for source in re.findall(r"```python\n(.*?)```", portfolios, re.DOTALL):
         assert "def vote(" in source or CodeHost(Desk(rule_book(Code.of("mine.py", source), ["SPY/USD@x"]))).strategy

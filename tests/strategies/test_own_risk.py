@@ -31,7 +31,8 @@ from tests.support.strategies.live import LiveBook
 from tests.support.strategies.rules import rule_book, rule_file
 
 PAGE = (Path(__file__).parents[2] / "docs" / "strategies.md").read_text(encoding="utf-8")
-EXAMPLES = Code.of("limits.py", re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)[-1])
+[SOURCE] = [code for code in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL) if "@risk_check" in code]
+EXAMPLES = Code.of("limits.py", SOURCE)
 FILE = """
 from math import nan
 from quorum import Cap, Halt, breaker, risk_check

@@ -20,7 +20,7 @@ from tests.support.archive.importers.files import bar_lines, contents, rows, tex
 
 LATER = 1_500_000_600
 LENIENT = "--max-lost-pct", "100"
-GUIDE = (Path(__file__).parents[2] / "docs" / "data.md").read_text().replace("\\\n", "")
+GUIDE = (Path(__file__).parents[2] / "benchmarks" / "recordings.md").read_text().replace("\\\n", "")
 COMMANDS = [line.strip() for line in GUIDE.splitlines() if line.startswith("    quorum import ") and "$DATA" in line]
 
 

@@ -3,7 +3,19 @@
     python -m benchmarks.months [--months 100] [--seed 0] [--workers 2]
     python -m benchmarks.months --seed 7 --months 1 --show --keep months
 
-Exits with 1 if a difference is unexplained. See docs/measurements.md.
+A seed chooses a book, four weeks of prices and the incidents; `--calm` leaves those out, and `--bug` plants a bug for
+the checker to find. The books rank four stocks, follow trends in two perpetuals, or follow a voter on news. They have
+no loss limits, which would make their decisions depend on their fill prices. Each kind of incident happens twice a
+month, and half of the outages begin or end within seconds of a candle's close or the market's open.
+
+The checker requires that a signal is filled within ten seconds, that position and stop are right six minutes after an
+incident, that no trade follows an outdated signal, that missed votes and headlines are caught up, and that a missed
+entry raises an alert. It compares no profit, and sizes only roughly.
+
+The real `quorum live` runs, but idle time is skipped, so this says nothing about memory, disk or speed. HTTP requests
+are function calls, the strategy runs in the book's process, and the venue has no spread and no partial fills.
+
+Exits with 1 if a difference is unexplained. docs/measurements.md has the figures.
 """
 
 from __future__ import annotations

@@ -1,9 +1,19 @@
-"""Runs the whole live system in virtual time, through seeded faults, and checks it. See docs/measurements.md.
+"""Runs the whole live system in virtual time, through seeded faults, and checks it.
 
 python -m benchmarks.simulation --seeds 200                # Ctrl-C prints the totals so far
 python -m benchmarks.simulation --seed 17                  # one seed again, with its trace
 python -m benchmarks.simulation --seed 17 --show fills     # the same, with the records of a topic
 python -m benchmarks.simulation --planted                  # how many seeds it takes to find each planted bug
+
+The production code of the live roles runs in one process. Only Kafka, the venue, the model providers and the object
+store are simulated, and a run is judged only by what they show. No input or order may be lost or repeated, the audit
+must pass, limits and budgets must hold, each position must equal the venue's and have a stop, and a restart must be
+safe from every checkpoint. A seed gives the same run only on the same commit, so give each bug a test of its own.
+
+It cannot find bugs in Faust's event loop, librdkafka, the clients of outside services, the feeds, a strategy's child
+process, alerts, the API or the command line. Threads switch only where they block, and idle loops mostly sleep longer
+than in production, so it misses races between two statements and most exact timeouts. It leaves out runs of many
+hours, large states, lost topics, upgrades, manual trades at the venue, and clocks that start over 30 s wrong.
 
 Exits with status 1 if a seed fails, or if a planted bug is not found.
 """

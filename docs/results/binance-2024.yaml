@@ -1,4 +1,4 @@
-# BTC/USDT, trades and top of book, perpetual and spot, eleven minutes of 8 August 2024. Results: ../measurements.md
+# BTC/USDT, trades and top of book, perpetual and spot, eleven minutes of 8 August 2024. Data: benchmarks/recordings.md
 
 name: binance-2024
 archive: ../../runs/archives/binance2024

@@ -1,4 +1,4 @@
-# BTC, one-minute bars of 2017, and that year's tweets. Results: ../measurements.md
+# BTC, one-minute bars of 2017, and that year's tweets. Data: benchmarks/recordings.md
 
 name: btc-2017
 archive: ../../runs/archives/btc2017

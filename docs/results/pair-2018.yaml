@@ -1,4 +1,4 @@
-# BTC and ETH in one book, one-minute bars of 2018. Results: ../measurements.md
+# BTC and ETH in one book, one-minute bars of 2018. Data: benchmarks/recordings.md
 
 name: pair-2018
 archive: ../../runs/archives/pair2018

@@ -1,4 +1,4 @@
-# A BTC perpetual, one-minute bars of January 2022, and that month's news. Results: ../measurements.md
+# A BTC perpetual, one-minute bars of January 2022, and that month's news. Data: benchmarks/recordings.md
 
 name: perp-2022
 archive: ../../runs/archives/perp2022

@@ -1,4 +1,4 @@
-# SPY, every trade of two sessions in October 2013; bars are built from the trades. Results: ../measurements.md
+# SPY, every trade of two sessions in October 2013; bars are built from the trades. Data: benchmarks/recordings.md
 
 name: spy-2013
 archive: ../../runs/archives/spy2013

@@ -1,4 +1,4 @@
-"""All that differs from a real `quorum live`, besides the machine. docs/measurements.md lists it in words."""
+"""All that differs from a real `quorum live`, besides the machine."""
 
 from __future__ import annotations
 

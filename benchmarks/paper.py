@@ -66,7 +66,6 @@ PRELOADED = (
     "cli.live.paper_dashboard",
     "api.embedded_server",
     "streams.hosting.embedded",
-    "connectors.lazy_ccxt",
 )
 MAX_GROWTH = 1.05
 MAX_RESTART_S = 5
@@ -320,8 +319,7 @@ def kills(folder: Path, options: argparse.Namespace) -> Iterator[str]:
         "quorum.cli.main",
         "quorum.replay.audit.run",
         "quorum.testkit.venue.simulation",
-        "ccxt.binance",
-        "ccxt.pro.binance",
+        "ccxt.pro",
     ]
     FORKS.set_forkserver_preload([*(f"quorum.{each}" for each in PRELOADED), *libraries])
     totals = Counter[str]()

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from http import HTTPStatus
 
-from quorum.connectors.lazy_ccxt import ccxt
+import ccxt
+
 from quorum.schemas.errors import ProxyError
 
 _DENIED = (

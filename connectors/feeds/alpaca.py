@@ -7,9 +7,10 @@ from datetime import date, timedelta
 from email.utils import mktime_tz, parsedate_tz
 from typing import Any
 
+import ccxt.async_support
+
 from quorum.connectors.external_data import printable
 from quorum.connectors.feeds.corporate_actions import Announced, local_date
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_MS
 
 Row = dict[str, Any]

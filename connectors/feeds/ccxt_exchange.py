@@ -11,19 +11,21 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from difflib import get_close_matches
 from functools import partial
 from itertools import pairwise
 from operator import itemgetter
 from pkgutil import resolve_name
 from typing import Any, Literal, TypeVar
 
+import ccxt.async_support
+import ccxt.pro
 import msgspec
 from msgspec import Struct
 
 from quorum.connectors.feeds.protocol import Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.keys import ALPACA_KEYS, bound_to, origin_of, require_bound, secret_in
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.proxy import proxy_hint, use_proxy
 from quorum.connectors.retry_after import retry_delay_s
 from quorum.runtime.environment import VARIABLES
@@ -132,6 +134,11 @@ def traits_of(venue: Any, symbol: str = "") -> Traits:  # noqa: ANN401
     if symbol and venue.id == "binance" and (market := venue.markets[symbol]).get("contract"):
         return TRAITS["binanceusdm" if market["linear"] else "binancecoinm"]
     return TRAITS.get(venue.id, Traits())
+
+
+def exchange_like(name: str) -> str:
+    """Return the id of the exchange of which `name` may be a misspelling, or an empty string if there is none."""
+    return "".join(get_close_matches(name.lower(), ccxt.exchanges, n=1, cutoff=0.8))  # `krakn` is one, `cme` is not
 
 
 def make_venue(

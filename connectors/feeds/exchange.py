@@ -15,6 +15,7 @@ from difflib import get_close_matches
 from functools import partial
 from typing import Any, NamedTuple
 
+import ccxt
 import msgspec
 
 from quorum.connectors.ccxt_denials import is_denial
@@ -44,7 +45,6 @@ from quorum.connectors.feeds.protocol import EVENT_TYPES, Newest, Since, Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.feeds.trade_feed import TradeFeed
 from quorum.connectors.feeds.watchdog import InstrumentWatch, StreamWatch, Watchdog, has_moved, try_request
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, market_id
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import DeniedError, FeedError, UnreachableError

@@ -112,8 +112,9 @@ def exchange_feed(book: Book, exchange: str, instruments: Sequence[Instrument], 
     The instruments must be of one kind, such as spot or perpetual. `url`, unless empty, replaces the exchange's
     addresses. Raises FeedError if the name looks like a misspelled exchange.
     """
-    from quorum.connectors.feeds.ccxt_exchange import make_venue, timeframe_within  # noqa: PLC0415 - it needs ccxt
-    from quorum.connectors.lazy_ccxt import ccxt, exchange_like  # noqa: PLC0415 - a book that is fed needs no ccxt
+    import ccxt  # noqa: PLC0415 - a book that is fed needs no ccxt
+
+    from quorum.connectors.feeds.ccxt_exchange import exchange_like, make_venue, timeframe_within  # noqa: PLC0415
 
     if exchange not in ccxt.exchanges:
         if near := exchange_like(exchange):

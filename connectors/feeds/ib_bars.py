@@ -8,9 +8,10 @@ from datetime import UTC, datetime
 from math import ceil
 from typing import Any
 
+import ccxt
+
 from quorum.connectors.feeds.ccxt_exchange import Candle, interval_ns_of
 from quorum.connectors.feeds.protocol import Sink
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 

@@ -10,9 +10,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from operator import attrgetter
 
+import ccxt
+
 from quorum.connectors.feeds.ccxt_exchange import asked_wait_s
 from quorum.connectors.feeds.protocol import Sink
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed, QuoteTicked

@@ -14,11 +14,11 @@ from itertools import pairwise
 from math import isnan
 from typing import Any
 
+import ccxt.async_support
 import yfinance
 
 from quorum.connectors.feeds.corporate_actions import Announced
 from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.sources.spelling import yahoo_symbol
 from quorum.schemas.errors import FeedError
 

@@ -107,7 +107,7 @@ class AlpacaNews:
     KEYS: ClassVar[tuple[str, ...]] = ALPACA_KEYS
 
     def __init__(self, subject: NewsSubject) -> None:
-        from quorum.connectors.lazy_ccxt import ccxt  # noqa: PLC0415 - slow to import
+        import ccxt  # noqa: PLC0415 - slow to import
 
         self._service = PacedSession("Alpaca", 60 / 190, self.KEYS)  # the free plan allows 200 a minute
         self._symbol = f"{subject.symbol}USD" if subject.is_coin else exchange_symbol(subject.symbol)

@@ -8,7 +8,8 @@ from collections.abc import Callable
 from threading import Event, Semaphore
 from typing import Any
 
-from quorum.connectors.lazy_ccxt import ccxt
+import ccxt.pro
+
 from quorum.connectors.proxy import use_proxy
 from quorum.connectors.venues.ccxt_client import Client
 from quorum.schemas.backoff import backoff_s

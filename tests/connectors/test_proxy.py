@@ -18,6 +18,7 @@ from traceback import format_exception
 from typing import Any
 from unittest.mock import Mock
 
+import ccxt.async_support
 import pytest
 from aiohttp import ClientError, ThreadedResolver
 
@@ -27,7 +28,6 @@ from quorum.connectors.feeds.ccxt_exchange import as_feed_error, make_venue
 from quorum.connectors.feeds.http import HttpFeed
 from quorum.connectors.feeds.protocol import Since, Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.proxy import proxy_for
 from quorum.connectors.sources.service import PacedSession
 from quorum.connectors.venues.ccxt_client import Client

@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
+import ccxt
 import pytest
 
 from quorum.books.files import load_book
 from quorum.connectors.feeds.ccxt_exchange import make_venue
 from quorum.connectors.feeds.from_instruments import implied_feeds
 from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S
 from quorum.streams.ops.feed_history import history_ends, venue_histories
 from quorum.streams.workers.feeds.feed_kinds import open_feed

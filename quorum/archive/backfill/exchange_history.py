@@ -17,6 +17,7 @@ from logging import getLogger
 from typing import Any, Self, TypeAlias
 
 import aiohttp
+import ccxt.async_support
 from tenacity import AsyncRetrying, RetryCallState, retry_if_exception
 
 from quorum.archive.instruments.definition import Facts, read
@@ -28,6 +29,7 @@ from quorum.connectors.feeds.ccxt_exchange import (
     asked_wait_s,
     candles_per_page,
     check_responses,
+    exchange_like,
     joined_candles,
     mend_candles,
     paged_candles,
@@ -37,7 +39,6 @@ from quorum.connectors.feeds.ccxt_exchange import (
     venue_time,
     why_no_rates,
 )
-from quorum.connectors.lazy_ccxt import ccxt, exchange_like
 from quorum.connectors.proxy import proxy_hint, use_proxy
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS

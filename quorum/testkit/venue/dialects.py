@@ -418,7 +418,7 @@ class Hyperliquid(OneMarket):
 
     @cached_property
     def signer(self) -> Any:
-        from quorum.connectors.lazy_ccxt import ccxt  # noqa: PLC0415 - the other formats need no ccxt
+        import ccxt  # noqa: PLC0415 - the other formats need no ccxt
 
         return ccxt.hyperliquid({"privateKey": self.secret})
 

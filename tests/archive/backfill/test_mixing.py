@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import ccxt
 import pytest
 from msgspec.structs import replace
 
@@ -14,7 +15,6 @@ from quorum.archive.backfill.exchange_history import ExchangeMarket
 from quorum.archive.backfill.run import BackfillResult, backfill
 from quorum.archive.importers.settings import ImportSettings
 from quorum.cli.data.download import _rows
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError, VenueError

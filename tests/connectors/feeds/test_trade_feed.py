@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import ccxt.async_support
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -15,7 +16,6 @@ from quorum.connectors.feeds.exchange import Quotes
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.trade_feed import TradeFeed
 from quorum.connectors.feeds.watchdog import InstrumentWatch
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
 from quorum.streams.workers.feeds.feed_host import HostSink

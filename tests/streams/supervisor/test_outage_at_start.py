@@ -10,11 +10,11 @@ from functools import partial
 from typing import Any
 from unittest.mock import Mock
 
+import ccxt.async_support
 import pytest
 from msgspec.structs import replace
 
 from quorum.connectors.feeds.from_instruments import implied_feeds
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.venues.adapter_choice import open_venue
 from quorum.connectors.venues.credentials import Credentials
 from quorum.schemas.errors import DeniedError, OutageError, UnreachableError, VenueError

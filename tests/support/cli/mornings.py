@@ -12,10 +12,10 @@ from random import Random
 from typing import Any, NamedTuple
 from unittest.mock import AsyncMock
 
+import ccxt.async_support
 import pytest
 
 from quorum.archive.backfill import stocks
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.sources import service
 from tests.support.cli.commands import CommandResult, quorum
 from tests.support.cli.tickers import sources

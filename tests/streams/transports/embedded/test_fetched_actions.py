@@ -7,6 +7,7 @@ from datetime import date, timedelta
 from decimal import Decimal
 from typing import Any
 
+import ccxt
 import pytest
 from msgspec.structs import replace
 
@@ -15,7 +16,6 @@ from quorum.agents.step import step
 from quorum.connectors.feeds.alpaca import AlpacaStocks
 from quorum.connectors.feeds.from_instruments import implied_feeds
 from quorum.connectors.feeds.market_events import bar_of
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
-import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from decimal import Decimal
 from operator import attrgetter
 from typing import Any
 
+import ccxt.async_support
 import pytest
 from msgspec.structs import replace
 
@@ -20,7 +19,6 @@ from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
 from quorum.connectors.feeds.protocol import Since
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind
 from quorum.connectors.feeds.watchdog import InstrumentWatch
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import FeedError
@@ -255,19 +253,3 @@ def test_sampled_quotes_are_few_and_end_with_the_newest() -> None:
 
     asyncio.run(scenario())
     assert [quote.bid for quote in all_of(QuoteTicked, listener.events)] == [1, 99]
-
-
-@pytest.mark.slow
-def test_ccxt_loads_an_exchange_when_it_is_used_and_has_them_all() -> None:
-    script = """
-import sys
-from quorum.connectors.lazy_ccxt import ccxt
-assert ccxt.pro.binanceusdm().id == "binanceusdm"
-assert not [name for name in sys.modules if name.endswith(".kraken")]
-import ccxt.async_support
-from ccxt import binance
-assert binance().id == ccxt.async_support.binance().id == "binance"
-for package in ccxt, ccxt.async_support, ccxt.pro:
-    assert all(getattr(package, name).__name__ == name for name in package.exchanges)
-"""
-    subprocess.run([sys.executable, "-c", script], check=True)

@@ -10,10 +10,11 @@ from math import inf
 from typing import Any
 from unittest.mock import patch
 
+import ccxt
+
 from quorum.connectors.feeds.exchange import CcxtFeed
 from quorum.connectors.feeds.protocol import Feed
 from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed

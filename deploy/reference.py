@@ -15,11 +15,10 @@ from typing import Any
 
 import msgspec
 import orjson
-from typer._click import Command, Parameter
 from typer.core import TyperOption
 
 from quorum.books.docstrings import event_docs, setting_docs
-from quorum.cli.commands import PANELS, all_commands
+from quorum.cli.commands import PANELS, Command, all_commands
 from quorum.display.output import json_text
 from quorum.schemas import fields
 from quorum.schemas.base import Event
@@ -145,7 +144,7 @@ def _command(path: tuple[str, ...], command: Command, shared: list[str]) -> Iter
         yield f"Example: `{' '.join(example[1].split())}`".replace(" \\ ", " ")
 
 
-def _is_option(parameter: Parameter) -> bool:
+def _is_option(parameter: object) -> bool:
     return isinstance(parameter, TyperOption)
 
 

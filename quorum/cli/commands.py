@@ -9,21 +9,18 @@ from collections.abc import Iterator
 from difflib import get_close_matches
 from functools import cache
 from importlib import import_module
-from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, get_args
+from typing import Any, NamedTuple, TypeAlias, cast
 
 import typer
-from typer._click.core import Command, Parameter, ParameterSource
-from typer._click.shell_completion import CompletionItem
-from typer._coercion import build_runtime_param
-from typer._param_types import coerce_cli_path
-from typer.core import TyperCommand, TyperGroup, TyperOption
+from typer.core import TyperCommand, TyperGroup
 
 from quorum.cli.command_suggestions import GUESSES
 from quorum.schemas.errors import QuorumError
 
-if TYPE_CHECKING:
-    from typer._click import Context, HelpFormatter
+Command: TypeAlias = TyperCommand | TyperGroup
+# typer passes these two to the methods of a group, but does not export their classes.
+Context: TypeAlias = Any
+HelpFormatter: TypeAlias = Any
 
 
 class TopCommand(NamedTuple):
@@ -82,40 +79,7 @@ ALIASES = {"backtest": ("replay",), "arena": ("models", "arena")}
 _TYPO_LIKENESS = 0.7
 
 
-class _PlainDefaults(Command):
-    """Converts only values that need it. To convert a value, typer imports pydantic, which takes 0.15 s."""
-
-    def get_params(self, ctx: Context) -> list[Parameter]:
-        """Return the parameters, each with `coerce` as its converter."""
-        parameters = super().get_params(ctx)
-        for each in parameters:
-            vars(each)["_runtime_param"] = self
-        return parameters
-
-    def coerce(self, value: object, param: TyperOption, ctx: Context) -> object:
-        """Return a default, a text or a flag as it is, and convert any other value."""
-        if ctx.get_parameter_source(param.name) is ParameterSource.DEFAULT and not (param.multiple or param.nargs < 0):
-            return value
-        kind = param.type_descriptor
-        if kind.annotation is Path and isinstance(value, str):
-            return coerce_cli_path(Path(value), kind.parameter_info, path_type=Path, param=param, ctx=ctx)
-        if kind.annotation == list[Path] and isinstance(value, tuple | list) and value:
-            return [
-                coerce_cli_path(Path(each), kind.parameter_info, path_type=Path, param=param, ctx=ctx) for each in value
-            ]
-        is_choice = type(value) is str and value in get_args(kind.annotation)
-        if is_choice or (kind.annotation in (str, bool) and type(value) is kind.annotation):
-            return value
-        if kind.annotation == list[str] and not isinstance(value, str):
-            return value or ()
-        return build_runtime_param(param.type_descriptor).coerce(value, param, ctx)
-
-
-class _Leaf(TyperCommand, _PlainDefaults):
-    """A top-level command that is not a group."""
-
-
-class RootGroup(TyperGroup, _PlainDefaults):
+class RootGroup(TyperGroup):
     """The `quorum` group. It answers a name that is not a command, at any depth, with the right one."""
 
     def list_commands(self, ctx: Context) -> list[str]:
@@ -126,9 +90,11 @@ class RootGroup(TyperGroup, _PlainDefaults):
         """Return a command, importing its module at the first use, or None if there is none of that name."""
         name, *below = ALIASES.get(cmd_name, [cmd_name])
         command = _load(name) if name in COMMANDS else None
-        return command.get_command(ctx, below[0]) if below and isinstance(command, TyperGroup) else command
+        if command and below:
+            return _subcommands(command)[below[0]]
+        return command
 
-    def resolve_command(self, ctx: Context, args: list[str]) -> tuple[str | None, Command | None, list[str]]:
+    def resolve_command(self, ctx: Context, args: list[str]) -> tuple[str | None, Any, list[str]]:
         """Return the command that `args` start with. Raises QuorumError for an old, guessed or mistyped name."""
         if not ctx.resilient_parsing:
             _check_names(self, ctx, [*ALIASES.get(args[0], args[:1]), *args[1:]])
@@ -147,12 +113,6 @@ class RootGroup(TyperGroup, _PlainDefaults):
         with formatter.section("Options"):
             formatter.write_dl([row for each in self.get_params(ctx) if (row := each.get_help_record(ctx))])
 
-    def shell_complete(self, ctx: Context, incomplete: str) -> list[CompletionItem]:
-        """Complete a command's name from the table, or else an option."""
-        names = [name for name in COMMANDS if name.startswith(incomplete)]
-        items = [CompletionItem(name, help=COMMANDS[name].summary) for name in names]
-        return items + super(TyperGroup, self).shell_complete(ctx, incomplete)
-
 
 @cache
 def _load(name: str) -> Command:
@@ -163,10 +123,18 @@ def _load(name: str) -> Command:
     if isinstance(target, typer.Typer):
         parent.add_typer(target, name=name, no_args_is_help=True)
     else:
-        parent.command(name, cls=_Leaf, epilog=getattr(loaded, "EXAMPLES", None))(target)
-    command = typer.main.get_group(parent).commands[name]
+        parent.command(name, epilog=getattr(loaded, "EXAMPLES", None))(target)
+    command = _subcommands(typer.main.get_group(parent))[name]
     _tidy_help(command)
+    command.short_help = COMMANDS[name].summary  # a shell shows it beside a completion
     return command
+
+
+def _subcommands(command: Command) -> dict[str, Command]:
+    """Return the commands of a group by name. Any other command has none."""
+    if isinstance(command, TyperGroup):
+        return cast("dict[str, Command]", command.commands)
+    return {}
 
 
 def _tidy_help(command: Command) -> None:
@@ -176,7 +144,7 @@ def _tidy_help(command: Command) -> None:
     command.help = "\n\n".join(
         f"\b\n{' '.join(each.split())}" if each.startswith("Example: ") else each for each in paragraphs
     )
-    for each in command.commands.values() if isinstance(command, TyperGroup) else ():
+    for each in _subcommands(command).values():
         _tidy_help(each)
 
 
@@ -186,7 +154,7 @@ def _check_names(root: RootGroup, ctx: Context, args: list[str]) -> None:
     depth = 0
     while isinstance(command, TyperGroup) and depth < len(args) and not args[depth].startswith("-"):
         group = command
-        command = command.get_command(ctx, args[depth])
+        command = cast("Command | None", group.get_command(ctx, args[depth]))
         depth = depth + 1
     if isinstance(command, TyperGroup):
         return
@@ -219,7 +187,7 @@ def all_commands() -> dict[tuple[str, ...], Command]:
 
 def _leaves(path: tuple[str, ...], command: Command) -> Iterator[tuple[tuple[str, ...], Command]]:
     if isinstance(command, TyperGroup):
-        for name, each in command.commands.items():
+        for name, each in _subcommands(command).items():
             yield from _leaves((*path, name), each)
     else:
         yield path, command

@@ -11,7 +11,6 @@ from difflib import get_close_matches
 from typing import Annotated, NoReturn
 
 import typer
-from typer._click.exceptions import NoArgsIsHelpError, NoSuchOption, UsageError
 
 from quorum.cli.command_suggestions import OPTION_GUESSES
 from quorum.cli.commands import RootGroup
@@ -102,11 +101,8 @@ def _dispatch() -> NoReturn:
     """Run the command that the arguments name, and exit with its code."""
     try:
         sys.exit(app(prog_name="quorum", standalone_mode=False) or 0)
-    except NoArgsIsHelpError as error:
-        error.show()
-        sys.exit(error.exit_code)
-    except UsageError as error:
-        _exit_with_error(_usage_sentence(error), error.exit_code)
+    except typer.TyperException as error:
+        _exit_with_usage_error(error)
     except typer.Abort:
         _exit_with_error("no answer was given, so nothing was done", 1)
     except Exception as error:
@@ -118,17 +114,26 @@ def _dispatch() -> NoReturn:
         sys.exit(StrategyAnswerError.exit_code)
 
 
-def _usage_sentence(error: UsageError) -> str:
+def _exit_with_usage_error(error: typer.TyperException) -> NoReturn:
+    """Print the parser's complaint, then exit. typer exports no class for each kind, so they are told by content."""
+    ctx: typer.Context | None = getattr(error, "ctx", None)
+    if ctx and error.format_message() == ctx.get_help():  # a group was called without a command
+        typer.echo(error.format_message(), err=True)
+        sys.exit(error.exit_code)
+    _exit_with_error(_usage_sentence(error, ctx), error.exit_code)
+
+
+def _usage_sentence(error: typer.TyperException, ctx: typer.Context | None) -> str:
     """Return the parser's complaint as one sentence that says what to do."""
-    command = error.ctx.command_path if error.ctx else "quorum"
-    if isinstance(error, NoSuchOption):
-        known = [name for each in error.ctx.command.params for name in each.opts] if error.ctx else []
+    command = ctx.command_path if ctx else "quorum"
+    if hasattr(error, "option_name") and hasattr(error, "possibilities"):  # an unknown option
+        known = [name for each in ctx.command.params for name in each.opts] if ctx else []
         return f"`{command}` has no option {error.option_name}; {_instead_of(error.option_name, known, command)}"
     message = " ".join(error.format_message().split()).rstrip(".")
     message = message.replace(". Choose from:", ", one of").replace("Value error, ", "")
     if "unexpected extra argument" in message:
         message += _about_a_stray_setting(message)
-    return f"{message[:1].lower()}{message[1:]}" + (f"; see `{command} --help`" if error.ctx else "")
+    return f"{message[:1].lower()}{message[1:]}" + (f"; see `{command} --help`" if ctx else "")
 
 
 def _about_a_stray_setting(complaint: str) -> str:

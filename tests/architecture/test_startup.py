@@ -99,10 +99,3 @@ def test_a_replay_or_a_sweep_starts_without_arrow_functions() -> None:
 
 def test_the_version_is_the_one_that_audits_name() -> None:
     assert loaded("--version", prints=str(this_software()))
-
-
-def test_a_command_with_paths_texts_and_flags_converts_no_value() -> None:
-    words = "a.yaml --out b --set c=1 --force --log none --to 2024-01-02".split()
-    probe = f"from quorum.cli.commands import all_commands as a; a()['replay',].make_context('', {words}); import sys"
-    command = [sys.executable, "-c", f"{probe}; sys.exit('pydantic' in sys.modules)"]
-    assert subprocess.run(command, cwd=ROOT, check=False).returncode == 0

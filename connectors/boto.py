@@ -2,7 +2,16 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from boto3.session import Session
+from botocore.credentials import (
+    AssumeRoleProvider,
+    AssumeRoleWithWebIdentityProvider,
+    CanonicalNameCredentialSourcer,
+    ContainerProvider,
+    ProfileProviderBuilder,
+)
 from botocore.session import Session as CoreSession
 from botocore.session import get_session
 from botocore.tokens import ScopedEnvTokenProvider
@@ -22,9 +31,39 @@ def new_session(region: str | None = None) -> Session:
 
 
 def _find_withheld_keys(session: CoreSession) -> None:
-    """Let AWS's credential chain see the variables that were taken out of the environment. It has no option for it."""
+    """Replace the providers of AWS's credential chain that read the environment with ones that read `VARIABLES`."""
     session.register_component("token_provider", ScopedEnvTokenProvider(session, VARIABLES))
-    provider = session.get_component("credential_provider").get_provider
-    provider("env").environ = provider("container-role")._environ = VARIABLES  # noqa: SLF001
-    web_identity = provider("assume-role-with-web-identity")
-    web_identity._get_env_config = lambda setting: VARIABLES.get(f"AWS_{setting.upper()}")  # noqa: SLF001
+    chain = session.get_component("credential_provider")
+    profile = session.get_config_variable("profile") or "default"
+
+    environment = chain.get_provider("env")
+    environment.environ = VARIABLES
+    container = ContainerProvider(environ=VARIABLES)
+    web_identity = AssumeRoleWithWebIdentityProvider(
+        load_config=lambda: _web_identity_config(session, profile),
+        client_creator=session.create_client,
+        profile_name=profile,
+        disable_env_vars=True,
+    )
+    # A profile's `credential_source` can name the container, so this provider needs the new one too.
+    assume_role = AssumeRoleProvider(
+        load_config=lambda: session.full_config,
+        client_creator=session.create_client,
+        cache={},
+        profile_name=profile,
+        credential_sourcer=CanonicalNameCredentialSourcer([environment, container, chain.get_provider("iam-role")]),
+        profile_provider_builder=ProfileProviderBuilder(session, cache={}),
+    )
+
+    for provider in (container, web_identity, assume_role):
+        chain.insert_after(provider.METHOD, provider)
+        chain.remove(provider.METHOD)  # removes the first of that name, which is the old one
+
+
+def _web_identity_config(session: CoreSession, profile: str) -> dict[str, Any]:
+    """Return AWS's config with the variables of a web identity as settings of the profile, which they override."""
+    settings = dict(session.full_config["profiles"].get(profile, {}))
+    for setting in ("web_identity_token_file", "role_arn", "role_session_name"):
+        if value := VARIABLES.get(f"AWS_{setting.upper()}"):
+            settings[setting] = value
+    return {"profiles": {profile: settings}}

@@ -53,6 +53,7 @@ def test_kafka_keeps_its_login(monkeypatch: pytest.MonkeyPatch) -> None:
         ("shared-credentials-file", {"AWS_SHARED_CREDENTIALS_FILE": "keys"}),
         ("assume-role-with-web-identity", {"AWS_WEB_IDENTITY_TOKEN_FILE": "keys", "AWS_ROLE_ARN": "arn"}),
         ("container-role", {"AWS_CONTAINER_CREDENTIALS_RELATIVE_URI": "/task"}),
+        ("assume-role", {"AWS_CONTAINER_CREDENTIALS_RELATIVE_URI": "/task", "AWS_CONFIG_FILE": "role"}),
     ],
 )
 def test_aws_keeps_its_credentials(
@@ -60,6 +61,7 @@ def test_aws_keeps_its_credentials(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("keys").write_text("[default]\naws_access_key_id = a\naws_secret_access_key = s\n")
+    Path("role").write_text("[default]\nrole_arn = arn\ncredential_source = EcsContainer\n")
     of_task = {"AccessKeyId": "a", "SecretAccessKey": "s", "Token": "t", "Expiration": "2100-01-01T00:00:00Z"}
     monkeypatch.setattr("botocore.utils.ContainerMetadataFetcher.retrieve_full_uri", lambda *_, **__: of_task)
     withhold(monkeypatch, HOME=str(tmp_path), AWS_EC2_METADATA_DISABLED="true", **variables)

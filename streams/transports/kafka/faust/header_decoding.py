@@ -1,7 +1,11 @@
 """Lets aiokafka, the client under Faust, read records whose header names are not UTF-8.
 
-A broker stores such names. aiokafka raises on them while it unpacks a fetch, before any code of ours sees a record, and
-again after every restart. It has no setting or hook for this, so `install` replaces its class for a fetch's batches.
+This is for correctness, not speed. A broker stores such names, so any producer can write one. aiokafka 0.14 then raises
+UnicodeDecodeError while it unpacks the fetch, before any code of ours sees a record. Its position stays at that record,
+so the worker would fail there again after every restart. aiokafka has no setting or hook for this, so `install`
+replaces its class for a fetch's batches.
+
+tests/streams/transports/kafka/test_records.py shows the failure. Delete this module when aiokafka no longer has it.
 """
 
 from __future__ import annotations

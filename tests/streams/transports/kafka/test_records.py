@@ -7,6 +7,7 @@ import re
 
 import pytest
 from aiokafka.consumer import fetcher
+from aiokafka.record.memory_records import MemoryRecords
 from confluent_kafka import Message
 from msgspec.structs import replace
 
@@ -72,6 +73,15 @@ def test_an_impossible_amount_is_skipped_and_logged(
     forged = re.sub(rb'"equity":"[^"]*"', b'"equity":"%b"' % equity, value)
     assert read_own(Message(topic="portfolio", partition=3, offset=9, value=forged), Event) is None
     assert "portfolio/3/9" in caplog.text
+
+
+def test_aiokafka_alone_cannot_get_past_an_invalid_header_name() -> None:
+    sent = [Raw(b"a", None, ()), Raw(b"b", None, [(b"\xff", b"")]), Raw(b"c", None, ())]
+    fetched = MemoryRecords(batch_of(sent, PACKINGS["plain"]))
+    read = fetcher.PartitionRecords(fetcher.TopicPartition("t", 0), fetched, None, 0, None, None, True, 1)
+    with pytest.raises(UnicodeDecodeError):
+        list(read)
+    assert read.next_fetch_offset == 1
 
 
 @pytest.mark.parametrize("packing", ["plain", "gzip", "snappy", "lz4", "zstd"])

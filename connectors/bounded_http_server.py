@@ -1,7 +1,8 @@
-"""An HTTP server that clients cannot exhaust: each connection carries one request and is closed after `CUT_S`.
+"""Serves an aiohttp application that clients cannot exhaust. Neither aiohttp nor uvicorn has settings for these limits.
 
-If too many connections are open, the server closes the oldest one of the address that has the most. A client that
-connects and stays silent, or floods the server, therefore gets only in its own way.
+Each connection carries one request and is closed after `CUT_S`. If too many are open, the oldest one of the address
+that has the most is closed. A client that connects and stays silent, or floods the server, therefore gets only in its
+own way.
 """
 
 from __future__ import annotations
@@ -9,9 +10,9 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from logging import LogRecord, getLogger
-from typing import NamedTuple
+from typing import cast
 
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
@@ -22,7 +23,6 @@ REQUEST_S = 10.0
 """Time limit for receiving a request's body, in seconds."""
 CUT_S = 15.0
 _HEADERS = 64
-_CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 _BROKEN = (ConnectionError, HttpProcessingError, web.RequestPayloadError)
 Page = Callable[[web.BaseRequest], Awaitable[web.Response]]
 
@@ -36,61 +36,57 @@ _log = getLogger("aiohttp.server.bounded")
 _log.addFilter(_is_ours)
 
 
-class _Peer(NamedTuple):
-    address: str
-    transport: asyncio.Transport
-    timer: asyncio.TimerHandle
+class _Connection(asyncio.Protocol):
+    """Enforces the limits on one connection, and leaves HTTP to aiohttp's protocol."""
 
-
-class _Server(web.Server):
-    def __init__(self, methods: tuple[str, ...], pages: Mapping[str, Page], refuse: Callable[[str], None]) -> None:
-        super().__init__(
-            self._answer,
-            logger=_log,
-            access_log=None,
-            auto_decompress=False,
-            max_headers=_HEADERS,
-            lingering_time=0.0,  # otherwise it waits even for a client that has gone
-        )
-        self._methods = methods
-        self._pages = pages
+    def __init__(self, http: asyncio.Protocol, connections: list[_Connection], refuse: Callable[[str], None]) -> None:
+        self._http = http
+        self._connections = connections
+        """The server's open connections, oldest first."""
         self._refuse = refuse
-        self._peers: dict[web.RequestHandler, _Peer] = {}
-        """Open connections, oldest first."""
 
-    def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
-        super().connection_made(handler, transport)
-        address = str((transport.get_extra_info("peername") or [""])[0])
-        timer = asyncio.get_running_loop().call_later(
-            CUT_S, self._cut, handler, f"no complete request within {CUT_S:g} s"
-        )
-        self._peers[handler] = _Peer(address, transport, timer)
-        if len(self._peers) > CONNECTIONS:
-            ((most, _),) = Counter(peer.address for peer in self._peers.values()).most_common(1)
-            oldest = next(each for each, peer in self._peers.items() if peer.address == most)
-            self._cut(oldest, f"more than {CONNECTIONS} connections at once")
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._http.connection_made(transport)
+        self._transport = cast("asyncio.Transport", transport)
+        self.address = str((transport.get_extra_info("peername") or [""])[0])
+        self._timer = asyncio.get_running_loop().call_later(CUT_S, self.cut, f"no complete request within {CUT_S:g} s")
+        self._connections.append(self)
 
-    def connection_lost(self, handler: web.RequestHandler, exc: BaseException | None = None) -> None:
-        super().connection_lost(handler, exc)
-        if peer := self._peers.pop(handler, None):
-            peer.timer.cancel()
+        if len(self._connections) > CONNECTIONS:
+            ((busiest, _),) = Counter(each.address for each in self._connections).most_common(1)
+            oldest = next(each for each in self._connections if each.address == busiest)
+            oldest.cut(f"more than {CONNECTIONS} connections at once")
 
-    def _cut(self, handler: web.RequestHandler, why: str) -> None:
-        peer = self._peers.pop(handler)
-        peer.timer.cancel()
-        peer.transport.abort()
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._http.connection_lost(exc)
+        self._forget()
+
+    def data_received(self, data: bytes) -> None:
+        self._http.data_received(data)
+
+    def eof_received(self) -> bool | None:
+        return self._http.eof_received()
+
+    def pause_writing(self) -> None:
+        self._http.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._http.resume_writing()
+
+    def cut(self, why: str) -> None:
+        self._forget()  # at once, because more connections may arrive before `connection_lost` is called
+        self._transport.abort()
         self._refuse(f"closed a connection: {why}")
 
-    async def _answer(self, request: web.BaseRequest) -> web.Response:
-        page = self._pages.get(request.path)
-        if page is None:
-            response = web.Response(status=404, text="not found\n")
-        elif request.method not in self._methods:
-            response = web.Response(status=405, text="method not allowed\n", headers={"Allow": self._methods[0]})
-        else:
-            response = await page(request)
-        response.force_close()
-        return response
+    def _forget(self) -> None:
+        self._timer.cancel()
+        if self in self._connections:
+            self._connections.remove(self)
+
+
+async def _close_afterwards(_: web.Request, response: web.StreamResponse) -> None:
+    response.force_close()
+    response.headers["Connection"] = "close"
 
 
 @asynccontextmanager
@@ -101,11 +97,29 @@ async def serving(
 
     `refuse` is called with the reason each time a connection is closed early.
     """
-    runner = web.ServerRunner(_Server(methods, pages, refuse), shutdown_timeout=1.0)
+    application = web.Application()
+    application.on_response_prepare.append(_close_afterwards)
+    for path, page in pages.items():
+        for method in methods:
+            application.router.add_route(method, path, page)
+
+    runner = web.AppRunner(
+        application,
+        logger=_log,
+        access_log=None,
+        auto_decompress=False,
+        max_headers=_HEADERS,
+        lingering_time=0.0,  # otherwise it waits even for a client that has gone
+        shutdown_timeout=1.0,
+    )
     await runner.setup()
+    new_protocol = cast("web.Server", runner.server)
+    connections: list[_Connection] = []
     try:
-        await web.TCPSite(runner, host, port).start()
-        yield runner.addresses[0][1]
+        loop = asyncio.get_running_loop()
+        listener = await loop.create_server(lambda: _Connection(new_protocol(), connections, refuse), host, port)
+        with closing(listener):
+            yield listener.sockets[0].getsockname()[1]
     finally:
         await runner.cleanup()
 
@@ -120,9 +134,6 @@ async def body_of(request: web.BaseRequest, limit: int) -> bytes | None:
     size = 0
     try:
         async with asyncio.timeout(REQUEST_S):
-            if request.headers.get("Expect", "").lower() == "100-continue":
-                await request.writer.write(_CONTINUE)
-                request.writer.output_size = 0  # the response has not started yet
             async for part in request.content.iter_chunked(1 << 16):
                 size += len(part)
                 if size <= limit:

@@ -158,10 +158,10 @@ def test_answers_expect_100_continue_before_reading_the_body() -> None:
 
 
 def test_shutdown_does_not_wait_for_open_connections(monkeypatch: pytest.MonkeyPatch) -> None:
-    runner = web.ServerRunner
+    runner = web.AppRunner
     never_s = 2 * PATIENCE_S
     monkeypatch.setattr(module, "CUT_S", never_s)
-    monkeypatch.setattr(web, "ServerRunner", lambda server, **_: runner(server, shutdown_timeout=never_s))
+    monkeypatch.setattr(web, "AppRunner", lambda app, **options: runner(app, **options | {"shutdown_timeout": never_s}))
 
     async def test() -> None:
         async with asyncio.timeout(PATIENCE_S), served() as server:

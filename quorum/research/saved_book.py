@@ -14,7 +14,7 @@ from quorum.books.files import load_book
 from quorum.books.starter import write_book
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.display.formats import iso
-from quorum.replay.difference.whatif import same_sources
+from quorum.replay.difference.rerun import same_sources
 from quorum.replay.settings import Sources
 from quorum.reports.pages.compare import Finished
 from quorum.research.experiments.sweep import SharedData

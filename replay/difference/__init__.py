@@ -1,1 +1,1 @@
-"""Compares two runs event by event, and replays a run with changes: a what-if."""
+"""Compares two runs event by event, and repeats a run with changes; see `rerun.py`."""

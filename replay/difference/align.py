@@ -82,13 +82,6 @@ class Pair(NamedTuple):
         return EventPair(at, type(event).__name__, describe(event), a, b, fields)
 
 
-class Aligned(NamedTuple):
-    """The differences between two logs by time, causes before their effects, and the number of equal events."""
-
-    differences: list[Pair]
-    equal: int
-
-
 class _Placed(NamedTuple):
     position: tuple[int, int]
     """The time of the event, and the number of earlier events at that time."""
@@ -142,8 +135,11 @@ _SHAPES = {kind: _shape(kind) for kind in EVENT_TYPES}
 _LINKS = {kind: {*_SUBJECTS, "consensus"}.intersection(kind.__struct_fields__) for kind in EVENT_TYPES}
 
 
-def align(a: Iterable[Event], b: Iterable[Event]) -> Aligned:
-    """Pair the events of two logs, each given in the order of its decisions. Equal events are not kept in memory."""
+def align(a: Iterable[Event], b: Iterable[Event]) -> tuple[list[Pair], int]:
+    """Return the differences of two logs by time, causes before their effects, and the number of equal events.
+
+    Each log is given in the order of its decisions. Equal events are not kept in memory.
+    """
     numbers: dict[Hashable, int] = {}
     sides = _Side(numbers, is_b=False), _Side(numbers, is_b=True)
     waiting: dict[int, _Placed] = {}
@@ -164,7 +160,7 @@ def align(a: Iterable[Event], b: Iterable[Event]) -> Aligned:
         found.append((alone, Pair(alone.event, only_a, only_b, sides)))
     # An extra event comes before the pair that it displaced.
     found.sort(key=lambda each: (each[0].position, bool(each[1].a and each[1].b)))
-    return Aligned([difference for _, difference in found], equal)
+    return [difference for _, difference in found], equal
 
 
 def _differing_fields(a: Event, b: Event, sides: tuple[_Side, _Side]) -> Iterator[tuple[str, Any, Any]]:

@@ -15,8 +15,10 @@ from msgspec import Struct
 from quorum.archive.reader.files import Place
 from quorum.display.formats import signed
 from quorum.ledger.money import divide, multiply, subtract
-from quorum.replay.frictions.replays import FrictionLog, Replays
-from quorum.replay.frictions.steps import FRICTIONS, chain_to, votes_are_strategy
+from quorum.replay.difference.changes import WhatIfChange, changed_book
+from quorum.replay.difference.rerun import RerunInputs, check_reproduced, same_sources
+from quorum.replay.frictions.replays import Answers, FrictionRerun
+from quorum.replay.frictions.steps import FRICTIONS, FrictionSetup, chain_to, votes_are_strategy
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -64,9 +66,13 @@ def frictions_of(
     `archive` replaces the run's own. `named` is code that may run although its digest is not trusted. Raises
     DivergedError if the run cannot be reproduced, and QuorumError if an input is missing or a replay fails.
     """
-    replays = Replays(run, archive, named)
-    real, played = replays.reproduce()
-    chain = chain_to(real)
+    inputs = RerunInputs(changed_book(run.book, WhatIfChange(), named=named), same_sources(run, archive))
+    answers: Answers = {}
+    played = FrictionRerun(inputs, FrictionSetup(inputs.book), answers, is_original=True)
+    check_reproduced(run, played.fills, played.profit, played.unanswered.total())
+
+    # The frictions are taken out one by one, from the last row up.
+    chain = chain_to(played.met())
     cash = run.book.cash
     profit = played.profit
     rows = []
@@ -78,11 +84,11 @@ def frictions_of(
         reached = played.profit
         if before != after:
             try:
-                played = replays.under(before)
-                unanswered = max(unanswered, played.unanswered)
-                done = done + 1
+                played = FrictionRerun(inputs, before, answers)
             except QuorumError as error:
                 raise BookError(f"{run.folder}: the replay without {friction.label.lower()} fails: {error}") from None
+            unanswered = max(unanswered, played.unanswered.total())
+            done += 1
         rows.append(_row(friction.name, friction.label, played.profit, reached, cash, applies=before != after))
     on_progress(done, count)
     return Frictions(
@@ -107,7 +113,7 @@ def _row(step: str, label: str, before: Decimal, after: Decimal, cash: Decimal, 
     return FrictionRow(step, *in_percent(DECIMALS), change, after, (label, *figures))
 
 
-def _notes(book: Book, idea: FrictionLog, unanswered: int) -> Iterator[str]:
+def _notes(book: Book, idea: FrictionRerun, unanswered: int) -> Iterator[str]:
     yield (
         "Without frictions, the strategy trades for free at the close that gave its signal, with its own sizes and"
         " stops. Each row adds one friction to those above it, and includes compounding and changed trades; in another"

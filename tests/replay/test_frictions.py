@@ -19,7 +19,7 @@ import quorum
 from quorum.connectors.voters import VOTERS
 from quorum.indicators import series
 from quorum.replay.backtest import Backtest
-from quorum.replay.frictions import replays
+from quorum.replay.difference import rerun
 from quorum.replay.frictions.steps import NOT_LIMITS
 from quorum.replay.frictions.table import frictions_of
 from quorum.reports.pages.compare import Finished
@@ -147,7 +147,7 @@ def test_the_idea_is_the_shifted_signal_times_the_returns() -> None:
 
 def test_a_friction_that_the_book_lacks_costs_no_replay(monkeypatch: pytest.MonkeyPatch) -> None:
     backtest = Mock(wraps=Backtest)
-    monkeypatch.setattr(replays, "Backtest", backtest)
+    monkeypatch.setattr(rerun, "Backtest", backtest)
     run = replayed(hold)
     progress = Mock()
     frictions_of(Finished.read(run.folder), named=run.book.code, on_progress=progress)

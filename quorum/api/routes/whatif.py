@@ -23,7 +23,8 @@ from quorum.api.work.drafts import WhatIfRequest
 from quorum.replay.difference.changes import Changeable, WhatIfChange, changeable, changed_book
 from quorum.replay.difference.child_process import in_child
 from quorum.replay.difference.comparison import PAGE, RunComparison, compare_runs
-from quorum.replay.difference.whatif import FROM_LIVE, AnswerCounts, answers_of, replay_changed
+from quorum.replay.difference.rerun import FROM_LIVE
+from quorum.replay.difference.whatif import AnswerCounts, answers_of, replay_changed
 from quorum.replay.frictions.table import Frictions, frictions_of
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.errors import QuorumError

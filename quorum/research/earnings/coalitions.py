@@ -9,10 +9,10 @@ caused the order, or else its time. Ids would not do: they depend on which voter
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Generator, Sequence
 from contextlib import closing
 from decimal import Decimal
-from functools import partial
+from functools import cache, partial
 from math import ulp
 from operator import attrgetter
 from typing import NamedTuple
@@ -21,18 +21,18 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.consensus.screen import ends_question
+from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
-from quorum.ledger.money import CENT, COST_STEP, add, divide, multiply, plain, quantize, subtract, total
-from quorum.replay.backtest import backtest
-from quorum.replay.cassette.recorded import NO_ANSWERS, Verdict
-from quorum.replay.cassette.sweep_verdicts import SharedGateway
+from quorum.ledger.money import COST_STEP, add, divide, multiply, plain, quantize, subtract, total
+from quorum.market.frame import Frame
+from quorum.replay.cassette.recorded import Verdict
 from quorum.replay.difference.changes import WhatIfChange, changed_book
-from quorum.replay.difference.whatif import check_reproduced, same_sources
-from quorum.replay.process_pool import DIED
+from quorum.replay.difference.rerun import Rerun, RerunInputs, check_reproduced, same_sources
+from quorum.replay.process_pool import DIED, run_in_order
+from quorum.replay.settings import Sources
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.voter_earnings import ChangedOrder, Filled
-from quorum.research.experiments.sweep import SharedData, replay_each
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -44,56 +44,6 @@ from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictR
 Identity = tuple[str | int, str, str, str]
 Orders = dict[tuple[Identity, int], ChangedOrder]
 """Filled orders by identity and occurrence, as changes from a book that does not trade."""
-
-
-class _Log:
-    """Keeps the fills, the orders with their origins, each day's last equity, and when trading stopped."""
-
-    def __init__(self) -> None:
-        """Create an empty log."""
-        self.fills: list[OrderFilled] = []
-        self.equity: dict[int, Decimal] = {}
-        self.watch = TradingWatch()
-        self._placed: dict[str, tuple[str | int, int, str]] = {}
-        self._answer: VerdictGiven | VerdictFailed | None = None
-        """The answer that the next orders may come from."""
-
-    def journal(self, event: Event) -> None:
-        """Process an input or a derived event."""
-        self.watch.apply(event)
-        if type(event) is EquityMarked:
-            self.equity[_day(event.observed_at)] = event.equity
-        elif type(event) is OrderFilled:
-            self.fills.append(event)
-        elif type(event) is VerdictGiven or type(event) is VerdictFailed:
-            self._answer = event
-        elif type(event) is OrderRequested:
-            answer = self._answer
-            at = event.observed_at
-            origin = answer.question if answer and answer.observed_at == at else at
-            self._placed[event.id] = origin, at, event.purpose
-
-    derived = journal
-
-    def filled(self, bar_ns: int) -> Orders:
-        """Return the filled orders, including the venue's own. One that no vote caused is known by its bar."""
-        by_order: dict[str, list[OrderFilled]] = defaultdict(list)
-        for fill in self.fills:
-            by_order[fill.order].append(fill)
-        orders: Orders = {}
-        seen = Counter[Identity]()
-        for order, fills in by_order.items():
-            first = fills[0]
-            origin, at, purpose = self._placed.get(order) or (first.occurred_at, first.occurred_at, forced_by(order))
-            quantity = total(fill.quantity for fill in fills)
-            price = divide(total(multiply(fill.quantity, fill.price) for fill in fills), quantity)
-            after = Filled(plain(quantity), plain(quantize(price, COST_STEP)))
-            identity = origin if isinstance(origin, str) else origin // bar_ns, first.key, first.side, purpose
-            seen[identity] += 1
-            orders[identity, seen[identity]] = ChangedOrder(
-                id=order, at=at, instrument=first.key, side=first.side, purpose=purpose, before=None, after=after
-            )
-        return orders
 
 
 def changed_orders(before: Orders, after: Orders) -> list[ChangedOrder]:
@@ -122,59 +72,36 @@ class CoalitionResult(NamedTuple):
     stopped_early: bool
 
 
-def play(encoded: bytes, shared: SharedData, silent: Collection[str]) -> CoalitionResult:
-    """Backtest a book in which the voters in `silent` always abstain, and return its profit, orders and model costs.
+class CoalitionRerun(Rerun):
+    """One backtest in which the voters in `silent` always abstain, with its bills, orders and daily equity."""
 
-    `encoded` is the book as JSON. It must come from `changed_book`, which checks its code. Raises BookError if the
-    backtest fails.
-    """
-    book = msgspec.json.decode(encoded, type=Book)
-    log = _Log()
-    gateway = _Silencer(shared.answers.for_run(book), book, silent)
-    if book.analysts.screen in book.analysts.models and not book.consensus.min_confidence:
-        book = replace(book, consensus=replace(book.consensus, min_confidence=ulp(0.0)))  # see `_Silencer.answer`
-    try:
-        run = backtest(book, shared.data, gateway, sink=log)
-    except QuorumError as error:
-        raise BookError(f"with {', '.join(sorted(silent)) or 'no voter'} silent, the replay fails: {error}") from None
-    start, end = (int(shared.frames[i].observed_at[i]) if shared.frames else run.now for i in (0, -1))
-    equity = {day: value for day, value in log.equity.items() if _day(start) <= day < _day(end)}
-    equity[_day(end)] = run.desk.equity()
-    return CoalitionResult(
-        profit=quantize(subtract(equity[_day(end)], book.cash), CENT),
-        profit_until={day: float(subtract(value, book.cash)) for day, value in equity.items()},
-        orders=log.filled(book.features.bar_s * NS_PER_S),
-        fills=log.fills,
-        bills_usd=gateway.bills_usd,
-        unanswered=gateway.unanswered,
-        stopped_early=log.watch.stopped_at(start, end) is not None,
-    )
-
-
-class _Silencer:
-    """A gateway that turns the answers and failures of some voters into abstentions, and adds up the bills."""
-
-    def __init__(self, gateway: SharedGateway, book: Book, silent: Collection[str]) -> None:
-        self._gateway = gateway
-        self._analysts = book.analysts
+    def __init__(self, inputs: RerunInputs, silent: Collection[str]) -> None:
+        super().__init__(inputs)
         self._silent = silent
         self.bills_usd: dict[tuple[str, int], Decimal] = defaultdict(Decimal)
-        self.unanswered = Counter[tuple[str, str]]()
+        self.equity: dict[int, Decimal] = {}
+        self.watch = TradingWatch()
+        self.start = self.end = 0
+        """Times of the first and the last market data."""
+        self._placed: dict[str, tuple[str | int, int, str]] = {}
+        self._answer: VerdictGiven | VerdictFailed | None = None
+        """The answer that the next orders may come from."""
 
     def answer(self, request: VerdictRequested) -> Verdict:
-        verdict = self._gateway.answer(request)
+        """Return the recorded answer, or an abstention in place of a silent voter's answer or failure."""
+        verdict = super().answer(request)
+        analysts = self.inputs.book.analysts
         model = request.model
         if verdict.cost_usd:
             billed = model, _day(request.observed_at)
             self.bills_usd[billed] = add(self.bills_usd[billed], verdict.cost_usd)
-        if isinstance(verdict, VerdictFailed) and verdict.reason in NO_ANSWERS:
-            self.unanswered[model, request.prompt_sha256] += 1
         if model not in self._silent:
             return verdict
+
         # A screen loses only its vote, because nobody has answered the questions that it ended. Its abstention would
         # end the others too. BUY with no confidence passes them on, and then counts as an abstention.
-        passes_on = model == self._analysts.screen and not (
-            isinstance(verdict, VerdictGiven) and ends_question(verdict, request, self._analysts.screen_confidence)
+        passes_on = model == analysts.screen and not (
+            isinstance(verdict, VerdictGiven) and ends_question(verdict, request, analysts.screen_confidence)
         )
         return VerdictGiven(
             id=verdict.id,
@@ -190,6 +117,72 @@ class _Silencer:
             confidence=0.0,
             latency_ms=verdict.latency_ms,
         )
+
+    def market(self, frame: Frame) -> None:
+        self.start = self.start or frame.observed_at.item(0)
+        self.end = frame.observed_at.item(-1)
+
+    def journal(self, event: Event) -> None:
+        super().journal(event)
+        self.watch.apply(event)
+        if type(event) is VerdictGiven or type(event) is VerdictFailed:
+            self._answer = event
+
+    def derived(self, event: Event) -> None:
+        self.watch.apply(event)
+        if type(event) is EquityMarked:
+            self.equity[_day(event.observed_at)] = event.equity
+        elif type(event) is OrderRequested:
+            answer = self._answer
+            at = event.observed_at
+            origin = answer.question if answer and answer.observed_at == at else at
+            self._placed[event.id] = origin, at, event.purpose
+
+    def filled(self, bar_ns: int) -> Orders:
+        """Return the filled orders, including the venue's own. One that no vote caused is known by its bar."""
+        by_order: dict[str, list[OrderFilled]] = defaultdict(list)
+        for fill in self.fills:
+            by_order[fill.order].append(fill)
+        orders: Orders = {}
+        seen = Counter[Identity]()
+        for order, fills in by_order.items():
+            first = fills[0]
+            origin, at, purpose = self._placed.get(order) or (first.occurred_at, first.occurred_at, forced_by(order))
+            quantity = total(fill.quantity for fill in fills)
+            price = divide(total(multiply(fill.quantity, fill.price) for fill in fills), quantity)
+            after = Filled(plain(quantity), plain(quantize(price, COST_STEP)))
+            identity = origin if isinstance(origin, str) else origin // bar_ns, first.key, first.side, purpose
+            seen[identity] += 1
+            orders[identity, seen[identity]] = ChangedOrder(
+                id=order, at=at, instrument=first.key, side=first.side, purpose=purpose, before=None, after=after
+            )
+        return orders
+
+
+def play(inputs: RerunInputs, silent: Collection[str]) -> CoalitionResult:
+    """Backtest a run with the voters in `silent` abstaining. Raises BookError if the backtest fails."""
+    book = inputs.book
+    if book.analysts.screen in book.analysts.models and not book.consensus.min_confidence:
+        book = replace(book, consensus=replace(book.consensus, min_confidence=ulp(0.0)))  # see `CoalitionRerun.answer`
+    rerun = CoalitionRerun(inputs, silent)
+    try:
+        backtest = rerun.play(book, inputs.data())
+    except QuorumError as error:
+        raise BookError(f"with {', '.join(sorted(silent)) or 'no voter'} silent, the replay fails: {error}") from None
+
+    start = rerun.start or backtest.now
+    end = rerun.end or backtest.now
+    equity = {day: value for day, value in rerun.equity.items() if _day(start) <= day < _day(end)}
+    equity[_day(end)] = backtest.desk.equity()
+    return CoalitionResult(
+        profit=rerun.profit,
+        profit_until={day: float(subtract(value, book.cash)) for day, value in equity.items()},
+        orders=rerun.filled(book.features.bar_s * NS_PER_S),
+        fills=rerun.fills,
+        bills_usd=rerun.bills_usd,
+        unanswered=rerun.unanswered,
+        stopped_early=rerun.watch.stopped_at(start, end) is not None,
+    )
 
 
 def _day(at: int) -> int:
@@ -224,7 +217,7 @@ def replay_coalitions(
     order = list(dict.fromkeys((NOBODY, *wanted)))
     results: dict[Silent, CoalitionResult] = {}
     sources = same_sources(run, archive)
-    with closing(replay_each(partial(play, encode(book)), order, sources, book, workers)) as plays:
+    with closing(_play_each(order, book, sources, workers)) as plays:
         for silent, played in zip(order, plays, strict=True):
             if played is None:
                 raise QuorumError(f"a replay failed: {DIED}; use fewer workers")
@@ -239,3 +232,25 @@ def replay_coalitions(
             results[silent] = played._replace(fills=[])  # only the check needs them, and they take the most memory
             advance(1)
     return results
+
+
+def _play_each(
+    order: Sequence[Silent], book: Book, sources: Sources, workers: int
+) -> Generator[CoalitionResult | None, None, None]:
+    """Yield each coalition's result in order; None if its process died. Each process reads the data once."""
+    if workers == 1:
+        inputs = RerunInputs(book, sources, in_memory=True)
+        yield from (play(inputs, silent) for silent in order)
+    else:
+        open_archive(sources.archive, book, sources.start_ns, sources.end_ns)  # fails before any process starts
+        yield from run_in_order(partial(_play_in_worker, encode(book), sources), order, workers)
+
+
+def _play_in_worker(book: bytes, sources: Sources, silent: Silent) -> CoalitionResult:
+    return play(_inputs_of_worker(book, sources), silent)
+
+
+@cache
+def _inputs_of_worker(book: bytes, sources: Sources) -> RerunInputs:
+    """Read the archive during a worker's first task, so that an error in it reaches the parent."""
+    return RerunInputs(msgspec.json.decode(book, type=Book), sources, in_memory=True)

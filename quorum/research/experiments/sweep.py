@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 from array import array
 from collections import Counter, defaultdict
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cache, lru_cache, partial
 from itertools import accumulate, product
@@ -28,7 +28,6 @@ from quorum.replay.cassette.find_questions import ArchiveSpan, asked_outside, ch
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
-from quorum.replay.process_pool import Result, Task, run_in_order
 from quorum.replay.settings import Progress, Reached, Sources
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.caveat import marked
@@ -111,28 +110,6 @@ def with_setting_named(setting: Setting) -> Iterator[None]:
     except BookError as error:
         values = ", ".join(f"{place} {value}" for place, value in setting.items())
         raise BookError(f"{error} (with {values})") from None
-
-
-def replay_each(
-    work: Callable[[SharedData, Task], Result], tasks: Sequence[Task], sources: Sources, book: Book, workers: int
-) -> Generator[Result | None, None, None]:
-    """Yield the result of each task in order; None if its process died. Each process reads the book's data once."""
-    if workers == 1:
-        shared = SharedData(sources, book)
-        yield from (work(shared, task) for task in tasks)
-    else:
-        open_archive(sources.archive, book, sources.start_ns, sources.end_ns)  # fails before any process starts
-        yield from run_in_order(partial(_in_worker, work, sources, encode(book)), tasks, workers)
-
-
-def _in_worker(work: Callable[[SharedData, Task], Result], sources: Sources, book: bytes, task: Task) -> Result:
-    return work(_data_of_worker(sources, book), task)
-
-
-@cache
-def _data_of_worker(sources: Sources, book: bytes) -> SharedData:
-    """Read the archive during a worker's first task, so that an error in it reaches the parent."""
-    return SharedData(sources, msgspec.json.decode(book, type=Book))
 
 
 def asks(book: Book) -> bool:

@@ -20,7 +20,7 @@ from quorum.replay.cassette.gateway import failed
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.run_report import without_section
 from quorum.reports.pages.voter_earnings import RULE, VoterEarnings
-from quorum.research.earnings.coalitions import _Silencer
+from quorum.research.earnings.coalitions import CoalitionRerun
 from quorum.research.earnings.shares import earnings_of
 from quorum.schemas.errors import BookError, DivergedError, QuorumError
 from quorum.schemas.events.verdicts import VerdictGiven
@@ -83,7 +83,8 @@ def test_a_fallback_does_not_stand_in_for_silenced_voters(tmp_path: Path) -> Non
 def test_a_silenced_voter_is_waited_for_as_long_as_before() -> None:
     asked = request()
     verdict = failed(asked, "refused", 7000)
-    silenced = _Silencer(Mock(answer=lambda _: verdict), book(), {asked.model}).answer(asked)
+    inputs = Mock(book=book(), answers=Mock(answer=lambda _: verdict))
+    silenced = CoalitionRerun(inputs, {asked.model}).answer(asked)
     assert (type(silenced), silenced.observed_at) == (VerdictGiven, verdict.observed_at)
 
 
@@ -136,7 +137,7 @@ def test_workers_and_python_give_the_same_earnings(run: Finished, earnings: Vote
 
 @pytest.mark.slow
 def test_a_worker_that_dies_is_reported(run: Finished, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.research.earnings.coalitions.play", lambda *_: os._exit(1))
+    monkeypatch.setattr("quorum.research.earnings.coalitions._play_in_worker", lambda *_: os._exit(1))
     with pytest.raises(QuorumError, match="ran out of memory; use fewer workers"):
         earnings_of(run, workers=2)
 

@@ -1,27 +1,24 @@
 """Runs a stranger's code in a process that has none of the user's variables, and limits on time and memory.
 
-The child may lie, so it answers in JSON, never with a pickle, and what it prints passes through the parent. This is no
-sandbox: ordinary Python can still open whatever its user can.
+What the child prints passes through the parent. This is no sandbox: ordinary Python can still open whatever its user
+can.
 """
 
 from __future__ import annotations
 
 import os
-import pickle
 import signal
-import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from select import select
+from multiprocessing.connection import Connection
 from tempfile import TemporaryDirectory, TemporaryFile
-from typing import IO, Literal, cast
-
-import msgspec
+from typing import Literal
 
 from quorum.files.user_folders import cache_folder
-from quorum.runtime.import_path import safe_variables
+from quorum.runtime.background import in_background
+from quorum.runtime.child_process import ChildProcess, reply
 from quorum.schemas.errors import BookError, DivergedError, QuorumError
 from quorum.strategies.host.errors import described
 
@@ -52,8 +49,11 @@ def confined(work: Work, what: str, within_s: float) -> Iterator[str]:
     if sys.platform == "win32":
         raise BookError(f"{what}: cannot be checked on Windows, which lacks the limits for unknown code; use WSL")
     until = time.monotonic() + within_s
-    with _child(work, within_s) as (child, pipe):
-        for kind, text in _messages(pipe, until):
+    with _child(work, within_s) as child, suppress(EOFError, TimeoutError):
+        while (left_s := until - time.monotonic()) > 0:
+            # A thread receives, because the child may stop in the middle of a message.
+            message = in_background(lambda: child.receive(_Message, MAX_OUTPUT_BYTES))
+            kind, text = message.result(left_s)
             if kind == "end":
                 return
             if kind != "line":
@@ -61,43 +61,24 @@ def confined(work: Work, what: str, within_s: float) -> Iterator[str]:
             yield text
     if time.monotonic() >= until:
         raise BookError(f"{what}: was stopped after {within_s:g} s; if it is only slow, raise --within")
-    if child.returncode == -signal.SIGPROF:
+    if child.wait() == -signal.SIGPROF:
         raise BookError(f"{what}: {TOO_SLOW}")
-    raise BookError(f"{what}: crashed or ended its process (exit code {child.returncode}); do not trade it")
+    raise BookError(f"{what}: crashed or ended its process (exit code {child.wait()}); do not trade it")
 
 
 @contextmanager
-def _child(work: Work, within_s: float) -> Iterator[tuple[subprocess.Popen[bytes], int]]:
-    """Yield the child, which runs in an empty folder, and its pipe. At the end, kill it and all that it started."""
-    with TemporaryDirectory(prefix="quorum-") as folder, TemporaryFile() as task, TemporaryFile() as printed:
-        variables = {name: os.environ[name] for name in _INHERITED if name in os.environ} | safe_variables()
+def _child(work: Work, within_s: float) -> Iterator[ChildProcess]:
+    """Yield the child, which runs in an empty folder. At the end, kill it and show what it has printed."""
+    with TemporaryDirectory(prefix="quorum-") as folder, TemporaryFile() as printed:
+        variables = {name: os.environ[name] for name in _INHERITED if name in os.environ}
         variables |= {"QUORUM_CACHE_DIR": str(cache_folder().absolute()), "TMPDIR": folder}
-        pickle.dump((work, within_s), task)
-        task.seek(0)
-        command = [sys.executable, "-u", "-m", __name__]
-        pipe = subprocess.PIPE
-        with subprocess.Popen(  # noqa: S603 - our own module
-            command, stdin=task, stdout=pipe, stderr=printed, cwd=folder, env=variables, start_new_session=True
-        ) as child:
-            try:
-                yield child, cast("IO[bytes]", child.stdout).fileno()
-            finally:
-                with suppress(ProcessLookupError, PermissionError):  # macOS raises the latter for one that ended
-                    os.killpg(child.pid, signal.SIGKILL)
-                printed.seek(0)
-                sys.stderr.write(printed.read(MAX_OUTPUT_BYTES).decode(errors="replace"))
-
-
-def _messages(pipe: int, until: float) -> Iterator[_Message]:
-    """Yield the child's messages until it closes the pipe, sends something else, or the time is up."""
-    rest = b""
-    with suppress(msgspec.DecodeError, UnicodeDecodeError):
-        while (left_s := until - time.monotonic()) > 0:
-            if select([pipe], [], [], left_s)[0]:
-                if not (read := os.read(pipe, MAX_OUTPUT_BYTES)) or len(rest) > MAX_OUTPUT_BYTES:
-                    return
-                *lines, rest = (rest + read).split(b"\n")
-                yield from (msgspec.json.decode(line, type=_Message) for line in lines)
+        child = ChildProcess("check", _serve, work, within_s, environment=variables, folder=folder, output=printed)
+        try:
+            yield child
+        finally:
+            child.close()
+            printed.seek(0)
+            sys.stderr.write(printed.read(MAX_OUTPUT_BYTES).decode(errors="replace"))
 
 
 @contextmanager
@@ -130,7 +111,7 @@ def limit(memory_bytes: int, file_bytes: int, cpu_s: int | None = None) -> None:
 
 def _answers(work: Work, within_s: float) -> Iterator[_Message]:
     limit(MAX_MEMORY_BYTES, MAX_FILE_BYTES)
-    signal.setitimer(signal.ITIMER_REAL, 2 * within_s)  # ends a child whose parent was killed
+    signal.setitimer(signal.ITIMER_REAL, 2 * within_s)  # ends an orphan even inside a built-in function
     try:
         for line in work():
             yield "line", line
@@ -142,12 +123,6 @@ def _answers(work: Work, within_s: float) -> Iterator[_Message]:
         yield "end", ""
 
 
-def _serve() -> None:
-    to_parent = os.fdopen(os.dup(1), "wb", buffering=0)
-    os.dup2(2, 1)  # a user's model may print
-    for kind, text in _answers(*pickle.load(sys.stdin.buffer)):  # noqa: S301 - from our own parent
-        to_parent.write(msgspec.json.encode((kind, text.encode(errors="replace").decode())) + b"\n")
-
-
-if __name__ == "__main__":
-    _serve()
+def _serve(pipe: Connection, work: Work, within_s: float) -> None:
+    for kind, text in _answers(work, within_s):
+        reply(pipe, (kind, text.encode(errors="replace").decode()))

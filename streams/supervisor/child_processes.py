@@ -8,20 +8,19 @@ from __future__ import annotations
 
 import faulthandler
 import os
+import pickle
 import signal
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from logging import getLogger
-from multiprocessing.connection import Connection, Pipe
-from pathlib import Path
+from multiprocessing.connection import Connection
 from typing import NamedTuple, NoReturn
 
 from prometheus_client import Metric
 
+from quorum.runtime.child_process import ChildProcess, reply
 from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import QuorumError
 from quorum.streams.supervisor.monitoring import logs, metrics
@@ -73,21 +72,22 @@ class Child(WorkerPart):
 
     def turns(self) -> Turns:
         """Start the child process and relay its reports. Raises QuorumError if it ends by itself or hangs."""
-        with self._started() as (process, pipe):
-            with suppress(EOFError, OSError):
-                pipe.send(Handover.of_this_process())
-                pipe.send(self._job)
+        with self._started() as process:
+            with suppress(EOFError):
                 with until_stopped():
                     silent_s = 0.0  # counted, because time also passes while both processes are suspended
                     has_begun = False
                     while silent_s < (HUNG_S if has_begun else START_S):
                         yield 0
-                        silent_s, has_begun = (0.0, True) if self._receive(pipe) else (silent_s + POLL_S, has_begun)
+                        silent_s += POLL_S
+                        if self._receive(process):
+                            silent_s = 0.0
+                            has_begun = True
                     CRASHES.add(self._name)
                     raise QuorumError(f"its process has not answered for {silent_s:.0f} s")
-                pipe.send("stop")
+                process.send("stop")
                 while True:  # until it closes the pipe; `shutdown` limits the time
-                    self._receive(pipe)
+                    self._receive(process)
             code = process.wait()
         if code not in (0, QuorumError.exit_code):
             CRASHES.add(self._name)
@@ -95,31 +95,27 @@ class Child(WorkerPart):
             raise QuorumError(f"its process has ended with {'signal' if code < 0 else 'exit code'} {abs(code)}")
 
     @contextmanager
-    def _started(self) -> Iterator[tuple[subprocess.Popen[bytes], Connection]]:
-        pipe, theirs = Pipe()
+    def _started(self) -> Iterator[ChildProcess]:
         # Terminals and systemd signal all processes. The child inherits this thread's mask, from its first moment.
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
-        with theirs:
-            process = subprocess.Popen(  # noqa: S603 - our own module
-                [sys.executable, "-P", "-c", f"from {__name__} import main; main({theirs.fileno()})", self._name],
-                env=os.environ | {"PYTHONPATH": os.pathsep.join(str(Path(each).absolute()) for each in sys.path)},
-                stdin=subprocess.DEVNULL,
-                pass_fds=[theirs.fileno()],
-            )
+        process = ChildProcess(
+            self._name, _serve, environment=os.environ, shares_import_path=True, shares_terminal=True
+        )
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         log.info("process started", extra={"part": self._name, "pid": process.pid})
-        with process, pipe:
-            try:
-                yield process, pipe
-            finally:
-                process.kill()
-                self._report = _Report({}, {}, set(), [])
-                metrics.OF_CHILDREN.pop(self._name, None)
+        try:
+            process.send(Handover.of_this_process())
+            process.send(self._job)
+            yield process
+        finally:
+            process.close()
+            self._report = _Report({}, {}, set(), [])
+            metrics.OF_CHILDREN.pop(self._name, None)
 
-    def _receive(self, pipe: Connection) -> bool:
-        """Take a report, and return whether there was one. Raises EOFError or OSError if the child has ended."""
-        if has_report := pipe.poll(POLL_S):
-            self._report = pipe.recv()
+    def _receive(self, process: ChildProcess) -> bool:
+        """Take a report, and return whether there was one. Raises EOFError if the child has ended."""
+        if has_report := process.poll(POLL_S):
+            self._report = pickle.loads(process.receive(bytes))  # noqa: S301 - a part of this worker, with its keys
             self._reported_s = time.monotonic()
             metrics.OF_CHILDREN[self._name] = self._report.metrics
             CRASHES.update(self._report.crashes)
@@ -130,32 +126,30 @@ class Child(WorkerPart):
         return self._report.parts, {"process": "has not reported"} if is_late else self._report.reasons
 
 
-def main(descriptor: int) -> NoReturn:
-    """In a child process, read a `ChildJob` from the pipe `descriptor`, run it, and exit without joining threads."""
+def _serve(pipe: Connection) -> NoReturn:
+    """Run the `ChildJob` that the parent sends, and exit without joining threads."""
     faulthandler.enable()
     watch_threads()
-    pipe = Connection(descriptor)
     stopping = threading.Event()
     threads = Threads()
     code = 0
-    with _exit_without_parent():
-        pipe.recv().accept()
-        job: ChildJob = pipe.recv()
+    pipe.recv().accept()
+    job: ChildJob = pipe.recv()
     logs.configure(job.worker, secrets=job.secrets)
     health = Health(job.worker)
 
     def listen(_: threading.Event) -> None:
-        with _exit_without_parent():
-            while pipe.recv():
-                stopping.set()
+        with suppress(EOFError, OSError):  # without a parent, this process is about to exit
+            pipe.recv()
+            stopping.set()
 
     def report(ended: threading.Event) -> None:
         is_last = False
         while not is_last:
             is_last = ended.wait(REPORT_S)
             state = _Report(*health.state(), set(CRASHES), list(metrics.REGISTRY.collect()) if job.has_metrics else [])
-            with _exit_without_parent():
-                pipe.send(state)
+            with suppress(OSError):  # likewise
+                reply(pipe, pickle.dumps(state))
 
     threads.start("parent", listen)
     threads.start("reports", report)
@@ -169,12 +163,3 @@ def main(descriptor: int) -> NoReturn:
         code = CRASHED
     threads.stop("reports")
     os._exit(code)
-
-
-@contextmanager
-def _exit_without_parent() -> Iterator[None]:
-    """Exit if the pipe is closed. Nothing is saved, because the worker's successor may be running already."""
-    try:
-        yield
-    except (EOFError, OSError):
-        os._exit(CRASHED)

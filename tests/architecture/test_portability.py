@@ -19,10 +19,10 @@ WITH_A_WAY_FOR_WINDOWS = {
 }
 NEEDS_UNIX = (
     "quorum/api/work/jobs.py",  # refuses to start a job on Windows
+    "quorum/runtime/child_process.py",
     "quorum/testkit/conformance/supervised.py",
     "connectors/feeds/tail.py",
     "connectors/models/agent/child.py",
-    "connectors/models/own/",  # Python voters and local models
     "connectors/store/cache.py",  # archives on S3
 )
 

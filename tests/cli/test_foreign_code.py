@@ -26,6 +26,8 @@ QUORUM = str(Path(sys.executable).with_name("quorum"))
 SWEEP = "sweep", "book.yaml", "--vary", "risk.order_pct=5,10", "--to", "2024-01-01T06", "--workers", "2"
 IMPATIENT = "from quorum.replay import rule_check\nrule_check.MAX_CPU_S = 0.5\n"
 """Shortens the limit inside the check's own process."""
+PIPE = "int(__import__('sys').argv[2])"
+"""An expression for the descriptor through which a child answers."""
 LIBRARIES = "loky multiprocessing msgspec numpy typer yaml".split()
 
 
@@ -146,7 +148,8 @@ def test_a_breaker_has_the_limits_of_a_rule() -> None:
     [
         ("__import__('os')._exit(0)", PATIENCE_S, "ended its process"),
         ("__import__('threading').Event().wait()", 1, "was stopped after"),
-        ("[__import__('os').write(3, b'cos\\nsystem\\n'), ''][1]", PATIENCE_S, "ended its process"),
+        (f"[__import__('os').write({PIPE}, b'cos\\nsystem\\n'), ''][1]", PATIENCE_S, "ended its process"),
+        (f"[__import__('os').write({PIPE}, b'\\0'), __import__('threading').Event().wait()]", 5, "was stopped after"),
         ("bytearray(5 << 30)", PATIENCE_S, "too much memory"),
     ],
 )

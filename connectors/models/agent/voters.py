@@ -23,11 +23,12 @@ from quorum.connectors.models.answers import FORM, MAX_ANSWER_BYTES, answer_of
 from quorum.connectors.models.chat import Chat, Message, OfferedTool, Turn
 from quorum.connectors.models.client import SPARE_S, CallPosition
 from quorum.connectors.models.mask import as_shown, scaled_back
-from quorum.connectors.models.own.process import STDERR, kill_group, untrusted
+from quorum.connectors.models.own.process import untrusted
 from quorum.connectors.models.prompts import WITH_RESULTS, render, with_results
 from quorum.connectors.models.provider import name_of, quotable
 from quorum.connectors.voters.protocol import Answer, no_opinion
 from quorum.display import formats
+from quorum.runtime.child_process import STDERR, kill_group
 from quorum.runtime.import_path import safe_variables
 from quorum.schemas.base import base_of
 from quorum.schemas.book.code import Code
@@ -154,7 +155,8 @@ class ProgramVoter(SteppingVoter):
                     return no_opinion("timeout", f"{file} did not answer by the deadline and was stopped")
                 time.sleep(POLL_S)
         finally:
-            kill_group(process)
+            with process:  # closes its pipe, and waits for it
+                kill_group(process.pid)
         return None
 
 

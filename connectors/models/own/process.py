@@ -6,33 +6,37 @@ the next question starts a new one. It is not a sandbox: it has the user's right
 
 from __future__ import annotations
 
-import os
-import signal
-import subprocess
-import sys
 import threading
 import time
 import weakref
 from collections.abc import Callable
-from contextlib import suppress
-from multiprocessing.connection import Connection, Pipe
-from typing import cast
+from multiprocessing.connection import Connection
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from quorum.connectors.keys import without_venue_keys
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S
 from quorum.connectors.models.mask import as_shown, scaled_back
-from quorum.connectors.voters.protocol import NO_TURN, Answer, Opinion, no_opinion
+from quorum.connectors.models.own.function import FunctionVoter
+from quorum.connectors.models.own.llama import LlamaVoter
+from quorum.connectors.voters.protocol import NO_TURN, Answer, Failure, Opinion, no_opinion
+from quorum.runtime.child_process import STDERR, ChildProcess, reply
 from quorum.runtime.environment import VARIABLES, without_keys
-from quorum.runtime.import_path import safe_variables
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.code import Code
-from quorum.schemas.codec import encode
+from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.user_code.consent import gets_keys, guard_keys
 
-STDERR = 2
+
+class _Voted(Answer, frozen=True, kw_only=True, tag=True):
+    """An answer on its way from the child. msgspec needs a tag to tell an opinion from a failure."""
+
+    said: Opinion
+
+
+class _Failed(Answer, frozen=True, kw_only=True, tag=True):
+    said: Failure
 
 
 class ProcessVoter:
@@ -58,7 +62,7 @@ class ProcessVoter:
         child = self._child
         self._child = None
         if child is not None:
-            child.kill()
+            child.close()
 
     def _answer(self, request: VerdictRequested, until: float) -> Answer:
         code = self._settings.code
@@ -79,19 +83,19 @@ class ProcessVoter:
         child = self._child = self._child or _Child(self._settings)
         is_first = not child.is_loaded
         if is_first:
-            if not child.pipe.poll(until - time.monotonic()):  # not killed, or a slow load would never finish
+            if not child.process.poll(until - time.monotonic()):  # not killed, or a slow load would never finish
                 return no_opinion("unavailable", f"{file} is still loading", was_asked=False)
-            if fault := child.pipe.recv_bytes():
+            if fault := child.process.receive(str):
                 self.close()
-                return no_opinion("unavailable", fault.decode())
+                return no_opinion("unavailable", fault)
             child.is_loaded = True
-        if child.owes_answer and child.pipe.poll(until - time.monotonic()):
-            child.pipe.recv_bytes()
+        if child.owes_answer and child.process.poll(until - time.monotonic()):
+            child.process.receive(_Voted | _Failed)
             child.owes_answer = False
         if not child.owes_answer:
-            child.pipe.send_bytes(encode(request))
-            if child.pipe.poll(until - time.monotonic()):
-                return cast("Answer", child.pipe.recv())
+            child.process.send(request)
+            if child.process.poll(until - time.monotonic()):
+                return Answer(**asdict(child.process.receive(_Voted | _Failed)))
         if is_first:  # loading took part of the time, and would do so again after every restart
             child.owes_answer = True
             return no_opinion("timeout", f"{file} did not load and answer by the deadline")
@@ -100,23 +104,14 @@ class ProcessVoter:
 
 
 class _Child:
-    """A running `connectors.models.own.child`. `multiprocessing` would run the user's main script again in it."""
+    """A voter's process, which ends at the latest when this object is collected."""
 
     def __init__(self, settings: ModelSettings) -> None:
-        self.pipe: Connection
-        self.pipe, theirs = Pipe()
-        self.is_loaded = self.owes_answer = False
-        with theirs:
-            process = subprocess.Popen(  # noqa: S603 - our own module
-                [sys.executable, "-u", "-m", f"{__package__}.child", str(theirs.fileno())],
-                env=_environment(settings.code) | safe_variables(),
-                stdin=subprocess.PIPE,
-                stdout=STDERR,  # a voter's prints must not mix with a command's results
-                pass_fds=[theirs.fileno()],
-                start_new_session=True,  # Ctrl-C lets the current answer finish
-            )
-        self.kill = weakref.finalize(self, kill_group, process)
-        self.pipe.send_bytes(encode(settings))
+        # A voter's prints must not mix with a command's results.
+        self.process = ChildProcess("voter", _serve, settings, environment=_environment(settings.code), output=STDERR)
+        self.close = weakref.finalize(self, self.process.close)
+        self.is_loaded = False
+        self.owes_answer = False
 
 
 def _environment(code: Code | None) -> dict[str, str]:
@@ -132,7 +127,23 @@ def untrusted(code: Code) -> Answer:
     return no_opinion("unavailable", f"{code} is not trusted on this machine; run `{code.trust_command}`")
 
 
-def kill_group(process: subprocess.Popen[bytes]) -> None:
-    """Kill a process and those that it started, and wait for it."""
-    with process, suppress(ProcessLookupError, PermissionError):  # macOS raises the latter for a process that ended
-        os.killpg(process.pid, signal.SIGKILL)
+def _serve(pipe: Connection, settings: ModelSettings) -> None:
+    """Load the voter, and tell the parent why that failed, or send an empty text. Then answer its questions."""
+    try:
+        voter = _load(settings)
+    except BookError as error:
+        reply(pipe, str(error))
+        return
+    reply(pipe, "")
+    while True:
+        answer = voter.answer(pipe.recv())
+        kind = _Voted if isinstance(answer.said, Opinion) else _Failed
+        reply(pipe, kind(**asdict(answer)))
+
+
+def _load(settings: ModelSettings) -> FunctionVoter | LlamaVoter:
+    if settings.code is not None:
+        return FunctionVoter(settings.code)
+    if settings.weights is not None:
+        return LlamaVoter(settings.weights, settings)
+    raise BookError("the model has neither code nor weights")

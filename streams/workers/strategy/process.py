@@ -6,25 +6,24 @@ is not a sandbox: the code has all the permissions of the user who runs it.
 
 from __future__ import annotations
 
-import os
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Iterable, Mapping
 from logging import getLogger
-from multiprocessing.connection import Connection, Pipe
+from multiprocessing.connection import Connection
 from signal import SIG_IGN, signal
 from typing import IO, NoReturn
 
 import msgspec
 
+from quorum.runtime.child_process import ChildProcess, reply
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, decode_own, encode
 from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.strategies.host.follower import Answer, StrategyFollower
-from quorum.strategies.isolation import MAX_REPLY_BYTES, environment_for_own_code
+from quorum.strategies.isolation import environment_for_own_code
 from quorum.streams.supervisor.shutdown import SIGNALS
 
 HUNG_S = 300.0
@@ -66,19 +65,11 @@ class FollowerProcess:
         self.has_ended = False
         self.code = ""
         """Digests of the files that it has last begun to run."""
-        self._pipe, theirs = Pipe()
-        with theirs:
-            program = f"from {__name__} import main; main({theirs.fileno()})"
-            self._process = subprocess.Popen(  # noqa: S603 - our own module
-                [sys.executable, "-Puc", program, name, msgspec.json.encode(banned)],
-                env=environment_for_own_code(),
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.STDOUT,
-                pass_fds=[theirs.fileno()],
-                start_new_session=True,
-            )
-        threading.Thread(target=_log_output, args=(name, self._process.stdout), daemon=True).start()
+        environment = environment_for_own_code()
+        self._process = ChildProcess(
+            name, _serve, name, banned, environment=environment, shares_import_path=True, output=subprocess.PIPE
+        )
+        threading.Thread(target=_log_output, args=(name, self._process.output), daemon=True).start()
         log.info("strategy process started", extra={"book": name, "pid": self._process.pid})
 
     def feed(self, records: Iterable[Event]) -> None:
@@ -114,32 +105,27 @@ class FollowerProcess:
 
     def close(self) -> None:
         """End the child, and free what it has used."""
-        self.kill()
-        self._process.wait()
-        self._pipe.close()
-        if self._process.stdin:
-            self._process.stdin.close()
+        self._process.close()
 
     def _call(self, method: str, *values: bytes) -> list[bytes]:
         """Call a method of the follower in the child process, and return its results. Raises ProcessLostError."""
-        try:
-            self._pipe.send((method, values))
-            waited_s = 0.0  # counted, because time also passes while both processes are suspended
-            while waited_s < HUNG_S:
-                if not self._pipe.poll(POLL_S):
-                    waited_s += POLL_S if self.code else 0.0  # only a user's code can count as hung
-                    continue
+        self._process.send((method, values))
+        waited_s = 0.0  # counted, because time also passes while both processes are suspended
+        while waited_s < HUNG_S:
+            if not self._process.poll(POLL_S):
+                waited_s += POLL_S if self.code else 0.0  # only a user's code can count as hung
+                continue
+            try:
+                message: _Reply | str = self._process.receive(_Reply | str)
+            except EOFError:
+                raise ProcessLostError("has crashed or was killed; see the worker's log") from None
 
-                # Before its reply, the child sends the digests of any code that it is about to load.
-                reply: _Reply | str = msgspec.msgpack.decode(self._pipe.recv_bytes(MAX_REPLY_BYTES), type=_Reply | str)
-                if isinstance(reply, _Reply):
-                    self.seq = reply.seq
-                    self.is_loaded = reply.is_loaded
-                    self.has_ended = reply.has_ended
-                    return reply.values
-                self.code = reply
-        except (EOFError, OSError, msgspec.MsgspecError):
-            raise ProcessLostError("has crashed or was killed; see the worker's log") from None
+            if isinstance(message, _Reply):
+                self.seq = message.seq
+                self.is_loaded = message.is_loaded
+                self.has_ended = message.has_ended
+                return message.values
+            self.code = message  # before its reply, the child sends the digests of any code that it is about to load
         raise ProcessLostError(f"has not answered for {HUNG_S:g} s", has_hung=True)
 
 
@@ -159,21 +145,18 @@ def _log_output(book: str, output: IO[bytes]) -> None:
                 time.sleep(0.01)
 
 
-def main(descriptor: int) -> NoReturn:
+def _serve(pipe: Connection, name: str, banned: Mapping[str, str]) -> NoReturn:
     """Answer the parent's calls until it is gone."""
     for number in SIGNALS:  # systemd signals all processes, and the parent still needs the state
         signal(number, SIG_IGN)
-    threading.Thread(target=_exit_with_parent, daemon=True).start()
-    pipe = Connection(descriptor)
-    banned = msgspec.json.decode(sys.argv[2], type=dict[str, str])
 
     def objection(book: Book) -> str:
         """Tell the parent which code is about to be loaded, and return why it is banned, if it is."""
         code = " ".join(each.sha256 for each in book.hosted_code)
-        pipe.send_bytes(msgspec.msgpack.encode(code))
+        reply(pipe, code)
         return banned.get(code, "")
 
-    follower = StrategyFollower(sys.argv[1], objection=objection)
+    follower = StrategyFollower(name, objection=objection)
     while True:
         found: list[bytes] = []
         match pipe.recv():
@@ -185,10 +168,4 @@ def main(descriptor: int) -> NoReturn:
                 found.append(follower.snapshot())
             case "restore", [data]:
                 follower.restore(data)
-        pipe.send_bytes(msgspec.msgpack.encode(_Reply(found, follower.seq, follower.is_loaded, follower.has_ended)))
-
-
-def _exit_with_parent() -> NoReturn:
-    """Exit when standard input closes, even if the strategy hangs."""
-    os.read(0, 1)
-    os._exit(0)
+        reply(pipe, _Reply(found, follower.seq, follower.is_loaded, follower.has_ended))

@@ -141,7 +141,9 @@ def test_weights_are_those_held_also_across_a_split_and_in_the_report(folder: Pa
     data = (folder / "weights/report.html").read_text().partition('id="data">')[2].partition("</script>")[0]
     report = json.loads(data)
     served = chart_of(timeline, BTC, *timeline.priced, 500)
-    assert report["sheet"]["weights"]["held"] == [[BTC, held]]
+    first = weights.time_s.index(report["sheet"]["weights"]["time_s"][0])  # a report begins at the first signal
+    assert not any(held[: first + 1])
+    assert report["sheet"]["weights"]["held"] == [[BTC, held[first:]]]
     assert report["sheet"] == json.loads(msgspec.json.encode(read_tear_sheet(folder / "weights")))
     for name, column in msgspec.structs.asdict(served.candles).items():
         assert report["charts"][0]["candles"][name] == pytest.approx(column, rel=1e-7), name

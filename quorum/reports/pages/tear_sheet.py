@@ -23,7 +23,7 @@ from quorum.reports.measures.caveat import Reader
 from quorum.reports.measures.caveat_order import most_important
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, SHOWN_METRICS, Metric
-from quorum.reports.measures.own_time import days_of_curve
+from quorum.reports.measures.own_time import OwnTime
 from quorum.reports.measures.trades import PositionChange
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.chart import Equity, HeldWeights, WeightHistory, sampled_equity
@@ -148,7 +148,9 @@ class Measured(NamedTuple):
     @classmethod
     def read(cls, run: RunDir, book: Book, summary: Summary) -> Measured:
         """Read the prices and the curves of a completed run. Raises ArchiveError if a file is damaged."""
-        return cls(book, summary, run.prices(), *run.curve("equity"), run.curve("buy_and_hold")[1])
+        times, equity = run.curve("equity")
+        prices = OwnTime(int(times[0])).prices(book, run.prices())
+        return cls(book, summary, prices, times, equity, run.curve("buy_and_hold")[1])
 
 
 def read_tear_sheet(folder: Path) -> TearSheet:
@@ -191,7 +193,7 @@ def result_of(run: Measured) -> RunResult:
     """Return the result of a completed run."""
     summary = run.summary
     values = run.summary.shown_metrics
-    days = days_of_curve(run.book, run.prices, run.times)
+    days = TradingDays.of(run.book, run.prices)
 
     def row(metric: Metric) -> Measure:
         own = values.get(metric.name)

@@ -192,8 +192,9 @@ def test_a_folder_of_the_last_release_goes_on_with_its_daily_job(user: Mornings)
     found = user.ask("2026-02-11T12:00")
     assert (len(user.model.requests), found["records"]["reader"]["calls"], BOOK.read_text()) == (1, 2, written)
     assert all(each in user.last_question for each in ("Position: none", "BUY with confidence 0.90", "was 6 days ago"))
-    audited = quorum("audit", "ask").out  # its calls were scored by another rule
-    assert all(each in audited for each in ("written by Quorum 0.4.0", "from the saved state on, was verified"))
+    audited = quorum("audit", "ask")  # its calls were scored by another rule
+    assert "written by Quorum 0.4.0" in audited.out
+    assert "from the saved state on, was verified" in audited.err
 
 
 # The user's account

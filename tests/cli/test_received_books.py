@@ -7,6 +7,7 @@ import os
 import pickle
 import pty
 import subprocess
+import shutil
 import sys
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -124,6 +125,9 @@ def write_book(kind: str, file: str = "guest.py", **other_models: object) -> Non
 )
 def test_without_a_terminal_code_runs_without_keys_and_says_so_once(kind: str, line: str) -> None:
     write_book(kind)
+    if line.startswith("arena"):  # it needs time to score a vote
+        shutil.rmtree("archive")
+        bars(Path("archive"), 600)
     Path("../matrix.yaml").write_text("{books: [received/book.yaml], parameters: {risk.order_pct: [5, 10]}}")
     assert quorum(line).count(ADVICE) == 1
     assert not saw_key()

@@ -106,7 +106,7 @@ def test_parallel_questions_and_their_retries_stay_within_a_cap(
     monkeypatch.setattr(client, "WAIT_S", 0.001)
     script = [wire.error(500), wire.votes(vote(confidence=7)), wire.error(429), replace(wire.votes(GOOD), cut=True)]
     server.plays(script)
-    desk = Desk(settings_of(wire, server), per_run_usd=Decimal("0.1"))
+    desk = Desk(settings_of(wire, server, max_reply_tokens=1024), per_run_usd=Decimal("0.1"))
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(lambda n: desk.model_client.answer(question(id=f"q{n}"), PATIENCE_S), range(20)))
     assert len(script) < len(server.requests) == len(desk.starts) == len(desk.ends) < 20

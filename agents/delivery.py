@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from quorum.agents import rolls
+from quorum.agents import agenda, rolls, valuation
 from quorum.agents.accounts import agent as accounts
 from quorum.agents.breakers import agent as breakers
 from quorum.agents.commands import agent as commands
@@ -78,7 +78,7 @@ def follow_targets(desk: Desk, event: TargetsStated) -> None:
         return
 
     # A portfolio keeps its proportions, so the limits scale all its weights by one factor.
-    equity = max(desk.equity(), ZERO)
+    equity = max(valuation.equity(desk), ZERO)
     scale = 1.0
     if event.unit == "weight":
         weights = {target.instrument: leg.size for target in event.targets for leg in target.legs if leg.size}
@@ -86,7 +86,7 @@ def follow_targets(desk: Desk, event: TargetsStated) -> None:
 
     goals.on_targets(desk, event, scale, equity)
     breakers.on_event(desk, event)
-    desk.retry_postponed()
+    agenda.retry_postponed(desk)
 
 
 def follow_consensus(desk: Desk, vote: ConsensusReached) -> None:
@@ -95,7 +95,7 @@ def follow_consensus(desk: Desk, vote: ConsensusReached) -> None:
         goals.on_event(desk, vote)
         return
     weights = goals.voted_weights(desk, vote)
-    scale = risk.scale_weights(desk, weights, vote.id, desk.equity())
+    scale = risk.scale_weights(desk, weights, vote.id, valuation.equity(desk))
     goals.on_weights(desk, vote, weights, scale)
 
 
@@ -136,8 +136,8 @@ def follow_booking(desk: Desk, event: Booking) -> None:
     if isinstance(event, OrderFilled) and orders.is_at_rest(desk, instrument):
         orders.forget_closed_lots(desk, instrument)
     else:
-        desk.mark_dirty(instrument)
-    desk.retry_waiting()
+        agenda.mark_dirty(desk, instrument)
+    agenda.retry_waiting(desk)
 
 
 def follow_order_end(desk: Desk, event: OrderEnd) -> None:
@@ -153,7 +153,7 @@ def follow_order_end(desk: Desk, event: OrderEnd) -> None:
 
     goals.on_order_end(desk, instrument, order, reason)
     if not order.protects:
-        desk.retry_waiting()
+        agenda.retry_waiting(desk)
 
 
 def follow_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
@@ -179,8 +179,8 @@ def follow_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
         memory.on_round_trip(desk, instrument, sign(action.held), pnl)
     deliver(desk, action)
     desk.priced_seq = desk.seq
-    desk.mark_dirty(instrument)
-    desk.retry_waiting()
+    agenda.mark_dirty(desk, instrument)
+    agenda.retry_waiting(desk)
 
 
 RECIPIENTS: dict[type[Event], tuple[Recipient, ...]] = {

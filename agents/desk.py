@@ -1,40 +1,36 @@
-"""The `Desk`: all settings and state of one book (a trading account), with the queries that the trading core shares."""
+"""The `Desk`: all settings and state of one book, and the events that the present journal record has led to.
+
+`agenda` says what to decide on next, and `valuation` what the positions are worth.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from decimal import Context, Decimal
 from functools import cache
-from heapq import heappop, heappush
-from math import inf
 from typing import Any, TypeVar, get_type_hints
 
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.instrument import InstrumentState, instruments_of
 from quorum.agents.policy.authority import Authority
-from quorum.agents.policy.rejections import EXPIRING, NO_MEMBER
 from quorum.agents.policy.setting_changes import limits_with, permitted
 from quorum.agents.state.accounts import Accounts, Balance
-from quorum.agents.state.breakers import AwaitedAnswers, Breakers, Markup, Peaks, Restriction
+from quorum.agents.state.breakers import AwaitedAnswers, Breakers
 from quorum.agents.state.consensus import Voting
-from quorum.agents.state.goals import Goal, LatestSignals, ReceivedTargets, SignalEnd, StatedTarget, Trade
-from quorum.agents.state.ingestion import LiveBar, MarketState, Texts
+from quorum.agents.state.goals import LatestSignals, ReceivedTargets, StatedTarget
+from quorum.agents.state.ingestion import LiveBar, Texts
 from quorum.agents.state.memory import Memory
-from quorum.agents.state.orders import Orders
-from quorum.agents.state.risk import ApprovalCounts, HeldBack, PendingApprovals
+from quorum.agents.state.risk import ApprovalCounts
 from quorum.agents.state.rollout import RolloutState
 from quorum.agents.state.seen import SeenEntries
 from quorum.agents.state.snapshot import NEVER, pack, unpack
-from quorum.ledger.corporate_actions import DELISTED
-from quorum.ledger.money import CONTEXT, ONE, ZERO, exact
-from quorum.ledger.position import BookedPosition, OpenTrade
-from quorum.ledger.rates import Rates, converted
+from quorum.ledger.money import ZERO, exact
+from quorum.ledger.rates import Rates
 from quorum.market.bars import Candle
-from quorum.market.calendar import Calendar, Clock, calendars, clocks, entry_hours
 from quorum.market.frame import Published
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
-from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.risk import NUMERIC_LIMITS
 from quorum.schemas.events.notices import NoticeKind
 from quorum.schemas.events.operations import AlertRaised
@@ -43,166 +39,6 @@ from quorum.schemas.zones import DAY_S
 
 E = TypeVar("E", bound=Event)
 T = TypeVar("T")
-_UNIT = Context(prec=20, rounding=CONTEXT.rounding)
-"""Leaves 14 digits for a quantity, so that its notional divided by the unit is that quantity again."""
-
-
-class InstrumentState:
-    """The trading state of one instrument: its prices, position, wanted position and orders.
-
-    The annotated attributes are saved in snapshots. The others are derived from the settings.
-
-    Attributes:
-        index: Its position among the book's instruments.
-        name: Its id, such as `BTC/USD@kraken`.
-        spec: Its definition, with its tick size, lot size and multiplier.
-        signal: The newest target and vote. All listings of a routed symbol share them.
-        listings: The instruments among which its symbol's orders are routed; only itself if they are not.
-        lead: The first of the listings, whose bars and votes count.
-    """
-
-    # Written by `ingestion`
-    market: MarketState
-
-    # Written by `accounts`
-    position: BookedPosition
-    round_trip: OpenTrade
-    filled_at: int
-
-    # Written by `breakers`
-    restrictions: dict[str, Restriction]
-    breaches: dict[str, float]
-    """The breakers that trip at the end of this moment, each with its worst value."""
-    markup: Markup
-    highs: Peaks
-    """Of the window in which fast moves are measured. `lows` are negated."""
-    lows: Peaks
-    doubted_fills: list[tuple[int, float]]
-    """The times and prices of fills that were far from the market. Their bar may yet explain them."""
-
-    # Written by `goals`
-    goal: Goal
-    trade: Trade | None
-    ending: SignalEnd
-    routed_to: int
-    """Which of its `listings` has the goal."""
-
-    # Written by `risk`
-    held_back: HeldBack | None
-    pending: PendingApprovals
-
-    # Written by `orders`
-    orders: Orders
-
-    # Written by `desk`, through the methods that begin with `watch`, and `Desk.set_timer`
-    quiet_from: float
-    """A price from here to `quiet_to` calls for no decision, unless it closes the bar with the number `watched_bar`."""
-    quiet_to: float
-    watched_bar: int
-    timer_at: int
-    """Time of its next deadline."""
-
-    def __init__(
-        self, index: int, spec: Instrument, calendar: Calendar | None, hours: Calendar | None, clock: Clock
-    ) -> None:
-        self.index = index
-        self.name = spec.id
-        self.spec = spec
-        self.calendar = calendar
-        self.entry_hours = hours
-        self.clock = clock
-
-        # `Desk` sets these, since they depend on the rest of the book.
-        self.signal = LatestSignals()
-        self.lead = self
-        self.listings = [self]
-        self.is_routed = False
-        self.has_timetable = False
-
-        self.market = MarketState()
-        self.position = BookedPosition()
-        self.round_trip = OpenTrade()
-        self.filled_at = 0
-
-        self.restrictions = {}
-        self.breaches = {}
-        self.markup = Markup()
-        self.highs = []
-        self.lows = []
-        self.doubted_fills = []
-
-        self.goal = Goal()
-        self.trade = None
-        self.ending = SignalEnd()
-        self.routed_to = 0
-        self.held_back = None
-        self.pending = PendingApprovals()
-        self.orders = Orders()
-
-        self.timer_at = NEVER
-        self.stop_watching()
-
-    @property
-    def trading(self) -> InstrumentState:
-        """The venue listing to which this symbol's orders are currently routed."""
-        return self.listings[self.lead.routed_to]
-
-    @property
-    def is_shortable(self) -> bool:
-        """Whether any listing can be sold short."""
-        return self.spec.shortable or any(each.spec.shortable for each in self.listings)
-
-    @property
-    def is_gone(self) -> bool:
-        """Whether it can no longer be held: it has left the universe, was delisted, or expires without a roll."""
-        named = self.restrictions
-        return NO_MEMBER in named or DELISTED in named or (EXPIRING in named and not self.spec.roll_to)
-
-    def held(self, side: int) -> Decimal:
-        """Return the unsigned quantity that is held long (`side` 1) or short (-1); 0 if there is no such position."""
-        quantity = self.position.quantity * side
-        return quantity if quantity > ZERO else ZERO  # noqa: FURB136 - `max` takes twice as long
-
-    def held_or_ordered(self, side: int) -> Decimal:
-        """Return the unsigned long (`side` 1) or short (-1) quantity if all open entries filled and no exit did."""
-        quantity = self.held(side)
-        for order in self.orders.working.values():
-            if order.terms.side == side and order.terms.role == "entry":
-                quantity += order.open
-        return quantity
-
-    def entry_price(self) -> Decimal:
-        """Return the open position's average entry price. For a rolled future, it allows for the earlier contracts."""
-        average = self.position.cost / (self.position.quantity * self.spec.multiplier)
-        return average + self.trade.entry_offset if self.trade else average
-
-    # The prices that call for a decision. All others are quiet, and a backtest skips them.
-
-    def stop_watching(self) -> None:
-        """Make all prices and bars quiet. Each decision begins with this, and then watches what it needs."""
-        self.quiet_from = -inf
-        self.quiet_to = inf
-        self.watched_bar = NEVER
-
-    def watch_above(self, level: float) -> None:
-        """Ask for a decision when the price rises above `level`."""
-        self.quiet_to = min(self.quiet_to, level)
-
-    def watch_below(self, level: float) -> None:
-        """Ask for a decision when the price falls below `level`."""
-        self.quiet_from = max(self.quiet_from, level)
-
-    def watch_next_price(self) -> None:
-        """Ask for a decision at the next price, whatever it is."""
-        self.quiet_from = inf
-
-    def watch_close(self, bars: int) -> None:
-        """Ask for a decision once this number of bars has closed, counted from the book's first bar."""
-        self.watched_bar = min(self.watched_bar, bars)
-
-    def watch_next_close(self) -> None:
-        """Ask for a decision when the next bar closes."""
-        self.watch_close(self.market.bars + 1)
 
 
 class Desk:
@@ -267,6 +103,8 @@ class Desk:
     """The limits that operators have changed, by name."""
     signals: dict[str, LatestSignals]
     """By lead listing. Each instrument's `signal` is one of these."""
+
+    # Written by `agenda`
     active: dict[str, None]
     """The instruments that have a position or an entry."""
     dirty: dict[str, None]
@@ -287,7 +125,7 @@ class Desk:
         self.bar_s = book.features.bar_s
         self.bars_per_day = max(1, DAY_S // self.bar_s)
 
-        self.listed = _instruments_of(book)
+        self.listed = instruments_of(book)
         """The instruments in the book's order. Decisions follow the order of their names instead."""
         self.instruments = {each.name: each for each in self.listed}
         self.instrument_ids = tuple(self.instruments)
@@ -317,7 +155,7 @@ class Desk:
         """An archive's series. Like its market data, a backtest reads them without writing them into the log."""
 
         # Caches
-        self._equity = 0, ZERO
+        self.last_equity = 0, ZERO
         """The journal record at which equity was last added up, and the sum."""
         self._equal_share = -1, 0.0
         """The time at which the symbols were last counted, and the share of each."""
@@ -450,92 +288,6 @@ class Desk:
         text = text[:MAX_NOTE_CHARS]
         self.emit(AlertRaised, key, self.cause, severity=severity, text=text, kind=kind)
 
-    # What to decide on, and when
-
-    def mark_dirty(self, instrument: InstrumentState) -> None:
-        """Mark an instrument as dirty, so that its orders are reviewed at the next clock event."""
-        self.dirty[instrument.name] = None
-        self.due = self.now
-
-    def mark_symbol_dirty(self, instrument: InstrumentState) -> None:
-        """Mark an instrument as dirty, and also the listing to which its symbol's orders are routed."""
-        self.mark_dirty(instrument)
-        if instrument.is_routed:
-            self.mark_dirty(instrument.trading)
-
-    def mark_all_dirty(self) -> None:
-        """Mark all instruments as dirty, so that their orders are reviewed at the next clock event."""
-        self.dirty = dict.fromkeys(self.instruments)
-        self.due = self.now
-
-    def mark_clean(self, instrument: InstrumentState) -> None:
-        """Note that an instrument's goal is up to date with all its changes."""
-        del self.dirty[instrument.name]
-
-    def wait_for_headroom(self, instrument: InstrumentState) -> None:
-        """Have an instrument decided again once another one's position or orders have changed."""
-        self.waiting[instrument.name] = None
-
-    def retry_waiting(self) -> None:
-        """Have the entries that wait for headroom under the risk limits reviewed at the next clock event."""
-        if self.waiting:
-            self.dirty |= self.waiting
-            self.waiting = {}
-            self.due = self.now
-
-    def postpone(self, instrument: InstrumentState) -> None:
-        """Have an instrument decided again at the next decision, whatever causes that."""
-        self.postponed[instrument.name] = None
-
-    def retry_postponed(self) -> None:
-        """Mark the postponed instruments as dirty, because what they await may have come."""
-        if self.postponed:
-            self.dirty |= self.postponed
-            self.postponed = {}
-            self.due = self.now
-
-    def activate(self, instrument: InstrumentState) -> None:
-        """Note that an instrument has a position or an entry. Equity and the limits look only at such instruments."""
-        self.active[instrument.name] = None
-
-    def deactivate(self, instrument: InstrumentState) -> None:
-        """Note that an instrument has neither a position nor an entry."""
-        self.active.pop(instrument.name, None)
-
-    def forget(self, name: str) -> None:
-        """Stop tracking an instrument that new settings have removed from the book."""
-        for names in self.active, self.waiting, self.postponed:
-            names.pop(name, None)
-
-    def decide_at(self, at: int) -> None:
-        """Ask for the next clock event at a time in ns, instead of any that was asked for before."""
-        self.due = at
-
-    def decide_by(self, at: int) -> None:
-        """Ask for a clock event at a time in ns, unless an earlier one is due."""
-        self.due = min(self.due, at)
-
-    def set_timer(self, at: int, instrument: InstrumentState | None = None) -> None:
-        """Set a timer, so that the book, or one instrument, is evaluated again at the time `at`, in ns.
-
-        An instrument's timers must be set again each time that it is evaluated.
-        """
-        earliest = instrument.timer_at if instrument else NEVER
-        if at >= earliest:
-            return
-        heappush(self.timers, (at, instrument.name if instrument else ""))
-        self.due = min(self.due, at)
-        if instrument:
-            instrument.timer_at = at
-
-    def ring_timers(self) -> None:
-        """Mark the instruments whose timers have expired, so that their orders are reviewed."""
-        while self.timers and self.timers[0][0] <= self.now:
-            _, name = heappop(self.timers)
-            if instrument := self.instruments.get(name):
-                instrument.timer_at = NEVER
-                self.mark_dirty(instrument)
-
     # Queries
 
     @property
@@ -570,52 +322,6 @@ class Desk:
                     return name
         return _restriction_elsewhere(instrument, responses) if instrument.is_routed else ""
 
-    # Values, in the book's currency and at the last prices
-
-    def pair_prices(self) -> dict[int, float]:
-        """Return the last prices of the pairs that convert currencies, by their index."""
-        return {index: self.listed[index].market.price for index in self.rates.converted_by}
-
-    def rate(self, instrument: InstrumentState) -> Decimal:
-        """Return the exchange rate from an instrument's currency to the book's; 0 if it is not known yet."""
-        return self.rates.at(instrument.index, self.pair_prices()) if instrument.index in self.rates.foreign else ONE
-
-    def unit(self, instrument: InstrumentState, price: Decimal) -> Decimal:
-        """Return the notional of one share, coin or contract at `price`, in the book's currency."""
-        unit = price * instrument.spec.multiplier
-        return _UNIT.multiply(unit, self.rate(instrument)) if instrument.index in self.rates.foreign else unit
-
-    def value(self, instrument: InstrumentState) -> Decimal:
-        """Return the signed notional of a position."""
-        value = instrument.position.quantity * instrument.spec.multiplier * exact(instrument.market.price)
-        return converted(value, self.rate(instrument)) if instrument.index in self.rates.foreign else value
-
-    def cash(self) -> Decimal:
-        """Return the total cash in the book's currency, with foreign balances converted at the latest rates."""
-        if not self.accounts.balances:
-            return self.accounts.cash
-        foreign = {currency: balance.cash for currency, balance in self.accounts.balances.items()}
-        return self.accounts.cash + self.rates.worth(foreign, self.pair_prices())
-
-    def equity(self) -> Decimal:
-        """Return cash plus the value of all positions, in the book's currency."""
-        if self._equity[0] == self.seq != self.priced_seq:
-            return self._equity[1]
-        equity = self.cash()
-        for name in self.active:
-            equity += self.value(self.instruments[name])
-        self._equity = self.seq, equity
-        return equity
-
-    def fee(self, instrument: InstrumentState, side: int) -> Decimal:
-        """Return the expected cost of a market buy (`side` 1) or sell (-1), as a fraction of its notional.
-
-        It includes fees, tax and half the spread.
-        """
-        return (
-            exact(self.book.venue.at(instrument.name).in_bps(instrument.spec, instrument.market.price, side)) / 10_000
-        )
-
     # Snapshots
 
     def snapshot(self) -> bytes:
@@ -634,24 +340,9 @@ class Desk:
             if part := self.instruments.get(key) if key else self:
                 for name, raw in saved.items():
                     setattr(part, name, unpack(raw, _state_types()[name]))
-        self._equity = 0, ZERO
+        self.last_equity = 0, ZERO
         self._share_signals()
         self._use_limits(permitted(self.book.risk, self.changed_limits))
-
-
-def _instruments_of(book: Book) -> list[InstrumentState]:
-    """Return the state of each instrument of a new book, in the book's order."""
-    parts = zip(book.instruments, calendars(book), entry_hours(book), clocks(book).values(), strict=True)
-    listed = [InstrumentState(index, *each) for index, each in enumerate(parts)]
-    for instrument, listings in zip(listed, book.listings, strict=True):
-        instrument.listings = [listed[index] for index in listings]
-        instrument.lead = instrument.listings[0]
-        instrument.is_routed = len(listings) > 1
-
-        spec = instrument.spec
-        is_ever_barred = spec.kept_flat or spec.member or spec.expiry
-        instrument.has_timetable = bool(is_ever_barred or book.strategy.flat_before_close_min)
-    return listed
 
 
 def _restriction_elsewhere(instrument: InstrumentState, responses: tuple[str, ...]) -> str:

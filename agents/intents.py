@@ -6,7 +6,7 @@ from decimal import Decimal
 
 from msgspec import Struct
 
-from quorum.agents.desk import InstrumentState
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import PriceLevel, SizedLeg
 from quorum.agents.state.orders import OrderTerms
 from quorum.agents.state.risk import HeldBack

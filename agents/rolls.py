@@ -6,9 +6,11 @@ goal moves on and the next contract may be entered.
 
 from __future__ import annotations
 
+from quorum.agents import agenda
 from quorum.agents.breakers import timetable
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals import conversions
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 
 
@@ -20,7 +22,7 @@ def roll(desk: Desk, future: InstrumentState) -> None:
     if timetable.is_left(desk, future):
         conversions.finish_roll(desk, future, successor)
         timetable.follow_timetable(desk, successor)
-        desk.mark_dirty(successor)
+        agenda.mark_dirty(desk, successor)
     else:
         conversions.begin_roll(future)
 

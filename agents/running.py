@@ -13,6 +13,7 @@ from typing import Any, cast
 
 import msgspec
 
+from quorum.agents import agenda
 from quorum.agents.commands.agent import is_allowed
 from quorum.agents.commands.positions import is_locked
 from quorum.agents.desk import Desk
@@ -117,7 +118,7 @@ class RunningBook:
             desk = started(book, request.observed_at)
             begin(desk, request)
             desk.authority.remember(request)
-            desk.mark_all_dirty()
+            agenda.mark_all_dirty(desk)
         elif request.file and settings_of(book) == settings_of(before.book):
             return (changed,)  # only the file is new, so working orders stay
         elif request.replaces_sha256 not in ("", *map(settings_sha256, (self._settings, settings_of(before.book)))):

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from decimal import localcontext
 
+from quorum.agents import agenda
 from quorum.agents.accounts import agent as accounts
 from quorum.agents.breakers import agent as breakers
 from quorum.agents.breakers import board, strategy
 from quorum.agents.consensus import agent as consensus
 from quorum.agents.consensus.chart import PromptCharts
 from quorum.agents.delivery import deliver_all
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals import agent as goals
 from quorum.agents.goals import auctions, conversions, sources
 from quorum.agents.ingestion import agent as ingestion
 from quorum.agents.ingestion import texts
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory import agent as memory
 from quorum.agents.orders import agent as orders
 from quorum.agents.policy.setting_changes import surviving
@@ -43,7 +45,7 @@ def continued(before: Desk, book: Book) -> Desk:
     desk.restore(before.snapshot())
     with localcontext(CONTEXT):
         for name in sorted(before.instruments.keys() - desk.instruments.keys()):
-            desk.forget(name)
+            agenda.forget(desk, name)
             auctions.forget(desk, name)
             board.suspend(desk, before.instruments[name])
 
@@ -69,7 +71,7 @@ def continued(before: Desk, book: Book) -> Desk:
         consensus.on_settings(desk, old)
         deliver_all(desk, rollout.on_settings(desk, old))
         memory.on_settings(desk, old)
-    desk.mark_all_dirty()
+    agenda.mark_all_dirty(desk)
     return desk
 
 

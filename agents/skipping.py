@@ -19,9 +19,10 @@ from numpy.typing import NDArray
 
 from quorum.agents.breakers import losses, markets
 from quorum.agents.consensus import scoring
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, date_of
 from quorum.agents.ingestion.prices import record_bars, record_regular_bar, record_ticks
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import Predictions
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import review_price, stopped

@@ -16,14 +16,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from decimal import getcontext, setcontext
 
-from quorum.agents import rolls
+from quorum.agents import agenda, rolls, valuation
 from quorum.agents.accounts import agent as accounts
 from quorum.agents.breakers import agent as breakers
 from quorum.agents.consensus import agent as consensus
 from quorum.agents.delivery import deliver, deliver_all
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals import agent as goals
 from quorum.agents.ingestion import agent as ingestion
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import agent as memory
 from quorum.agents.orders import agent as orders
@@ -99,7 +100,7 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
     # From the first late bar on, marks and the end of the day wait for such bars, so they need timers.
     if desk.live_bar.ended_at and not had_late_bar:
         accounts.request_mark(desk)
-        desk.set_timer(desk.breakers.day_end or NEVER)
+        agenda.set_timer(desk, desk.breakers.day_end or NEVER)
     return closed
 
 
@@ -121,13 +122,13 @@ def review_price(
     market = instrument.market
     is_quiet = market.bars < instrument.watched_bar and instrument.quiet_from <= market.price <= instrument.quiet_to
     if not is_quiet:
-        desk.mark_symbol_dirty(instrument)
+        agenda.mark_symbol_dirty(desk, instrument)
     if instrument.trade and instrument.name in desk.dirty:
         goals.on_market_data(desk, instrument, instrument.trade)
 
     # The last of the late bars ends the wait for them.
     if desk.bars_due_at and closed and not ingestion.are_bars_due(desk, desk.instruments):
-        desk.decide_by(desk.now)
+        agenda.decide_by(desk, desk.now)
 
 
 def on_event(desk: Desk, event: Event) -> None:
@@ -140,7 +141,7 @@ def on_event(desk: Desk, event: Event) -> None:
     if not desk.accounts.wants_mark:
         keep_clock_running(desk)
     if desk.due > desk.now:
-        desk.decide_at(next_deadline(desk))
+        agenda.decide_at(desk, next_deadline(desk))
 
 
 def on_clock(desk: Desk, event: ClockTicked) -> None:
@@ -150,7 +151,7 @@ def on_clock(desk: Desk, event: ClockTicked) -> None:
 
     if not desk.accounts.wants_mark:
         keep_clock_running(desk)
-    desk.decide_at(desk.now if desk.dirty else next_deadline(desk))
+    agenda.decide_at(desk, desk.now if desk.dirty else next_deadline(desk))
 
 
 # Deciding
@@ -174,7 +175,7 @@ def decide(desk: Desk) -> None:
         desk.bars_due_at = desk.now + BAR_POLL_NS
     else:
         desk.bars_due_at = 0
-        desk.ring_timers()
+        agenda.ring_timers(desk)
         run_book_timers(desk)
     if desk.now >= desk.awaited.overdue_at:
         breakers.on_silent_strategy(desk)
@@ -207,7 +208,7 @@ def run_book_timers(desk: Desk) -> None:
 def decide_on_dirty(desk: Desk) -> dict[InstrumentState, list[OrderIntent]]:
     """Decide on each dirty or postponed instrument in the order of their names. Return the entries that each lacks."""
     if desk.postponed:
-        desk.retry_postponed()
+        agenda.retry_postponed(desk)
     intents = {}
     while desk.dirty:  # more than once only after a roll, a halt, or the choice of another venue
         for name in sorted(desk.dirty):
@@ -220,7 +221,7 @@ def decide_on(desk: Desk, instrument: InstrumentState) -> list[OrderIntent]:
     """Bring one instrument's goal, exits and stops up to date, and return the entries that need risk's approval."""
     is_up_to_date = is_current(desk, instrument)
     update_goal(desk, instrument, is_up_to_date=is_up_to_date)
-    desk.mark_clean(instrument)
+    agenda.mark_clean(desk, instrument)
 
     # While the goal may be out of date, only cancels, protective orders and forced exits are sent.
     if not is_up_to_date:
@@ -278,10 +279,10 @@ def place_entries(desk: Desk, intents: dict[InstrumentState, list[OrderIntent]])
     # The entries of a portfolio wait for each other's votes.
     if desk.postponed and desk.book.has_portfolio:
         for instrument in intents:
-            desk.postpone(instrument)
+            agenda.postpone(desk, instrument)
         return
 
-    equity = max(desk.equity(), ZERO)
+    equity = max(valuation.equity(desk), ZERO)
     risk.log_increases(desk, intents)
 
     passed: list[OrderIntent] = []
@@ -310,10 +311,10 @@ def is_current(desk: Desk, instrument: InstrumentState) -> bool:
 
 def try_again_later(desk: Desk, instrument: InstrumentState) -> None:
     """Have an instrument whose goal is not up to date decided again, at the latest with its next bar."""
-    desk.postpone(instrument)
+    agenda.postpone(desk, instrument)
     instrument.watch_next_close()
     if desk.now < desk.breakers.catching_up_until:
-        desk.set_timer(desk.breakers.catching_up_until, instrument)
+        agenda.set_timer(desk, desk.breakers.catching_up_until, instrument)
 
 
 def may_exit_early(desk: Desk, instrument: InstrumentState) -> bool:

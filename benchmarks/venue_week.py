@@ -19,6 +19,7 @@ from typing import NamedTuple, cast
 
 from msgspec.structs import replace
 
+from quorum.agents import valuation
 from quorum.agents.settings import started
 from quorum.agents.step import step
 from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
@@ -227,7 +228,7 @@ class Week:
         changes = [event for event in self.decided if isinstance(event, PositionChanged)]
         funding = -sum((change.realised_pnl for change in changes if change.reason == "funding"), Decimal(0))
         fills = sum(not change.reason for change in changes)
-        return Totals(self.desk.equity() - self.desk.book.cash, self.desk.accounts.fees, funding, fills)
+        return Totals(valuation.equity(self.desk) - self.desk.book.cash, self.desk.accounts.fees, funding, fills)
 
 
 def main() -> None:

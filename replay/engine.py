@@ -17,7 +17,8 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.accounts.agent import next_mark_at
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.reconciliation import awaits_own_exit
 from quorum.agents.risk.decisions import awaits_exits
 from quorum.agents.skipping import RegularBars, are_regular_bars, horizon, skip_bars, skip_ticks

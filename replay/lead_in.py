@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import fields, replace
 
-from quorum.agents.desk import InstrumentState
+from quorum.agents.instrument import InstrumentState
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged

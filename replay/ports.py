@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
-from quorum.agents.desk import InstrumentState
+from quorum.agents.instrument import InstrumentState
 from quorum.market.bars import Candle
 from quorum.market.frame import Frame
 from quorum.replay.exchange.watch import Watch

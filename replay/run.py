@@ -19,6 +19,7 @@ from shutil import rmtree
 import msgspec
 import pyarrow as pa
 
+from quorum.agents import valuation
 from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive, period_of_data
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
@@ -212,7 +213,9 @@ class RunningReplay:
         if isinstance(log, NoLog):
             if log.started_at is None:
                 raise ArchiveError(f"{settings.out}: {NO_EVENT}")
-            summary = unlogged(self.book, log, tally.watch, sampled, engine.now, float(engine.desk.equity()), facts)
+            summary = unlogged(
+                self.book, log, tally.watch, sampled, engine.now, float(valuation.equity(engine.desk)), facts
+            )
             write_summary(summary, out)
             return summary
         candles = prices.candles

@@ -13,7 +13,9 @@ from __future__ import annotations
 from decimal import Context, Decimal
 from typing import Any
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda, valuation
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.accounts import Balance, Purchase
 from quorum.ledger.corporate_actions import book_action
 from quorum.ledger.money import CONTEXT, ZERO, plain
@@ -91,14 +93,14 @@ def _settle(
     rate = None
     if currency in accounts.balances:
         stated = event.rate if type(event) is OrderFilled else None  # the book may learn of a fill a bar later
-        rate = plain(stated or desk.rates.of(currency, desk.pair_prices()))
+        rate = plain(stated or desk.rates.of(currency, valuation.pair_prices(desk)))
         realised, fee = _pay_abroad(desk, instrument, currency, rate, paid, realised, fee)
     else:
         accounts.cash -= paid + fee
     accounts.realised += realised
     accounts.fees += fee
 
-    desk.activate(instrument)
+    agenda.activate(desk, instrument)
     request_mark(desk)
 
     position = instrument.position
@@ -113,7 +115,7 @@ def _settle(
         average_price=plain(AVERAGE.divide(position.cost, units)) if units else ZERO,
         realised_pnl=plain(realised),
         fee=plain(fee),
-        cash=plain(desk.cash()),
+        cash=plain(valuation.cash(desk)),
         total_realised_pnl=plain(accounts.realised),
         total_fees=plain(accounts.fees),
         reason=reason,
@@ -191,7 +193,7 @@ def request_mark(desk: Desk) -> None:
     if not accounts.wants_mark:
         accounts.mark_at = next_mark_at(desk)
         accounts.wants_mark = True
-        desk.set_timer(accounts.mark_at)
+        agenda.set_timer(desk, accounts.mark_at)
 
 
 def on_timer(desk: Desk) -> bool:
@@ -216,8 +218,8 @@ def _mark_equity(desk: Desk) -> None:
     """Publish the account's equity. The very first call publishes nothing."""
     accounts = desk.accounts
     if accounts.mark_at:
-        cash = desk.cash()
-        values = [desk.value(desk.instruments[name]) for name in desk.active]
+        cash = valuation.cash(desk)
+        values = [valuation.position_value(desk, desk.instruments[name]) for name in desk.active]
         equity = sum(values, cash)
         desk.emit(
             EquityMarked,

@@ -15,7 +15,8 @@ from decimal import Decimal
 from quorum.agents.breakers import board, faults, losses, markets, strategy, timetable, venue, voters
 from quorum.agents.breakers.losses import before_time_passes
 from quorum.agents.breakers.strategy import is_answer_awaited, on_silent_strategy
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.execution_reports import is_needed
 from quorum.agents.state.orders import Order
 from quorum.ledger.corporate_actions import DELISTED

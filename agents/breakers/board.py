@@ -9,9 +9,11 @@ from math import inf
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda
+from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions
 from quorum.agents.goals.progress import size_again
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.state.breakers import Restriction
 from quorum.agents.state.snapshot import NEVER
@@ -128,7 +130,7 @@ def block(desk: Desk, name: str, reason: str = "", until: int = NEVER) -> None:
 def impose(desk: Desk, name: str, response: BreakerResponse) -> None:
     """Restrict the whole book at an operator's command, until an operator resumes it."""
     desk.breakers.restrictions[name] = Restriction("operator", response)
-    desk.mark_all_dirty()
+    agenda.mark_all_dirty(desk)
 
 
 def lift_all(desk: Desk) -> None:
@@ -152,7 +154,7 @@ def _open(
     """Put a breaker's restriction in force until a time in ns, and emit `BreakerTripped`."""
     response = desk.book.breakers.response(name)
     (instrument or desk.breakers).restrictions[name] = Restriction("breaker", response, until)
-    desk.set_timer(until, instrument)
+    agenda.set_timer(desk, until, instrument)
     key = _mark_dirty(desk, instrument)
 
     return desk.emit(
@@ -191,7 +193,7 @@ def reset_expired(desk: Desk, instrument: InstrumentState | None = None) -> None
     for name, restriction in list((instrument or desk.breakers).restrictions.items()):
         if restriction.until > desk.now:
             if instrument:
-                desk.set_timer(restriction.until, instrument)
+                agenda.set_timer(desk, restriction.until, instrument)
             continue
 
         # A breach during the cooldown extends it, unless the limit has since been raised or turned off.
@@ -238,7 +240,7 @@ def reopen(desk: Desk, instrument: InstrumentState) -> None:
 def _mark_dirty(desk: Desk, instrument: InstrumentState | None) -> str:
     """Decide again on what a breaker covers, and return its key."""
     if instrument:
-        desk.mark_symbol_dirty(instrument)
+        agenda.mark_symbol_dirty(desk, instrument)
         return instrument.name
-    desk.mark_all_dirty()
+    agenda.mark_all_dirty(desk)
     return desk.book.name

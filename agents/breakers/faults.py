@@ -6,7 +6,8 @@ The checks return a description of the problem, or an empty string if there is n
 from __future__ import annotations
 
 from quorum.agents.breakers import board
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.orders import Order
 from quorum.ledger.money import ZERO
 from quorum.ledger.order_states import SIGN

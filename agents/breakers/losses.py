@@ -10,10 +10,12 @@ from math import inf
 
 import numpy as np
 
+from quorum.agents import agenda, valuation
 from quorum.agents.breakers.board import is_open, trip
 from quorum.agents.breakers.windows import SLOTS, covers, fall_pct, highest, remember
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.breakers import Markup
 from quorum.ledger.order_states import SIGN
 from quorum.market.frame import Floats, Ints
@@ -40,7 +42,7 @@ def follow_price(desk: Desk, instrument: InstrumentState, before: float) -> None
         _estimate(desk)
 
     if state.equity < state.floor:
-        desk.decide_at(desk.now)
+        agenda.decide_at(desk, desk.now)
 
 
 def follow_ticks(desk: Desk, gains: Floats, times: Ints) -> int:
@@ -143,7 +145,7 @@ def check_equity(desk: Desk) -> None:
         state.day_start = state.equity
         state.day_end = desk.day_end()
         if not desk.is_punctual:
-            desk.set_timer(state.day_end)
+            agenda.set_timer(desk, state.day_end)
     set_floor(desk)
 
 
@@ -190,7 +192,7 @@ def _watched(desk: Desk) -> list[tuple[str, float, float]]:
 
 def _estimate(desk: Desk) -> None:
     """Add up equity anew, in floats, and note how it changes with each price."""
-    prices = desk.pair_prices()
+    prices = valuation.pair_prices(desk)
     equity = float(desk.accounts.cash)
     for currency, balance in desk.accounts.balances.items():
         equity += float(balance.cash) * float(desk.rates.of(currency, prices))

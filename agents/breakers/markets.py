@@ -5,9 +5,11 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
+from quorum.agents import agenda
 from quorum.agents.breakers import board
 from quorum.agents.breakers.windows import SLOTS, fall_pct, highest, remember
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 from quorum.market.frame import BAR, QUOTE, Floats, Ints, Row
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -121,4 +123,4 @@ def measure_silence(desk: Desk, instrument: InstrumentState, limit_s: int) -> No
     if now - since >= too_long_ns:
         board.measure(desk, "data_gap", (now - since) // NS_PER_S, instrument)
         since = now
-    desk.set_timer(since + too_long_ns, instrument)
+    agenda.set_timer(desk, since + too_long_ns, instrument)

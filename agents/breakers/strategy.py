@@ -5,8 +5,10 @@ from __future__ import annotations
 from bisect import bisect_right
 from operator import itemgetter
 
+from quorum.agents import agenda
 from quorum.agents.breakers import board
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.breakers import AwaitedAnswers, AwaitedBars
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import LATE_BARS
@@ -34,7 +36,7 @@ def expect_answer(desk: Desk, instrument: InstrumentState) -> None:
     # A strategy that has already timed out or failed gets no new timeout.
     if answers.overdue_at == NEVER and not desk.breakers.restrictions.keys() & {SILENT, "rule"}:
         answers.overdue_at = max(desk.now, desk.breakers.catching_up_until) + ANSWER_WITHIN_NS
-        desk.decide_by(answers.overdue_at)
+        agenda.decide_by(desk, answers.overdue_at)
 
 
 def note_answer(desk: Desk) -> None:

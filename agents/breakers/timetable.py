@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import DAY_IS_ENDING, EXPIRING, NO_MEMBER, NOT_CURRENT
 from quorum.agents.state.breakers import Restriction
 from quorum.agents.state.snapshot import NEVER
@@ -26,7 +28,7 @@ def follow_timetable(desk: Desk, instrument: InstrumentState) -> None:
         start, end = flat_span(desk, instrument)
         is_ending = desk.now >= start
         keep_flat(instrument, DAY_IS_ENDING, is_on=is_ending)
-        desk.set_timer(end if is_ending else start, instrument)
+        agenda.set_timer(desk, end if is_ending else start, instrument)
 
 
 def _follow_membership(desk: Desk, instrument: InstrumentState) -> None:
@@ -34,7 +36,7 @@ def _follow_membership(desk: Desk, instrument: InstrumentState) -> None:
     spec = instrument.spec
     keep_flat(instrument, NO_MEMBER, is_on=not spec.is_member(desk.now))
     changes = (at * NS_PER_S for at in spec.member_times)
-    desk.set_timer(next((at for at in changes if at > desk.now), NEVER), instrument)
+    agenda.set_timer(desk, next((at for at in changes if at > desk.now), NEVER), instrument)
 
 
 def _follow_expiry(desk: Desk, future: InstrumentState) -> None:
@@ -43,12 +45,12 @@ def _follow_expiry(desk: Desk, future: InstrumentState) -> None:
     before = desk.predecessors.get(future.name)
     keep_flat(future, NOT_CURRENT, is_on=before is not None and not is_left(desk, before))
     if desk.now < spec.closes_at:
-        desk.set_timer(spec.closes_at, future)
+        agenda.set_timer(desk, spec.closes_at, future)
         return
 
     keep_flat(future, EXPIRING)
     if future.orders.working and desk.now < spec.expires_at:  # from then on they cannot fill; see `is_left`
-        desk.set_timer(spec.expires_at, future)
+        agenda.set_timer(desk, spec.expires_at, future)
 
 
 def keep_flat(instrument: InstrumentState, reason: str, *, is_on: bool = True) -> None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from quorum.agents.breakers import board
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.orders import Order
 from quorum.schemas.events.execution import OrderFilled
 

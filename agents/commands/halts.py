@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from quorum.agents import agenda
 from quorum.agents.breakers import board, losses, markets, strategy
 from quorum.agents.desk import Desk
 from quorum.agents.goals import progress, sources
@@ -44,7 +45,7 @@ def resume(desk: Desk, command: BookResumed) -> None:
     sources.forget_epoch(desk)
 
     desk.alert("info", f"resumed by {command.operator}: {command.reason}")
-    desk.mark_all_dirty()
+    agenda.mark_all_dirty(desk)
 
 
 def change_limits(desk: Desk, command: RulesChanged) -> None:
@@ -66,7 +67,7 @@ def change_limits(desk: Desk, command: RulesChanged) -> None:
         orders.cancel_entries(desk, instrument, "new limits")
         progress.size_again(instrument)
     reviews.scale_again(desk)
-    desk.mark_all_dirty()
+    agenda.mark_all_dirty(desk)
 
 
 def propose_limits(desk: Desk, command: RulesProposed) -> None:

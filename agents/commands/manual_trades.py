@@ -11,11 +11,13 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
+from quorum.agents import agenda, valuation
 from quorum.agents.commands.positions import not_traded
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals import manual, progress
 from quorum.agents.goals.sizer import size_entries
 from quorum.agents.ingestion.corporate_actions import is_delisted
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.orders.reconciliation import missing_entries, wanted_exits
 from quorum.agents.orders.requests import cancel_entries
@@ -171,7 +173,7 @@ def _needs_exit(desk: Desk, instrument: InstrumentState) -> bool:
 
 def _may_enter(desk: Desk, instrument: InstrumentState, event: TradeRequested, consent: PendingApproval | None) -> bool:
     """Return whether a request for a position goes ahead now. If not, log its rejection or ask a person."""
-    denial = size_entries(desk, instrument, max(desk.equity(), ZERO))
+    denial = size_entries(desk, instrument, max(valuation.equity(desk), ZERO))
     if desk.now < desk.breakers.catching_up_until:
         denial = Denial("breaker", "backlog")
     [leg] = instrument.goal.entries
@@ -200,7 +202,7 @@ def _ask(
             desk, instrument, proposal, Denial("another request awaits confirmation"), event.id, ZERO
         )
         return
-    unit = desk.unit(instrument, max(leg.price, exact(instrument.market.price)))
+    unit = valuation.unit_value(desk, instrument, max(leg.price, exact(instrument.market.price)))
     closes = instrument.held_or_ordered(-leg.side)
     pending = approvals.ask_person(
         desk, instrument, leg, quantity, unit, proposal, target=event.target, closes=plain(closes) or None
@@ -228,7 +230,7 @@ def _follow_answer(
     desk: Desk, instrument: InstrumentState, pending: PendingApproval, event: TradeConfirmed | TradeDeclined
 ) -> None:
     """Refuse or confirm a trade that has waited for a person. A confirmed manual trade is checked again at once."""
-    desk.mark_dirty(instrument)
+    agenda.mark_dirty(desk, instrument)
     if isinstance(event, TradeDeclined):
         approvals.refuse(desk, instrument, pending, Denial("declined", value=event.operator))
         return
@@ -270,7 +272,7 @@ def withdraw(desk: Desk, event: TradeWithdrawn) -> None:
             _reject_unsent(desk, instrument, Denial("withdrawn", value=event.operator))
             progress.drop_entries(instrument)
             cancel_entries(desk, instrument, "withdrawn")
-            desk.mark_dirty(instrument)
+            agenda.mark_dirty(desk, instrument)
             return
     why = "it neither awaits confirmation nor has a working entry; to close a position, request `flat`"
     desk.refuse(f"request {event.request} was not withdrawn: {why}")

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals import manual, progress
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.policy.authority import TOO_OLD, is_old
 from quorum.schemas.events.control import UnlockRequested, WriteOffRequested

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from quorum.agents import agenda
 from quorum.agents.consensus import (
     chart,
     documents,
@@ -23,8 +24,9 @@ from quorum.agents.consensus import (
     tally,
 )
 from quorum.agents.consensus.tally import Result
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import candles_in, is_revision
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.rollout import rounds
 from quorum.agents.state.consensus import Voting
 from quorum.market.bars import Candle
@@ -119,7 +121,7 @@ def _count_answer(desk: Desk, answer: VerdictGiven | VerdictFailed) -> Sequence[
 
     results = [*tally.count(desk, answer), *second_round.begin_if_answered(desk, answer.question)]
     screen.record_answer(desk, answer)
-    desk.retry_postponed()  # entries may have waited for this vote
+    agenda.retry_postponed(desk)  # entries may have waited for this vote
     return results
 
 

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from quorum.agents.consensus.figures import FIGURES, reach_ns
 from quorum.agents.consensus.slots import sources_of
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import extend
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import RecentCandles
 from quorum.market.bars import Candle
 from quorum.market.frame import EVERY_INSTRUMENT, Published

@@ -59,7 +59,7 @@ def year_before(readings: Sequence[Reading]) -> float | None:
     return readings[0].value if readings[-1].about - readings[0].about >= SHORTEST_YEAR_NS else None
 
 
-def valuation(
+def valuation_ratios(
     known: Mapping[tuple[str, Period], Sequence[Reading]], market_value: float
 ) -> Iterator[tuple[str, float]]:
     """Yield a company's market value, and its multiples of the last twelve months' profit and revenue.

@@ -6,7 +6,8 @@ from itertools import islice
 from math import fsum
 
 from quorum.agents.consensus.chart import RETURN_BARS, candles_of
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.schemas.base import base_of
 from quorum.schemas.events.parts import ReturnsPart
 from quorum.schemas.events.verdicts import PricePart

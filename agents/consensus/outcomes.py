@@ -13,9 +13,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from quorum.agents import agenda
 from quorum.agents.consensus import scoring
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.indicators import regime_of
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.ways_of_asking import horizon_min
 from quorum.agents.state.accuracy import Accuracy
 from quorum.agents.state.consensus import MARKET, Prediction, Predictions
@@ -130,7 +132,7 @@ def follow_prices(desk: Desk, instrument: InstrumentState, row: Row, closed: Seq
 
 def _measure_soon(desk: Desk) -> None:
     desk.voting.outcomes.due = desk.now
-    desk.decide_by(desk.now)
+    agenda.decide_by(desk, desk.now)
 
 
 # Outcomes

@@ -9,13 +9,15 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents import valuation
 from quorum.agents.consensus.chart import PromptCharts, candles_of, latest
-from quorum.agents.consensus.figures import is_upcoming, valuation, year_before
+from quorum.agents.consensus.figures import is_upcoming, valuation_ratios, year_before
 from quorum.agents.consensus.market import returns_of
 from quorum.agents.consensus.slots import SlotSource, value_on
 from quorum.agents.consensus.stories import stories_of
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.text_window import tone
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory.recall import with_similar_trades
 from quorum.agents.policy.ways_of_asking import way_of_asking
 from quorum.agents.state.consensus import Prediction
@@ -131,7 +133,9 @@ def _terms(desk: Desk, instrument: InstrumentState, slots: frozenset[str]) -> di
             terms["bar_s"] = features.bar_s
 
     if "costs" in slots:
-        bps = float(10_000 * (desk.fee(instrument, 1) + desk.fee(instrument, -1)))  # each seed has its own slippage
+        bps = float(
+            10_000 * (valuation.fee_rate(desk, instrument, 1) + valuation.fee_rate(desk, instrument, -1))
+        )  # each seed has its own slippage
         terms |= {"round_trip_bps": round(10 * bps) / 10, "shortable": instrument.is_shortable}
     if "rule" in slots:
         terms["rule"] = _rule_opinion(desk, instrument)
@@ -227,7 +231,7 @@ def _figures(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePart]:
     shares = latest(desk, instrument, SHARES)
     split_at = max(instrument.market.actions.get("split", 0), desk.voting.past_splits.get(instrument.name, 0))
     if shares and shares[-1].about > split_at:
-        for label, value in valuation(known, shares[-1].value * instrument.market.price):
+        for label, value in valuation_ratios(known, shares[-1].value * instrument.market.price):
             yield FigurePart(label=label, period="valuation", **_cited(shares[-1]) | {"value": value})
 
     for announced in latest(desk, instrument, NEXT_EARNINGS)[-1:]:
@@ -238,13 +242,13 @@ def _figures(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePart]:
 def _account(desk: Desk, instrument: InstrumentState, price: PricePart) -> AccountPart:
     """Build the section with the book's equity and cash, and its position in an instrument."""
     position = instrument.position
-    equity = float(desk.equity())
+    equity = float(valuation.equity(desk))
     percent = 100 / equity if equity else 0.0
     return AccountPart(
         cites=price.cites,
         observed_at=price.observed_at,
-        position_pct=float(desk.value(instrument)) * abs(percent) + 0.0,
-        cash_pct=float(desk.cash()) * abs(percent) + 0.0,
+        position_pct=float(valuation.position_value(desk, instrument)) * abs(percent) + 0.0,
+        cash_pct=float(valuation.cash(desk)) * abs(percent) + 0.0,
         positions=len([name for name in desk.active if desk.instruments[name].position.quantity]),
         entry_price=float(instrument.entry_price()) if position.quantity else None,
         quantity=float(position.quantity) + 0.0,

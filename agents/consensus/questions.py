@@ -14,16 +14,18 @@ from typing import Literal
 
 from msgspec.structs import replace
 
+from quorum.agents import agenda
 from quorum.agents.consensus.asking import ask
 from quorum.agents.consensus.documents import search
 from quorum.agents.consensus.parts import parts_of
 from quorum.agents.consensus.prompt import digest_of, instruction_of
 from quorum.agents.consensus.requested import as_requested
 from quorum.agents.consensus.schedule import next_question
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.late_bars import is_bar_due
 from quorum.agents.ingestion.text_window import concerned, mark_read
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory.recall import is_unfamiliar
 from quorum.agents.state.consensus import QuestionSchedule
 from quorum.agents.state.snapshot import NEVER
@@ -144,7 +146,7 @@ def end_wait_for_feed(desk: Desk, instrument: InstrumentState) -> None:
     soonest = max(desk.now, desk.breakers.catching_up_until)
     if state.due > soonest + BAR_POLL_NS:
         state.due = soonest
-        desk.decide_by(soonest)
+        agenda.decide_by(desk, soonest)
 
 
 def _take_due(desk: Desk, schedule: QuestionSchedule, names: list[str]) -> list[InstrumentState]:

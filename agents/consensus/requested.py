@@ -9,7 +9,8 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.market.frame import BAR
 from quorum.schemas.events.control import AnalysisRequested
 from quorum.schemas.events.parts import AccountPart, TermsPart

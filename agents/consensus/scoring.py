@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from math import inf
 from typing import NamedTuple
 
-from quorum.agents.desk import InstrumentState
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import MARKET, Prediction, Predictions
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import Candle

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from enum import IntEnum
 from itertools import compress
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.text_window import LATE_S, concerned, is_foreign, unread_min
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.ingestion import Bookmark, SeenText
 from quorum.agents.text.gist import Gist, gist_of
 from quorum.agents.text.routine import is_routine

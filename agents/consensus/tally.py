@@ -17,6 +17,7 @@ from itertools import takewhile
 from math import fsum
 from typing import Literal
 
+from quorum.agents import agenda
 from quorum.agents.consensus.weights import agreed, feasible
 from quorum.agents.desk import Desk
 from quorum.agents.goals.votes import expected_weights
@@ -131,7 +132,7 @@ def count(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
 
     # Other answers may come in the same moment. They all count, so that their order changes nothing.
     state.answered[event.question] = None
-    desk.decide_by(desk.now)
+    agenda.decide_by(desk, desk.now)
     return ()
 
 

@@ -10,9 +10,11 @@ from operator import attrgetter
 
 from msgspec.structs import asdict, replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda, valuation
+from quorum.agents.desk import Desk
 from quorum.agents.goals import missed
 from quorum.agents.goals.sizer import is_too_small, kept, present_size, size_entries, whole_lots
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import Goal, GoalSource, SizedLeg, StatedReason, StatedTarget
 from quorum.ledger.money import ZERO, exact, level_on_tick, to_step, to_tick
 from quorum.ledger.position import sign
@@ -130,7 +132,7 @@ def adopt(
     ):  # to keep the position, its roll must still enter
         goal.market_leg = goal.market_leg or old.market_leg
     size_entries(desk, instrument, equity)
-    desk.mark_dirty(instrument)
+    agenda.mark_dirty(desk, instrument)
 
 
 def _begin_goal(desk: Desk, instrument: InstrumentState, goal: Goal, equity: Decimal) -> Goal:
@@ -258,7 +260,7 @@ def _hold_weight(
         return
 
     price = exact(instrument.market.price)
-    unit = desk.unit(instrument, price)
+    unit = valuation.unit_value(desk, instrument, price)
     wanted = whole_lots(instrument, exact(weight) * equity / unit) if unit > ZERO else held
     gap = whole_lots(instrument, abs(wanted - held))
     is_near_enough = gap * unit * 100 <= equity * exact(tolerance_pct) or is_too_small(instrument, gap, price)
@@ -302,11 +304,11 @@ def size_late_reduction(desk: Desk, instrument: InstrumentState) -> None:
     sent = sum(exits, ZERO)
     if sent and held - goal.max_quantity - sent < instrument.spec.lot_size:
         return
-    unit = desk.unit(instrument, exact(instrument.market.price))
+    unit = valuation.unit_value(desk, instrument, exact(instrument.market.price))
     if unit <= ZERO:
         return
 
-    wanted = whole_lots(instrument, exact(goal.market_leg.size) * max(desk.equity(), ZERO) / unit)
+    wanted = whole_lots(instrument, exact(goal.market_leg.size) * max(valuation.equity(desk), ZERO) / unit)
     to_sell = whole_lots(instrument, max(held - wanted, ZERO))
     goal.max_quantity = wanted and held - to_sell
     goal.market_leg.quantity = goal.max_quantity

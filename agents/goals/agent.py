@@ -7,13 +7,14 @@ Emits:     `PositionWanted`.
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals import adoption, conversions, exits, manual, progress, rolls, sources
 from quorum.agents.goals.following import on_market_data
 from quorum.agents.goals.levels import is_tighter, keep_stop, move_stop, wanted_stop
 from quorum.agents.goals.progress import on_adjustment, on_fill
 from quorum.agents.goals.sizer import needs_sizing, size_entries
 from quorum.agents.goals.sources import on_auction, on_targets, on_weights, voted_weights
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import voting_setup
 from quorum.agents.state.orders import Order
 from quorum.agents.state.snapshot import NEVER

@@ -11,8 +11,10 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda
+from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import with_levels_of
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import AuctionTiming, StatedTarget
 from quorum.market.bars import grace_ns
 from quorum.market.periods import always_open
@@ -52,7 +54,7 @@ def schedule(desk: Desk, instrument: InstrumentState, stated: StatedTarget) -> S
     if len(legs) == 1 and before and _changes_only_levels(before, stated):  # a nearer stop must not wait
         return replace(later[0], timing=before.timing)
     _set(desk, instrument, later)
-    desk.mark_dirty(instrument)
+    agenda.mark_dirty(desk, instrument)
     if before:
         before.is_superseded = _wants_less(later[0], before)
 
@@ -116,7 +118,7 @@ def take_due(desk: Desk, instrument: InstrumentState) -> StatedTarget | None:
         return None
     first, *later = scheduled
     if first.timing and desk.now < (due := first.timing.at - LEAD_NS):
-        desk.set_timer(due, instrument)
+        agenda.set_timer(desk, due, instrument)
         return None
     _set(desk, instrument, later)
     return first

@@ -8,9 +8,10 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import size_scale_outs
 from quorum.agents.goals.sizer import kept, whole_lots
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import ExitState, Goal, PriceLevel, Rolled, SizedLeg, Trade
 from quorum.ledger.corporate_actions import new_level, new_lots, per_new_share, with_levels
 from quorum.ledger.money import exact, level_on_tick, plain, to_tick

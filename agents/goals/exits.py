@@ -13,12 +13,14 @@ from importlib import import_module
 from math import inf, nan, nextafter
 from typing import get_args
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda
+from quorum.agents.desk import Desk
 from quorum.agents.goals import following
 from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.moves import ANY_PRICE, Close, Move, OpenPosition, Tighten
 from quorum.agents.goals.progress import give_up
 from quorum.agents.ingestion.indicators import measured_atr
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import ExitState, Trade
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, exact, plain
@@ -114,7 +116,7 @@ def _plan(desk: Desk, instrument: InstrumentState, current: OpenPosition) -> Non
     following.watch_gain(desk, instrument, side, side * just_before)
 
     due_times = (move.due for move in moves if isinstance(move, Close))
-    desk.set_timer(min(due_times, default=NEVER), instrument)
+    agenda.set_timer(desk, min(due_times, default=NEVER), instrument)
 
 
 def _kind(move: Tighten | Close) -> ExitKind:

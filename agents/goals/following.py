@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import Trade
 from quorum.ledger.money import exact, plain, to_tick
 from quorum.market.frame import BAR

@@ -5,9 +5,10 @@ from __future__ import annotations
 from decimal import Decimal
 from operator import attrgetter
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals import following
 from quorum.agents.goals.votes import backing
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import STOP_WAITS
 from quorum.agents.policy.suggested_levels import MIN_DISTANCE, on_side
 from quorum.agents.state.goals import PriceLevel, SizedLeg, Trade

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda, valuation
+from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, progress, sources, styles
 from quorum.agents.goals.adoption import adopt
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.sizing import SIDE_OF, fill_timeout_s
 from quorum.agents.state.goals import Goal, SignalEnd, StatedTarget, Trade
 from quorum.ledger.money import ZERO
@@ -26,7 +28,7 @@ def adopt_request(desk: Desk, instrument: InstrumentState, request: TradeRequest
     reason = ": ".join(filter(None, (f"requested by {request.operator}", request.reason)))[:MAX_NOTE_CHARS]
     target = Target(instrument=instrument.name, legs=(leg,), reason=reason)
     instrument.goal = Goal()
-    adopt(desk, instrument, StatedTarget(target, request.id), max(desk.equity(), ZERO), "operator")
+    adopt(desk, instrument, StatedTarget(target, request.id), max(valuation.equity(desk), ZERO), "operator")
 
     # A strategy's goal stands until its next target. Nobody restates a manual entry, so it must lapse.
     lasts_s = fill_timeout_s(desk.limits, desk.bar_s)
@@ -83,4 +85,4 @@ def unlock(desk: Desk, instrument: InstrumentState) -> None:
     if stated and stated.is_locked_out and (stated.unit == "weight" or not desk.book.strategy.is_hosted):
         stated.is_locked_out = False
         sources.return_to_strategy(desk, instrument)
-    desk.mark_dirty(instrument)
+    agenda.mark_dirty(desk, instrument)

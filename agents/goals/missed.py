@@ -5,8 +5,9 @@ An entry that is still being retried does not count as missed.
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals import votes
+from quorum.agents.instrument import InstrumentState
 
 MISSED = "an entry was missed"
 

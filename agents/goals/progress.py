@@ -9,12 +9,14 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda
+from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, missed, styles
 from quorum.agents.goals.adoption import set_levels, size_scale_outs
 from quorum.agents.goals.levels import atr_distance, tightest
 from quorum.agents.goals.votes import backing
 from quorum.agents.ingestion.indicators import measured_atr
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.suggested_levels import on_side
 from quorum.agents.state.goals import EndReason, ExitState, Goal, SignalEnd, SizedLeg, Trade
 from quorum.agents.state.orders import Lot, Order, OrderTerms
@@ -63,7 +65,7 @@ def give_up(desk: Desk, instrument: InstrumentState, side: int, why: EndReason) 
         trade.ended_by = why
         trade.rolled = None
         instrument.trade = trade if instrument.held(side) else None
-    desk.mark_dirty(instrument)
+    agenda.mark_dirty(desk, instrument)
 
 
 def _turn_to(goal: Goal, side: int) -> None:
@@ -145,13 +147,13 @@ def follow_deadlines(desk: Desk, instrument: InstrumentState) -> None:
     if goal.lapses_at <= desk.now:
         drop_entries(instrument)
     elif goal.lapses_at < NEVER:
-        desk.set_timer(goal.lapses_at, instrument)
+        agenda.set_timer(desk, goal.lapses_at, instrument)
 
     until = goal.target.until if goal.target else 0
     if not until:
         return
     if until > desk.now:
-        desk.set_timer(until, instrument)
+        agenda.set_timer(desk, until, instrument)
     elif goal.timed_side:
         give_up(desk, instrument, goal.timed_side, "time limit")
     else:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda
+from quorum.agents.desk import Desk
 from quorum.agents.goals.progress import give_up
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import Trade
 from quorum.market.frame import BAR
 from quorum.schemas.base import NS_PER_MIN
@@ -15,7 +17,7 @@ def end_if_over(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
         if (due := instrument.clock.after(trade.opened_at, minutes * NS_PER_MIN)) <= desk.now:
             give_up(desk, instrument, trade.side, "time limit")
             return
-        desk.set_timer(due, instrument)
+        agenda.set_timer(desk, due, instrument)
     before = desk.predecessors.get(instrument.name)
     market = instrument.market
     side = trade.side

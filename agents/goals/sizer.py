@@ -14,9 +14,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import valuation
+from quorum.agents.desk import Desk
 from quorum.agents.goals.levels import protection_of, set_own_levels
 from quorum.agents.goals.votes import backing, conviction
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import Denial
 from quorum.agents.policy.sizing import LEAST_MOVE_TICKS, MAX_LEVERAGE
 from quorum.agents.policy.suggested_levels import MIN_DISTANCE
@@ -94,7 +96,7 @@ def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> fl
     if stated := instrument.goal.full_quantity or desk.limits.order_quantity:
         return float(quantity / stated)
 
-    unit = desk.unit(instrument, exact(instrument.market.price))
+    unit = valuation.unit_value(desk, instrument, exact(instrument.market.price))
     if desk.limits.sizing == "risk_per_trade" or trade.rolled or unit <= ZERO:
         return size
     full = _full_position(desk, instrument, SizedLeg(trade.side, size), unit, equity)
@@ -157,7 +159,7 @@ def _quantity(
 
     if not price:
         return Denial("stale price")
-    unit = desk.unit(instrument, price)
+    unit = valuation.unit_value(desk, instrument, price)
     if unit <= ZERO:
         return Denial("no exchange rate" if price > ZERO else "price below one tick")
     if desk.uses_atr and instrument.market.bars < desk.book.features.atr:
@@ -263,7 +265,7 @@ def _full_position(
     if isinstance(risk, Denial):
         return risk
 
-    asked = equity * exact(budget_pct) / 100 / desk.unit(instrument, exact(risk))
+    asked = equity * exact(budget_pct) / 100 / valuation.unit_value(desk, instrument, exact(risk))
     if asked * unit > most:
         leg.clamps = (_clamp("order_pct", desk.order_pct(), asked * unit, most),)
     return min(asked, most / unit)
@@ -279,7 +281,7 @@ def _by_kelly(
 
     # The venue must still take the probe after it has been scaled down and rounded to lots.
     lot = instrument.spec.lot_size * unit
-    smallest = max(instrument.spec.min_notional * desk.rate(instrument), lot / 2) + lot
+    smallest = max(instrument.spec.min_notional * valuation.exchange_rate(desk, instrument), lot / 2) + lot
     for _, _, factor in _scalings(desk, instrument, leg.side, leg.size):
         smallest /= exact(factor or 1.0)
     probe = max(most * PROBE, smallest)
@@ -338,7 +340,10 @@ def loss_at_stop(
         distance = UNSTOPPED_ATR * atr
     else:
         distance = float(side * (entry - stop.price) if stop.price else stop.distance or ZERO)
-    costs = float(desk.fee(instrument, 1) + desk.fee(instrument, -1)) + 2 * desk.book.venue.slippage_bps / 10_000
+    costs = (
+        float(valuation.fee_rate(desk, instrument, 1) + valuation.fee_rate(desk, instrument, -1))
+        + 2 * desk.book.venue.slippage_bps / 10_000
+    )
     loss = max(distance, NEAREST_STOP_ATR * atr) + costs * instrument.market.price
     return _unmeasured(instrument, desk.book.features.atr, atr) or loss
 

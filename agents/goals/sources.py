@@ -10,12 +10,14 @@ from math import inf
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda, valuation
+from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, missed, votes
 from quorum.agents.goals.adoption import adopt, contradiction, is_exit, with_levels_of
 from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.progress import drop_entries
 from quorum.agents.goals.sizer import kept, largest_size
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import MAX_LAG_NS, NOT_CURRENT
 from quorum.agents.state.consensus import is_voided
 from quorum.agents.state.goals import ReceivedTargets, StatedTarget
@@ -161,7 +163,7 @@ def take_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget, e
 def on_auction(desk: Desk, instrument: InstrumentState) -> None:
     """Apply the queued targets whose auction is near. If the auction was missed in an outage, trade at the market."""
     while due := auctions.take_due(desk, instrument):
-        _follow(desk, instrument.trading, due, max(desk.equity(), ZERO))
+        _follow(desk, instrument.trading, due, max(valuation.equity(desk), ZERO))
         if due.only_reduces:
             withdraw_entries(desk, instrument.trading)
 
@@ -191,7 +193,7 @@ def _follow(desk: Desk, instrument: InstrumentState, stated: StatedTarget, equit
     if instrument.goal.source == "strategy" and not (instrument.signal.vote and overrules(desk, instrument)):
         adopt(desk, instrument, stated, equity)
     else:
-        desk.mark_dirty(instrument)
+        agenda.mark_dirty(desk, instrument)
 
     # The stored target gets the levels that it has left out, in case it becomes the goal again later.
     if before and before.side == stated.side and not before.is_locked_out:
@@ -237,7 +239,7 @@ def return_to_strategy(desk: Desk, instrument: InstrumentState) -> None:
     if instrument.goal.source == "vote":
         reason = "; ".join(filter(None, ("the vote no longer overrides the strategy", stated.target.reason)))
         stated = replace(stated, target=replace(stated.target, reason=reason[:MAX_NOTE_CHARS]))
-    adopt(desk, instrument, stated, max(desk.equity(), ZERO))
+    adopt(desk, instrument, stated, max(valuation.equity(desk), ZERO))
 
 
 # The vote
@@ -256,7 +258,7 @@ def record_vote(desk: Desk, vote: ConsensusReached) -> None:
     signal.is_vote_followed = False
     signal.locked_side = 0
     instrument.goal.sized_at = 0
-    desk.mark_dirty(instrument)
+    agenda.mark_dirty(desk, instrument)
 
 
 def void_votes(desk: Desk, change: ModelStageChanged) -> None:
@@ -264,7 +266,7 @@ def void_votes(desk: Desk, change: ModelStageChanged) -> None:
     for instrument in desk.listed:
         if instrument.signal.vote and is_voided(instrument.signal.vote, change):
             instrument.signal.vote = None
-            desk.mark_dirty(instrument.trading)
+            agenda.mark_dirty(desk, instrument.trading)
 
 
 def overrules(desk: Desk, instrument: InstrumentState) -> bool:
@@ -296,7 +298,7 @@ def follow_vote(desk: Desk, instrument: InstrumentState) -> None:
         if not (instrument.signal.is_vote_followed and instrument.goal.source == "vote"):
             _adopt_vote(desk, instrument, vote)
         if has_rule:
-            desk.set_timer(instrument.signal.vote_ends_at, instrument)
+            agenda.set_timer(desk, instrument.signal.vote_ends_at, instrument)
     elif instrument.goal.source == "vote" and has_rule:
         return_to_strategy(desk, instrument)
 
@@ -316,7 +318,7 @@ def _adopt_vote(desk: Desk, instrument: InstrumentState, vote: ConsensusReached)
     size = 0.0 if side < 0 and not instrument.is_shortable else float(side)
     target = Target(instrument=instrument.name, legs=(Leg(size=size),), reason=votes.reason_of(vote).text)
     stated = StatedTarget(target, vote.id, stated_at=vote.observed_at)
-    adopt(desk, instrument, stated, max(desk.equity(), ZERO), "vote")
+    adopt(desk, instrument, stated, max(valuation.equity(desk), ZERO), "vote")
     instrument.signal.is_vote_followed = True
 
 
@@ -340,7 +342,7 @@ def on_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], sc
     Where a weight is unchanged, earlier orders continue.
     """
     expected = votes.expected_weights(desk)
-    equity = max(desk.equity(), ZERO)
+    equity = max(valuation.equity(desk), ZERO)
     desk.received.votes_end_at = desk.now + desk.book.strategy.bias_ttl_min * NS_PER_MIN
 
     for name, instrument in sorted(desk.instruments.items()):
@@ -380,4 +382,4 @@ def expire_weights(desk: Desk) -> None:
     for instrument in desk.listed:
         missed.report_unreached(desk, instrument, "the vote has expired first")
         withdraw_entries(desk, instrument)
-    desk.mark_all_dirty()
+    agenda.mark_all_dirty(desk)

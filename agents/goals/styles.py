@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import SizedLeg
 from quorum.ledger.money import exact, level_on_tick, moved_by_bps
 

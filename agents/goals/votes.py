@@ -11,7 +11,9 @@ from __future__ import annotations
 
 from itertools import chain
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import valuation
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.consensus import OpenQuestion
 from quorum.agents.state.goals import StatedReason
 from quorum.ledger.money import ZERO, exact
@@ -142,7 +144,7 @@ def expected_weights(desk: Desk) -> dict[str, float]:
     An increase that is blocked by a halt or a rejection is left out. Otherwise every vote to keep the weights unchanged
     would request that increase again.
     """
-    equity = abs(float(desk.equity())) or 1.0
+    equity = abs(float(valuation.equity(desk))) or 1.0
     weights = {}
     for name, instrument in sorted(desk.instruments.items()):
         goal = instrument.goal
@@ -160,6 +162,6 @@ def expected_weights(desk: Desk) -> dict[str, float]:
         else:
             staying = min(instrument.held(goal.side), goal.max_quantity)
             if quantity := max(staying, leg.quantity if leg else ZERO):
-                notional = abs(float(quantity * desk.unit(instrument, exact(instrument.market.price))))
+                notional = abs(float(quantity * valuation.unit_value(desk, instrument, exact(instrument.market.price))))
                 weights[name] = goal.side * notional / equity
     return weights

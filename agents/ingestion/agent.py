@@ -9,13 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion import indicators, texts
 from quorum.agents.ingestion.bars import candles_in, is_revision
 from quorum.agents.ingestion.corporate_actions import on_corporate_action
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.ingestion.prices import is_late_tick, on_market_data
 from quorum.agents.ingestion.texts import on_timer
+from quorum.agents.instrument import InstrumentState
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import HistoryGiven, TextAccepted, TextRejected
@@ -76,9 +78,9 @@ def _warm_up(desk: Desk, history: HistoryGiven) -> None:
             closed_at = market.closed_at
             indicators.learn(desk, market, candles_in(history))
             market.closed_at = closed_at
-            desk.mark_dirty(instrument)
+            agenda.mark_dirty(desk, instrument)
         else:
             desk.refuse(f"{instrument.name}: corrected bars must be daily, have opens, and end with the book's last")
     elif market.bars < min(len(history.bars), indicators.bars_needed(desk.book)):
         indicators.learn(desk, market, candles_in(history))
-        desk.mark_dirty(instrument)
+        agenda.mark_dirty(desk, instrument)

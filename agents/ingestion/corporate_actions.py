@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.indicators import scale
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.ingestion import MarketState
 from quorum.ledger.money import COST_STEP, ZERO, exact, floor_to_step, plain
 from quorum.schemas.base import NS_PER_DAY

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.sizing import LEAST_MOVE_TICKS
 from quorum.agents.state.ingestion import MarketState
 from quorum.ledger.money import ZERO, exact

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import (
     FROM_BARS,
     FROM_QUOTES,
@@ -17,6 +17,7 @@ from quorum.agents.ingestion.bars import (
     period_of,
 )
 from quorum.agents.ingestion.indicators import count_bar
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import MAX_LAG_NS
 from quorum.agents.state.ingestion import LiveBar, MarketState
 from quorum.market.bars import Candle

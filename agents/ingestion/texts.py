@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import price_check, text_window
 from quorum.agents.state.ingestion import ComparedText, UnpricedText
@@ -118,7 +119,7 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
         # The prices up to the text's time have yet to come, so `on_timer` looks at its claim again.
         if move and len(desk.texts.unpriced) < MAX_WAITING:
             desk.texts.unpriced.append(UnpricedText(compared, cleaned(text)[:EXCERPT_CHARS], move))
-            desk.set_timer(desk.now + desk.bar_s * NS_PER_S)
+            agenda.set_timer(desk, desk.now + desk.bar_s * NS_PER_S)
         yield _accept(desk, event, compared)
 
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals.votes import vote_on
 from quorum.agents.ingestion.indicators import regime_of
 from quorum.agents.ingestion.text_window import newest_texts, tone
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory.conditions import conditions_of
 from quorum.agents.memory.history import TradeHistory
 from quorum.agents.memory.search import matches

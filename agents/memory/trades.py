@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import valuation
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.memory import lessons
 from quorum.agents.memory.recall import history_of, similar_trades, situation_now
 from quorum.agents.memory.similar import win_rate
@@ -64,7 +66,7 @@ def note_fill(desk: Desk, instrument: InstrumentState, order: str) -> None:
 
     desk.memory.open[instrument.name] = opening
     opening.opened_at = opening.opened_at or desk.now
-    cost = abs(converted(instrument.position.cost, desk.rate(instrument)))
+    cost = abs(converted(instrument.position.cost, valuation.exchange_rate(desk, instrument)))
     opening.notional = max(opening.notional, cost)
 
 

@@ -9,7 +9,8 @@ Stops and cancels are sent at once. An exit or an entry is first returned to `st
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders import execution_reports
 from quorum.agents.orders.execution_reports import on_fill, on_order_end
 from quorum.agents.orders.protection import forget_closed_lots, reconcile_protection

@@ -6,8 +6,10 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda
+from quorum.agents.desk import Desk
 from quorum.agents.goals.conversions import split_level
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import PriceLevel
 from quorum.agents.state.orders import Backoff, Lot, Order, Refused
 from quorum.ledger.corporate_actions import new_level, new_lots
@@ -27,7 +29,7 @@ def record_acceptance(desk: Desk, instrument: InstrumentState, id: str) -> None:
     if order := instrument.orders.protective.get(id):
         order.is_accepted = True
         if (lot := instrument.orders.lots.get(order.protects)) and lot.held:
-            desk.mark_dirty(instrument)
+            agenda.mark_dirty(desk, instrument)
 
 
 def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) -> Order | None:
@@ -53,7 +55,7 @@ def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) 
         _back_off(desk, instrument, order)
 
     if not (order.protects and order.is_canceling):
-        desk.mark_dirty(instrument)
+        agenda.mark_dirty(desk, instrument)
     return order
 
 

@@ -6,9 +6,11 @@ without its stop.
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda
+from quorum.agents.desk import Desk
 from quorum.agents.goals.following import follows_ticks, trails_of
 from quorum.agents.goals.levels import tightest
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.reconciliation import is_backing_off
 from quorum.agents.orders.requests import cancel, place_protection
 from quorum.agents.state.goals import PriceLevel, Trade
@@ -58,7 +60,7 @@ def forget_closed_lots(desk: Desk, instrument: InstrumentState) -> None:
         if not lot.held and entry not in orders.working:
             del orders.lots[entry]
     if not (orders.lots or instrument.position.quantity):
-        desk.deactivate(instrument)
+        agenda.deactivate(desk, instrument)
         orders.backoffs.pop("move", None)
 
 

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda
+from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, votes
 from quorum.agents.goals.levels import protection_of
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.orders.requests import cancel
 from quorum.agents.policy.rejections import DAY_IS_ENDING, VETOED
@@ -27,7 +29,7 @@ def is_backing_off(desk: Desk, instrument: InstrumentState, kind: Refused) -> bo
     backoff = instrument.orders.backoffs.get(kind)
     if backoff is None or backoff.until <= desk.now:
         return False
-    desk.set_timer(backoff.until, instrument)
+    agenda.set_timer(desk, backoff.until, instrument)
     return True
 
 
@@ -260,19 +262,19 @@ def _has_vote(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> bo
     # A market order would fill before a veto could cancel it, so it waits for a vote that is about to come.
     if entry.leg is instrument.goal.market_leg:
         if asked_at := votes.question_before_open(desk, instrument):
-            desk.set_timer(
-                asked_at, instrument
+            agenda.set_timer(
+                desk, asked_at, instrument
             )  # not postponed, or a portfolio's entries elsewhere would miss their open
             return False
         if until := votes.awaited_until(desk, instrument):
-            desk.postpone(instrument)
-            desk.set_timer(until, instrument)
+            agenda.postpone(desk, instrument)
+            agenda.set_timer(desk, until, instrument)
             return False
 
     if votes.allows_entry(desk, instrument, entry.leg.side):
         return True
     if desk.book.strategy.mode == "advisory":  # the veto ends when the vote expires
-        desk.set_timer(instrument.signal.vote_ends_at, instrument)
+        agenda.set_timer(desk, instrument.signal.vote_ends_at, instrument)
     return False
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda
+from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, following
 from quorum.agents.ingestion.indicators import measured_atr
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.state.goals import PriceLevel
 from quorum.agents.state.orders import Lot, Order, OrderTerms
@@ -31,7 +33,7 @@ def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None
     )
     instrument.orders.lots[request.id] = _lot_of(desk, entry, approval)
     desk.open_entries[request.id] = None
-    desk.activate(instrument)
+    agenda.activate(desk, instrument)
 
     # The stop and the take-profit go into the log before their entry, so the executor never sees it without them.
     desk.events.pop()

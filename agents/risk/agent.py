@@ -10,7 +10,8 @@ An entry goes through `screen` (halts and lessons), `check` (the table in `check
 
 from __future__ import annotations
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.risk import approvals
 from quorum.agents.risk.approvals import drop_unused_check
 from quorum.agents.risk.decisions import approve_exit

@@ -9,12 +9,14 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
+from quorum.agents import agenda, valuation
 from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals import votes
 from quorum.agents.goals.levels import price_of
 from quorum.agents.goals.progress import drop_leg
 from quorum.agents.goals.sizer import is_too_small, kept
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
 from quorum.agents.policy.rejections import VETOED, Denial, Reason
@@ -106,7 +108,7 @@ def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
         refuse(desk, instrument, approvals.manual[1], Denial("not confirmed in time"))
     _expire_checks(desk, instrument)
     for pending in (*awaiting_person(instrument), *(each for each in approvals.checks if not each.is_answered)):
-        desk.set_timer(pending.expires_at, instrument)
+        agenda.set_timer(desk, pending.expires_at, instrument)
 
 
 # The risk file
@@ -124,7 +126,7 @@ def _answered_check(
             _next_turn(desk)
         return check
     if desk.approval_counts.checking:
-        desk.postpone(instrument)
+        agenda.postpone(desk, instrument)
         return None
     stop = price_of(entry.stop, leg.price, -leg.side)
     notional = float(cut.quantity * cut.unit)
@@ -145,7 +147,7 @@ def caps_at_stop(
     # A question about a stop is stored like one about an entry of no size, with the stop in place of its trigger.
     key = LegKey(side, 0.0, None, stop)
     quantity = max(kept(instrument, side).quantity, instrument.held_or_ordered(side))
-    notional = float(quantity * desk.unit(instrument, entry))
+    notional = float(quantity * valuation.unit_value(desk, instrument, entry))
 
     checks = instrument.pending.checks
     check = next((each for each in checks if each.leg == key), None)
@@ -177,7 +179,7 @@ def _request_check(
         id=id, leg=key, quantity=quantity, adds_to=instrument.held_or_ordered(side), expires_at=expires_at, goal=goal
     )
     instrument.pending.checks.append(pending)
-    desk.set_timer(expires_at, instrument)
+    agenda.set_timer(desk, expires_at, instrument)
     return id
 
 
@@ -202,7 +204,7 @@ def record_check(desk: Desk, instrument: InstrumentState, event: EntryChecked) -
             check.is_answered = True
             check.caps = event.caps
             check.bars = instrument.market.bars
-            desk.mark_dirty(instrument)
+            agenda.mark_dirty(desk, instrument)
 
 
 def _apply_caps(instrument: InstrumentState, check: PendingApproval, cut: ApprovedSize) -> Denial | None:
@@ -243,7 +245,7 @@ def drop_unused_check(desk: Desk) -> None:
 
 def _next_turn(desk: Desk) -> None:
     desk.approval_counts.checking = None
-    desk.retry_postponed()
+    agenda.retry_postponed(desk)
 
 
 # A person
@@ -293,7 +295,7 @@ def ask_person(
         breaker=desk.restriction_on(instrument, "ask"),
         **manual,
     )
-    desk.set_timer(expires_at, instrument)
+    agenda.set_timer(desk, expires_at, instrument)
     adds_to = instrument.held_or_ordered(leg.side)
     return PendingApproval(
         id=request.id, leg=leg.key, quantity=quantity, adds_to=adds_to, expires_at=expires_at, proposal=proposal

@@ -10,8 +10,10 @@ from __future__ import annotations
 from decimal import Decimal
 from math import fsum
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import valuation
+from quorum.agents.desk import Desk
 from quorum.agents.goals.sizer import kept
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.ledger.money import ZERO, exact
 
@@ -31,7 +33,7 @@ def divide(desk: Desk, entries: list[OrderIntent]) -> None:
         if entry.terms.side < 0 and not (entry.terms.limit or entry.terms.trigger):
             cash -= _expected_cost(desk, entry.instrument, -entry.quantity, entry.leg.price)
 
-    notionals = [entry.quantity * desk.unit(entry.instrument, entry.leg.price) for entry in purchases]
+    notionals = [entry.quantity * valuation.unit_value(desk, entry.instrument, entry.leg.price) for entry in purchases]
     total = sum(notionals, ZERO)
     for entry, notional in zip(purchases, notionals, strict=True):
         entry.max_cost = max(cash, ZERO) * notional / total if total > ZERO else ZERO
@@ -62,11 +64,11 @@ def expected_cash(desk: Desk) -> Decimal:
 
     They count at their expected prices. A future or a perpetual counts with its profit, and not with its notional.
     """
-    cash = desk.cash()
+    cash = valuation.cash(desk)
     for name in desk.active:
         instrument = desk.instruments[name]
         if not _is_spot(instrument):
-            cash += desk.value(instrument)
+            cash += valuation.position_value(desk, instrument)
             continue
         for order in instrument.orders.working.values():
             terms = order.terms
@@ -83,8 +85,11 @@ def _expected_cost(desk: Desk, instrument: InstrumentState, quantity: Decimal, p
     """Return what a signed quantity costs with fees and slippage, in the book's currency; negative for a sale."""
     if not _is_spot(instrument):
         return ZERO
-    notional = quantity * desk.unit(instrument, price)
-    costs = desk.fee(instrument, 1 if quantity > ZERO else -1) + exact(desk.book.venue.slippage_bps) / 10_000
+    notional = quantity * valuation.unit_value(desk, instrument, price)
+    costs = (
+        valuation.fee_rate(desk, instrument, 1 if quantity > ZERO else -1)
+        + exact(desk.book.venue.slippage_bps) / 10_000
+    )
     return notional + abs(notional) * costs
 
 

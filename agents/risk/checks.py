@@ -10,8 +10,9 @@ from typing import NamedTuple, cast
 from msgspec.structs import asdict
 
 from quorum.agents.breakers.losses import loss_pct_of
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals.levels import price_of
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.policy.rejections import Denial, Reason
 from quorum.agents.state.orders import OrderTerms

@@ -6,11 +6,13 @@ from decimal import ROUND_UP, Decimal
 
 from msgspec.structs import asdict, replace
 
+from quorum.agents import agenda, valuation
 from quorum.agents.breakers.timetable import flat_span
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, styles, votes
 from quorum.agents.goals.levels import is_voted_stop
 from quorum.agents.goals.progress import drop_leg
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
 from quorum.agents.policy.rejections import EXIT_BARS, Denial, When, proposed_again, retry_bars
@@ -292,13 +294,13 @@ def _bound_at_venue(desk: Desk, instrument: InstrumentState, max_notional: Decim
             return None
         max_notional = account.max_position_notional
     if instrument.index in desk.rates.foreign:
-        max_notional /= desk.rate(instrument)
+        max_notional /= valuation.exchange_rate(desk, instrument)
     return plain(max_notional.quantize(COST_STEP)) if max_notional.is_finite() else None
 
 
 def _in_quote_currency(desk: Desk, instrument: InstrumentState, cash: Decimal) -> Decimal:
     """Convert a share of the cash to the quote currency. It is rounded up to keep the last lot, and is never 0."""
-    return plain(max((cash / desk.rate(instrument)).quantize(COST_STEP, ROUND_UP), COST_STEP))
+    return plain(max((cash / valuation.exchange_rate(desk, instrument)).quantize(COST_STEP, ROUND_UP), COST_STEP))
 
 
 def reject(
@@ -343,18 +345,18 @@ def _plan_retry(desk: Desk, instrument: InstrumentState, denial: Denial, wait: H
     """Ask for a decision at the first time, price or bar at which the reason for a denial may have passed."""
     when = proposed_again(denial.reason)
     if when is When.EXIT:
-        desk.set_timer(patience_ends(desk, instrument, wait.for_exits_since), instrument)
+        agenda.set_timer(desk, patience_ends(desk, instrument, wait.for_exits_since), instrument)
     elif denial.reason == "stale price":
         instrument.watch_next_price()
     elif denial.limit == "hours" and instrument.entry_hours:
-        desk.set_timer(instrument.entry_hours.next_open(desk.now), instrument)
+        agenda.set_timer(desk, instrument.entry_hours.next_open(desk.now), instrument)
     elif when is When.LATER:
         instrument.watch_close(wait.reasons[denial.reason])
     elif when is not When.EVENT:
         instrument.watch_next_close()
 
     if when in (When.EXIT, When.LATER):
-        desk.wait_for_headroom(instrument)
+        agenda.wait_for_headroom(desk, instrument)
 
 
 def log_rejected_entry(desk: Desk, instrument: InstrumentState, entry: OrderIntent, denial: Denial) -> None:

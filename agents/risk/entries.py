@@ -7,10 +7,12 @@ from decimal import Decimal
 
 from msgspec import Struct
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import valuation
+from quorum.agents.desk import Desk
 from quorum.agents.goals import styles
 from quorum.agents.goals.progress import settle_for
 from quorum.agents.goals.sizer import is_too_small
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import recall
 from quorum.agents.policy.rejections import WAITING_FOR_EXITS, Denial
@@ -147,7 +149,7 @@ def dry_run(desk: Desk, entry: OrderIntent) -> ApprovedSize | Denial:
     denial = checks.halted(desk, instrument) or checks.apply(
         desk.derived(checks.single_checks), desk, instrument, entry, []
     )
-    return denial or _cut(Headroom(desk, max(desk.equity(), ZERO)), entry, {})
+    return denial or _cut(Headroom(desk, max(valuation.equity(desk), ZERO)), entry, {})
 
 
 def _leave_out(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> None:
@@ -158,7 +160,7 @@ def _leave_out(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> N
     if instrument.goal.unit == "fraction" and not (leg.is_approved or leg.has_filled or is_rounding):
         name = "min_notional" if entry.quantity else "lot_size"
         least = plain(getattr(instrument.spec, name))
-        notional = entry.quantity * desk.unit(instrument, leg.price)
+        notional = entry.quantity * valuation.unit_value(desk, instrument, leg.price)
         decisions.log_rejected_entry(
             desk, instrument, entry, Denial("too small", name, f"{least:f}", str(to_cent(notional)))
         )

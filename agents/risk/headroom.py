@@ -8,7 +8,8 @@ from math import nextafter
 
 from msgspec import Struct
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.risk.limits import Exposure, Limit, exposure_of, limits_of
 from quorum.ledger.money import ONE, ZERO, exact
 from quorum.schemas.events.decisions import Clamp

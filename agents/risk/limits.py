@@ -11,7 +11,9 @@ from decimal import Decimal
 
 from msgspec import Struct
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import valuation
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.ledger.money import ONE, ZERO, exact, figure
 from quorum.ledger.rates import converted
 
@@ -59,7 +61,7 @@ def exposure_of(desk: Desk, instrument: InstrumentState, highest: Decimal = ZERO
         highest = max(highest, terms.trigger or terms.limit or ZERO)
 
     price = exact(instrument.market.price)
-    return Exposure(instrument, price, desk.unit(instrument, max(highest, abs(price))), long, short)
+    return Exposure(instrument, price, valuation.unit_value(desk, instrument, max(highest, abs(price))), long, short)
 
 
 class Limit:
@@ -172,7 +174,7 @@ class Net(Limit):
         instrument = exposure.instrument
         exits = (x.open for x in instrument.orders.working.values() if x.terms.role == "exit")
         hedge = max(instrument.held(-self._side) - sum(exits, ZERO), ZERO)
-        return exposure.on(self._side) - hedge * self.desk.unit(instrument, abs(exposure.price))
+        return exposure.on(self._side) - hedge * valuation.unit_value(self.desk, instrument, abs(exposure.price))
 
 
 class Cash(Limit):
@@ -185,7 +187,7 @@ class Cash(Limit):
         return equity - super().most(equity)
 
     def rate(self, exposure: Exposure, side: int) -> Decimal:
-        return _initial(exposure.instrument) + self.desk.fee(exposure.instrument, side)
+        return _initial(exposure.instrument) + valuation.fee_rate(self.desk, exposure.instrument, side)
 
     def uses(self, exposure: Exposure) -> Decimal:
         instrument = exposure.instrument
@@ -193,8 +195,12 @@ class Cash(Limit):
 
         # The margin of a cross position follows its value. Any other position ties up a share of its cost, and its
         # unrealized gain, which is part of equity but cannot be spent.
-        value = self.desk.value(instrument)
-        base = value if _is_cross(instrument) else converted(instrument.position.cost, self.desk.rate(instrument))
+        value = valuation.position_value(self.desk, instrument)
+        base = (
+            value
+            if _is_cross(instrument)
+            else converted(instrument.position.cost, valuation.exchange_rate(self.desk, instrument))
+        )
         position = value - base + abs(base) * _initial(instrument)
 
         unfilled = exposure.on(side) - abs(instrument.position.quantity) * exposure.unit
@@ -208,15 +214,15 @@ class Cash(Limit):
             return self.uses(exposure) + min_fee
 
         # A reversal frees what the old position ties up, but pays a fee to close it.
-        closed = abs(self.desk.value(instrument))
-        closing_fee = closed and closed * self.desk.fee(instrument, side) + min_fee
+        closed = abs(valuation.position_value(self.desk, instrument))
+        closing_fee = closed and closed * valuation.fee_rate(self.desk, instrument, side) + min_fee
         return min_fee + closing_fee
 
     def shown(self, total: Decimal, equity: Decimal) -> Decimal | None:
         return super().shown(equity - total, equity)
 
     def _min_fee(self, instrument: InstrumentState) -> Decimal:
-        return self.desk.book.venue.at(instrument.name).min_fee * self.desk.rate(instrument)
+        return self.desk.book.venue.at(instrument.name).min_fee * valuation.exchange_rate(self.desk, instrument)
 
 
 class Liquidation(Cash):
@@ -306,10 +312,10 @@ def _limits_on_margin(desk: Desk) -> Iterator[Limit]:
 
 def withdrawable(desk: Desk) -> Decimal:
     """Return how much cash can be withdrawn from the book, leaving the initial margin and meeting its margin limits."""
-    equity = desk.equity()
+    equity = valuation.equity(desk)
     exposures = [exposure_of(desk, desk.instruments[name]) for name in desk.active]
     if all(each.instrument.spec.kind == "spot" for each in exposures):
-        return min(desk.cash(), equity)
+        return min(valuation.cash(desk), equity)
 
     # Each limit allows some usage per unit of equity, so the present usage needs a least equity.
     on_margin = [x for x in limits_of(desk) if isinstance(x, Liquidation) or x.name.endswith("margin_pct")]

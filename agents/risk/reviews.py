@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import valuation
+from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import rescale
 from quorum.agents.goals.sizer import kept, loss_at_stop
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import RETRY_S, Denial
 from quorum.agents.risk.approvals import caps_at_stop
 from quorum.agents.risk.checks import halted, reward_to_risk
@@ -22,7 +24,7 @@ from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 
 def scale_weights(desk: Desk, weights: dict[str, float], cause: str, equity: Decimal) -> float:
     """Return the common factor that scales a portfolio's weights down to the risk limits, keeping their proportions."""
-    values = {name: float(desk.value(desk.instruments[name])) for name in sorted(desk.active)}
+    values = {name: float(valuation.position_value(desk, desk.instruments[name])) for name in sorted(desk.active)}
     held = {name: round(value / (float(equity) or 1.0), 6) for name, value in values.items() if value}
     wanted = desk.emit(WeightsWanted, desk.book.name, cause, weights=weights, held=held)
     scale, limit = scale_of_weights(desk, weights)
@@ -78,7 +80,10 @@ def _too_wide(
         loss = loss_at_stop(desk, instrument, trade.side, entry, PriceLevel(stop)) if stop else float(entry)
         most = desk.exact["risk_per_trade_pct"]
         quantity = max(kept(instrument, trade.side).quantity, instrument.held_or_ordered(trade.side))
-        if isinstance(loss, Denial) or quantity * desk.unit(instrument, exact(loss)) * 100 > desk.equity() * most:
+        if (
+            isinstance(loss, Denial)
+            or quantity * valuation.unit_value(desk, instrument, exact(loss)) * 100 > valuation.equity(desk) * most
+        ):
             return Denial("the stop is too wide", "risk_per_trade_pct", figure(most))
     if desk.limits.min_reward_to_risk:
         is_passed, least, ratio = reward_to_risk(desk, instrument, entry, stop, trade.take_profit)
@@ -105,7 +110,7 @@ def oversized(desk: Desk) -> Iterator[InstrumentState]:
             continue
         entries = [x for x in instrument.orders.working.values() if x.terms.role == "entry" and not x.is_canceling]
         for side in dict.fromkeys(order.terms.side for order in entries):
-            headroom = headroom or Headroom(desk, max(desk.equity(), ZERO) * ROUNDING)
+            headroom = headroom or Headroom(desk, max(valuation.equity(desk), ZERO) * ROUNDING)
             bounds = headroom.bounds(_at_own_prices(desk, instrument, side), side)
             if any(bound.left < ZERO for bound in bounds if is_due or bound.limit.is_temporary):
                 yield instrument
@@ -123,5 +128,5 @@ def _at_own_prices(desk: Desk, instrument: InstrumentState, side: int) -> Exposu
             own_price = terms.trigger or terms.limit or exposure.price
             fills_above = bool(terms.trigger) == (side > 0)
             prices.append(max(own_price, exposure.price) if fills_above else min(own_price, exposure.price))
-    exposure.unit = desk.unit(instrument, abs(max(prices)))
+    exposure.unit = valuation.unit_value(desk, instrument, abs(max(prices)))
     return exposure

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import agenda, valuation
+from quorum.agents.desk import Desk
 from quorum.agents.goals.conversions import move_to_listing, tried_at
 from quorum.agents.goals.sizer import size_entries
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.policy.rejections import MAX_LAG_NS, Denial
 from quorum.agents.risk.decisions import reject
@@ -24,7 +26,7 @@ def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -
     """Choose the cheapest venue for a new position. Return the entries if that is this venue, and otherwise none."""
     # After a late fill at another venue, that position is closed first.
     if any(each.position.quantity for each in instrument.listings if each is not instrument):
-        desk.wait_for_headroom(instrument)
+        agenda.wait_for_headroom(desk, instrument)
         return []
 
     # A position that has begun here stays here.
@@ -46,7 +48,7 @@ def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -
         if not (instrument.position.quantity or instrument.orders.working):
             move_to_listing(instrument, best)
             instrument.held_back = None
-            desk.mark_dirty(best)
+            agenda.mark_dirty(desk, best)
         return []
 
     if _lags(instrument):
@@ -70,7 +72,7 @@ def _try_at(desk: Desk, listing: InstrumentState, goal: Goal, entry: OrderIntent
     else:
         only_leg = replace(goal, market_leg=None, resting_entries=[leg])
     with tried_at(listing, only_leg):
-        denial = size_entries(desk, listing, max(desk.equity(), ZERO))
+        denial = size_entries(desk, listing, max(valuation.equity(desk), ZERO))
         return denial or dry_run(desk, OrderIntent(listing, leg, entry.terms, leg.quantity, leg.stop, leg.take_profit))
 
 

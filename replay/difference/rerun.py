@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 
+from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
@@ -89,7 +90,7 @@ class Rerun:
             backtest = Backtest(book, data, verdicts=self, venue=venue, sink=self, host=host)
             for frame in backtest:
                 self.market(frame)
-        self.profit = quantize(subtract(backtest.desk.equity(), book.cash), CENT)
+        self.profit = quantize(subtract(valuation.equity(backtest.desk), book.cash), CENT)
         return backtest
 
     def answer(self, request: VerdictRequested) -> Verdict:

@@ -18,7 +18,8 @@ from typing import get_type_hints
 
 import pytest
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.risk.headroom import ApprovedSize
 from quorum.agents.risk.limits import Exposure
@@ -79,7 +80,7 @@ def test_each_saved_field_names_its_writer() -> None:
     for shared in Desk, InstrumentState:
         owners = dict(declared_owners(shared))
         assert owners.keys() == shared.__annotations__.keys()
-        assert set(owners.values()) <= {*STAGES, "commands", "step", "desk"}
+        assert set(owners.values()) <= {*STAGES, "commands", "step", "desk", "instrument", "agenda"}
 
 
 # While books trade

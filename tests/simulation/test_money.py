@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.agents.step import step
 from quorum.projection.timeline.run_loader import add_events
@@ -49,7 +50,7 @@ def test_single_events_restarts_and_the_timeline_agree_with_the_replay(seed: int
             desk.restore(saved)
             assert_equal(timeline.state_at(entry.seq), desk)
         if desk.watches_losses and not (desk.dirty or desk.bars_due_at):
-            assert desk.breakers.equity == pytest.approx(float(desk.equity()), abs=1e-4)
+            assert desk.breakers.equity == pytest.approx(float(valuation.equity(desk)), abs=1e-4)
     assert again == events
 
 

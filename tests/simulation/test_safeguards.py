@@ -56,7 +56,7 @@ BUGS = {
     "nobody is asked": Bug("risk.approvals.needs_person", lambda *_: False, "unconfirmed", "breakers", 8),
     "a stop widens unasked": Bug("risk.agent.allows_wider_stop", lambda *_: True, "exits", "ladders"),
     "the vote is ignored": Bug("goals.votes.allows_entry", lambda *_: True, "weights", "portfolio", 3),
-    "a reset wakes nothing": Bug("desk.Desk.mark_all_dirty", lambda _: None, "stuck", seed=21),
+    "a reset wakes nothing": Bug("agenda.mark_all_dirty", lambda _: None, "stuck", seed=21),
     "a flat book counts as closing": Bug("breakers.board._is_closing", lambda *_: True, "needless halt", "breakers", 2),
     "only closes explain a fill": Bug("breakers.faults._fits_recent_prices", lambda *_: False, "false alarm", seed=43),
     "a halt is imagined": Bug("risk.checks.halted", lambda *_: Denial("breaker", "drawdown"), "false refusal"),
@@ -71,7 +71,7 @@ BUGS = {
     "new settings close positions": Bug(
         "goals.progress.size_again", lambda instrument: setattr(instrument.goal, "max_quantity", 0), "traded", "changes"
     ),
-    "a timer never ends": Bug("desk.Desk.ring_timers", lambda _: None, "raised"),
+    "a timer never ends": Bug("agenda.ring_timers", lambda _: None, "raised"),
 }
 
 

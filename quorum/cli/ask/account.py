@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.agents import agenda, valuation
 from quorum.agents.desk import Desk
 from quorum.agents.goals.levels import atr_distance
 from quorum.agents.goals.sizer import whole_lots
@@ -62,7 +63,7 @@ class UserAccount:
     def _value(self, name: str, quantity: Decimal) -> Decimal:
         instrument = self._desk.instruments[name]
         with localcontext(CONTEXT):
-            return quantity * self._desk.unit(instrument, exact(instrument.market.price))
+            return quantity * valuation.unit_value(self._desk, instrument, exact(instrument.market.price))
 
     def part(self, name: str) -> AccountPart:
         """Return what a question about an instrument says about the account."""
@@ -122,7 +123,7 @@ class UserAccount:
                 cost = quantity * instrument.spec.multiplier * exact(instrument.market.price)
                 instrument.position = BookedPosition(quantity=quantity, cost=cost)
                 desk.accounts.cash -= self._value(instrument.name, quantity)
-                desk.activate(instrument)
+                agenda.activate(desk, instrument)
         return desk
 
     def _kept(self, desk: Desk, name: str) -> _Target:

@@ -9,8 +9,9 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import is_revision
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.ways_of_asking import horizon_min
 from quorum.cli.ask.inputs import ArchiveInputs
 from quorum.cli.ask.session import AskSession

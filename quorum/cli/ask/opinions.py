@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import cast
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.cli.ask.session import AskSession
 from quorum.cli.ask.standing import Standing
 from quorum.connectors.models.http_errors import NO_CONNECTION

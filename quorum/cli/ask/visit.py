@@ -13,7 +13,8 @@ from typing import NamedTuple, cast
 
 import typer
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.archive.backfill.ticker import parse_ticker
 from quorum.archive.reader.archive import NoMarketDataError
 from quorum.cli.ask.account import UserAccount

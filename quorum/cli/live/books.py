@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.agents import valuation
 from quorum.cli.live_connection import command_of, log_of, running_book, running_desk, send
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
 from quorum.cli.printing import confirm, say, tell
@@ -273,7 +274,7 @@ def rename(
     if name in {each.name for each in registry.books} | registry.retired:
         raise QuorumError(f"the name {name} is taken; choose another")
     desk = running_desk(book)
-    cash = settings.cash if desk is None else desk.cash()
+    cash = settings.cash if desk is None else valuation.cash(desk)
     try:
         renamed = parse_book(msgspec.to_builtins(settings) | {"name": name, "cash": f"{cash:f}"})
     except BookError as error:

@@ -20,6 +20,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents import valuation
 from quorum.agents.consensus.screen import ends_question
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
@@ -173,7 +174,7 @@ def play(inputs: RerunInputs, silent: Collection[str]) -> CoalitionResult:
     start = rerun.start or backtest.now
     end = rerun.end or backtest.now
     equity = {day: value for day, value in rerun.equity.items() if _day(start) <= day < _day(end)}
-    equity[_day(end)] = backtest.desk.equity()
+    equity[_day(end)] = valuation.equity(backtest.desk)
     return CoalitionResult(
         profit=rerun.profit,
         profit_until={day: float(subtract(value, book.cash)) for day, value in equity.items()},

@@ -11,6 +11,7 @@ from decimal import Decimal
 
 import msgspec
 
+from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.ledger.money import ZERO, exact, plain
 from quorum.research.gap.session import ORDER_KIND, Counterparts
@@ -119,8 +120,8 @@ class ReplayAccount:
 
     def mark(self, desk: Desk) -> None:
         """Record a desk's last prices and its profit."""
-        self.units |= {each.name: desk.unit(each, exact(each.market.price)) for each in desk.listed}
-        self.profit = plain(desk.equity() - desk.book.cash)
+        self.units |= {each.name: valuation.unit_value(desk, each, exact(each.market.price)) for each in desk.listed}
+        self.profit = plain(valuation.equity(desk) - desk.book.cash)
 
     def filled(self) -> int:
         """Return the number of orders with a fill."""

@@ -17,6 +17,7 @@ import numpy as np
 from gymnasium import spaces
 from msgspec.structs import replace
 
+from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import text_window
 from quorum.agents.ingestion.bar_tables import BarTable
@@ -163,9 +164,9 @@ class Observer:
         news = "\n".join(" ".join(text.split()) for text in text_window.newest_texts(self._reader, instrument.name))
         purchase = desk.accounts.purchases.get(instrument.name)
         with localcontext(CONTEXT):
-            held = desk.value(instrument)
-            cost = purchase.paid if purchase else desk.rate(instrument) * instrument.position.cost
-            amounts = map(float, (held, held - cost, held + desk.cash()))
+            held = valuation.position_value(desk, instrument)
+            cost = purchase.paid if purchase else valuation.exchange_rate(desk, instrument) * instrument.position.cost
+            amounts = map(float, (held, held - cost, held + valuation.cash(desk)))
         return {
             "candles": candles,
             "sentiment": np.array((tone, count)),
@@ -217,7 +218,7 @@ class Episode(Backtest):
             list(self._running)
         with localcontext(CONTEXT):
             before = self._equity
-            self._equity = self.desk.equity()
+            self._equity = valuation.equity(self.desk)
         ended = self._why_ended()
         self.is_over = truncated or bool(ended)
         return observation, float(self._equity - before), bool(ended), truncated, self.info(now, ended)

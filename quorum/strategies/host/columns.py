@@ -19,7 +19,7 @@ from warnings import catch_warnings
 import numpy as np
 from numpy.typing import NDArray
 
-from quorum.agents.desk import InstrumentState
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.snapshot import NEVER, pack, unpack
 from quorum.market.frame import Frame, Ints
 from quorum.schemas.base import NS_PER_S

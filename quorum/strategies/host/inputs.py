@@ -18,10 +18,11 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
 from quorum.agents.ingestion.bars import extend
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.text_window import tone
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import CONTEXT
 from quorum.market.bars import Candle

@@ -12,9 +12,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from quorum.agents.desk import InstrumentState
+from quorum.agents import valuation
 from quorum.agents.ingestion.bars import period_of
 from quorum.agents.ingestion.corporate_actions import is_delisted
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import CONTEXT
 from quorum.market.periods import MONTH_S, WEEK_S
@@ -179,8 +180,12 @@ class PortfolioCaller:
         date = datetime.fromtimestamp(min(bar.end, instrument.market.priced_at // NS_PER_S) - 1, UTC)
 
         with localcontext(CONTEXT):
-            equity = float(desk.equity())
-            values = {symbols[each.index]: float(desk.value(each)) for each in self._order if each.position.quantity}
+            equity = float(valuation.equity(desk))
+            values = {
+                symbols[each.index]: float(valuation.position_value(desk, each))
+                for each in self._order
+                if each.position.quantity
+            }
         held = {name: value / (abs(equity) or 1.0) for name, value in values.items()}
         names = [symbols[each.index] for each in members]
         return Day(

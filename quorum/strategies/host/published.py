@@ -7,7 +7,8 @@ from math import nan
 
 import numpy as np
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.frame import EVERY_INSTRUMENT, Floats, Frame, Ints, Published
 from quorum.schemas.base import MARKET

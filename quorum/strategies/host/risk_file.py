@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 from msgspec import Struct
 
+from quorum.agents import valuation
 from quorum.agents.desk import Desk
 from quorum.agents.state.snapshot import NEVER
 from quorum.display.formats import moment
@@ -57,7 +58,7 @@ class RiskFile:
         if not 1 <= len(self._functions) <= MAX_CHECKS:
             raise BookError(f"{code.file}: mark 1 to {MAX_CHECKS} functions with @risk_check or @breaker")
         self._file = code.file
-        self.state = Watched(float(desk.equity()), float(desk.equity()))
+        self.state = Watched(float(valuation.equity(desk)), float(valuation.equity(desk)))
 
     def continue_from(self, old: RiskFile) -> None:
         """Take over peak equity, the day's opening equity and tripped breakers from before a change of settings.
@@ -65,7 +66,7 @@ class RiskFile:
         Both equities are rescaled, so that cash paid in or out does not count as a gain or a loss.
         """
         was = old.state
-        equity = float(self._desk.equity())
+        equity = float(valuation.equity(self._desk))
         paid = float(self._desk.book.cash - old._desk.book.cash)
         factor = equity / (equity - paid) if equity > paid else 1.0
         self.state = Watched(was.peak * factor, was.day_start * factor, was.day_end, dict(was.halted))
@@ -75,7 +76,7 @@ class RiskFile:
         # A resume resets the breakers, and losses count from the present equity.
         if type(record) is BookResumed and not any(type(each) is AlertRaised and each.refuses for each in events):
             self.state.halted.clear()
-            self.state.peak = float(self._desk.equity())
+            self.state.peak = float(valuation.equity(self._desk))
             self.state.day_start = self.state.peak
 
         # A day ends once its late bars are in.
@@ -83,7 +84,7 @@ class RiskFile:
             if self.state.day_end:
                 yield from self._call_breakers(self.state.day_end - NS_PER_S)  # with the day's last bar
             self.state.day_end = self._desk.day_end()
-            self.state.day_start = float(self._desk.equity())
+            self.state.day_start = float(valuation.equity(self._desk))
 
         if any(type(each) in (EquityMarked, PositionChanged, CheckRequested) for each in events):
             yield from self._call_breakers(self._desk.now)
@@ -106,13 +107,13 @@ class RiskFile:
         desk = self._desk
         time = now // NS_PER_S
         with localcontext(CONTEXT):
-            equity = float(desk.equity())
-            cash = float(desk.cash())
+            equity = float(valuation.equity(desk))
+            cash = float(valuation.cash(desk))
             positions = {}
             for name, each in sorted(desk.instruments.items()):
                 if (each.market.price and each.spec.is_member(desk.now)) or name in desk.active:  # no future member
                     quantity = each.held_or_ordered(1) - each.held_or_ordered(-1)
-                    positions[name] = float(quantity * abs(desk.unit(each, exact(each.market.price))))
+                    positions[name] = float(quantity * abs(valuation.unit_value(desk, each, exact(each.market.price))))
 
         day_start = self.state.day_start if now < self.state.day_end else equity
         self.state.peak = max(self.state.peak, equity)

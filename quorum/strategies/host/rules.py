@@ -15,10 +15,10 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from quorum.agents.desk import InstrumentState
 from quorum.agents.goals.adoption import SAME, contradiction
 from quorum.agents.goals.auctions import size_of
 from quorum.agents.goals.sizer import largest_size
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import NOT_SHORTABLE
 from quorum.agents.state.goals import SignalEnd, Trade
 from quorum.ledger.position import sign

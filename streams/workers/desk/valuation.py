@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from decimal import localcontext
 
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents import valuation
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 from quorum.ledger.money import CONTEXT, COST_STEP, ZERO, plain, to_step
 from quorum.ledger.rates import converted
@@ -33,7 +35,7 @@ def value_of(desk: Desk) -> BookValue:
     price_times = (each.market.priced_at for each in held or trading or watched)
     oldest_price_at = min(filter(None, price_times), default=0)
     with localcontext(CONTEXT):
-        equity = sum(map(desk.value, held), desk.cash())
+        equity = sum((valuation.position_value(desk, each) for each in held), valuation.cash(desk))
         return BookValue(
             equity=plain(equity),
             profit=plain(equity - desk.book.cash),
@@ -62,13 +64,13 @@ def _position(desk: Desk, instrument: InstrumentState) -> PositionValue:
     purchase = desk.accounts.purchases.get(instrument.name)
     exchanged = purchase.cost if purchase else ZERO
     paid = purchase.paid if purchase else ZERO
-    cost = paid + converted(instrument.position.cost - exchanged, desk.rate(instrument))
+    cost = paid + converted(instrument.position.cost - exchanged, valuation.exchange_rate(desk, instrument))
 
     return PositionValue(
         instrument=instrument.name,
         price=instrument.market.price,
         priced_at=instrument.market.priced_at,
-        unrealised_pnl=plain(to_step(desk.value(instrument) - cost, COST_STEP)),
+        unrealised_pnl=plain(to_step(valuation.position_value(desk, instrument) - cost, COST_STEP)),
     )
 
 

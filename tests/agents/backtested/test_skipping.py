@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from quorum import LONG, SHORT, Want, rule
+from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.skipping import skip_ticks
 from quorum.agents.step import on_market_data
@@ -87,7 +88,7 @@ def test_deciding_on_every_tick_changes_no_fill(follow: str, monkeypatch: pytest
 
     def always(desk: Desk, row: Row) -> Sequence[Candle]:
         closed = on_market_data(desk, row)
-        desk.mark_dirty(desk.listed[row[1]])
+        agenda.mark_dirty(desk, desk.listed[row[1]])
         return closed
 
     monkeypatch.setattr(engine, "on_market_data", always)

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents import agenda
 from quorum.schemas.events.execution import (
     REMOVED,
     CancelRequested,
@@ -94,7 +95,7 @@ def test_a_limit_exit_rests_at_the_venue_if_there_is_no_stop(rig: Rig, world: Wo
     buy(world)
     stop = next(each for each in world.written(OrderRequested) if each.role == "stop")
     world.desk.listed[0].goal.new_levels = Levels(stop=0.0)
-    world.desk.mark_all_dirty()
+    agenda.mark_all_dirty(world.desk)
     world.journal()
     assert [(each.order, each.reason) for each in world.written(CancelRequested)] == [(stop.id, REMOVED)]
     world.run(3)

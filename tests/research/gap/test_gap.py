@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents import valuation
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.research.gap import host
@@ -165,7 +166,7 @@ def test_the_backtest_is_that_of_quorum_replay(book: Book, tmp_path: Path) -> No
     run = RunningReplay(book, BacktestOptions(archive=ARCHIVE, out=tmp_path / "run", end_ns=gap.end, report=False))
     run.run(lambda _: None)
     assert run.engine
-    assert run.engine.desk.equity() - book.cash == gap.backtest != 0
+    assert valuation.equity(run.engine.desk) - book.cash == gap.backtest != 0
     assert "not a live session" in refusal("compare", tmp_path / "run")
 
 

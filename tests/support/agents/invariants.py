@@ -5,8 +5,10 @@ from __future__ import annotations
 from decimal import ROUND_UP, Context, Decimal, localcontext
 from fractions import Fraction
 
+from quorum.agents import agenda, valuation
 from quorum.agents.delivery import deliver_all
-from quorum.agents.desk import Desk, InstrumentState
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
 from quorum.agents.settings import continued
 from quorum.agents.step import begin, step
 from quorum.ledger.money import CONTEXT, exact
@@ -42,7 +44,7 @@ def step_or_vote(desk: Desk, entry: Event) -> list[Event]:
     with localcontext(CONTEXT):
         begin(desk, entry)
         deliver_all(desk, [entry])
-    desk.retry_postponed()
+    agenda.retry_postponed(desk)
     return desk.events
 
 
@@ -166,11 +168,13 @@ class Witness:
         assert not self._halted, "a paused book opens nothing"
         assert not desk.restriction_on(instrument, "stop", "close"), "a tripped breaker opens nothing"
         assert now >= desk.breakers.catching_up_until, "a book that is catching up opens nothing"
-        units = {each: desk.unit(each, abs(exact(each.market.price))) for each in desk.listed}
+        units = {each: valuation.unit_value(desk, each, abs(exact(each.market.price))) for each in desk.listed}
         notional = approval.quantity * units[instrument]
-        equity = desk.equity()
-        at_its_price = approval.quantity * desk.unit(instrument, approval.limit_price or approval.price)
-        least = instrument.spec.min_notional * desk.rate(instrument)
+        equity = valuation.equity(desk)
+        at_its_price = approval.quantity * valuation.unit_value(
+            desk, instrument, approval.limit_price or approval.price
+        )
+        least = instrument.spec.min_notional * valuation.exchange_rate(desk, instrument)
         assert max(notional, at_its_price) >= least, "an entry below the minimum notional"
         position = notional + (approval.adds_to or ZERO) * units[instrument]
         assert limits.max_position_pct is None or position <= equity * exact(limits.max_position_pct) / 100

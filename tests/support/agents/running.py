@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any
 
+from quorum.agents import valuation
 from quorum.agents.running import RunningBook, positions_in
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of
@@ -85,5 +86,5 @@ class Stage:
         return answers
 
     def equity(self) -> Decimal:
-        equity: Decimal = self.desk.equity()
+        equity: Decimal = valuation.equity(self.desk)
         return equity

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from quorum.agents import valuation
 from quorum.agents.breakers.windows import fall_pct
 from quorum.agents.desk import Desk
 from quorum.agents.risk.approvals import awaiting_person
@@ -17,7 +18,7 @@ from tests.support.agents.scene import Scene
 def assert_equal(state: BookState, desk: Desk) -> None:
     consensus = desk.voting.consensus
     breakers = desk.breakers
-    assert (state.cash, state.equity) == (desk.cash(), desk.equity())
+    assert (state.cash, state.equity) == (valuation.cash(desk), valuation.equity(desk))
     assert [each.quantity for each in state.instruments] == [each.position.quantity for each in desk.listed]
     assert {each.order.id: (each.order.quantity - each.filled, each.is_canceling) for each in state.orders} == {
         id: (order.open, order.is_canceling)
@@ -58,4 +59,4 @@ def daily_profit(desk: Desk) -> float | None:
     """Return today's profit as the daily-loss breaker measures it; None if the book has no such breaker."""
     if desk.book.breakers.max_daily_loss_pct is None:
         return None
-    return float(desk.equity()) - desk.breakers.day_start
+    return float(valuation.equity(desk)) - desk.breakers.day_start

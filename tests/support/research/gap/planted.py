@@ -12,6 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from quorum.agents import valuation
 from quorum.agents.running import RunningBook
 from quorum.agents.state.snapshot import NEVER
 from quorum.connectors.voters import VOTERS
@@ -75,7 +76,7 @@ class Played:
         self._log.close()
         (out / "book.json").write_bytes(encode(self._book))
         assert self._running.desk
-        self.profit: Decimal = self._running.desk.equity() - self._book.cash
+        self.profit: Decimal = valuation.equity(self._running.desk) - self._book.cash
 
     def _clock(self, at: int) -> Event:
         return ClockTicked(id=market_id("btc", "clock", next(self._pushed)), key="btc", occurred_at=at, observed_at=at)

@@ -1,0 +1,194 @@
+"""The trading state of one instrument of a book."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from math import inf
+
+from quorum.agents.policy.rejections import EXPIRING, NO_MEMBER
+from quorum.agents.state.breakers import Markup, Peaks, Restriction
+from quorum.agents.state.goals import Goal, LatestSignals, SignalEnd, Trade
+from quorum.agents.state.ingestion import MarketState
+from quorum.agents.state.orders import Orders
+from quorum.agents.state.risk import HeldBack, PendingApprovals
+from quorum.agents.state.snapshot import NEVER
+from quorum.ledger.corporate_actions import DELISTED
+from quorum.ledger.money import ZERO
+from quorum.ledger.position import BookedPosition, OpenTrade
+from quorum.market.calendar import Calendar, Clock, calendars, clocks, entry_hours
+from quorum.schemas.book.book import Book, Instrument
+
+
+class InstrumentState:
+    """The trading state of one instrument: its prices, position, wanted position and orders.
+
+    The annotated attributes are saved in snapshots. The others are derived from the settings.
+
+    Attributes:
+        index: Its position among the book's instruments.
+        name: Its id, such as `BTC/USD@kraken`.
+        spec: Its definition, with its tick size, lot size and multiplier.
+        signal: The newest target and vote. All listings of a routed symbol share them.
+        listings: The instruments among which its symbol's orders are routed; only itself if they are not.
+        lead: The first of the listings, whose bars and votes count.
+    """
+
+    # Written by `ingestion`
+    market: MarketState
+
+    # Written by `accounts`
+    position: BookedPosition
+    round_trip: OpenTrade
+    filled_at: int
+
+    # Written by `breakers`
+    restrictions: dict[str, Restriction]
+    breaches: dict[str, float]
+    """The breakers that trip at the end of this moment, each with its worst value."""
+    markup: Markup
+    highs: Peaks
+    """Of the window in which fast moves are measured. `lows` are negated."""
+    lows: Peaks
+    doubted_fills: list[tuple[int, float]]
+    """The times and prices of fills that were far from the market. Their bar may yet explain them."""
+
+    # Written by `goals`
+    goal: Goal
+    trade: Trade | None
+    ending: SignalEnd
+    routed_to: int
+    """Which of its `listings` has the goal."""
+
+    # Written by `risk`
+    held_back: HeldBack | None
+    pending: PendingApprovals
+
+    # Written by `orders`
+    orders: Orders
+
+    # Written by `instrument`, through the methods that begin with `watch`
+    quiet_from: float
+    """A price from here to `quiet_to` calls for no decision, unless it closes the bar with the number `watched_bar`."""
+    quiet_to: float
+    watched_bar: int
+
+    # Written by `agenda`
+    timer_at: int
+    """Time of its next deadline."""
+
+    def __init__(
+        self, index: int, spec: Instrument, calendar: Calendar | None, hours: Calendar | None, clock: Clock
+    ) -> None:
+        self.index = index
+        self.name = spec.id
+        self.spec = spec
+        self.calendar = calendar
+        self.entry_hours = hours
+        self.clock = clock
+
+        # `Desk` sets these, since they depend on the rest of the book.
+        self.signal = LatestSignals()
+        self.lead = self
+        self.listings = [self]
+        self.is_routed = False
+        self.has_timetable = False
+
+        self.market = MarketState()
+        self.position = BookedPosition()
+        self.round_trip = OpenTrade()
+        self.filled_at = 0
+
+        self.restrictions = {}
+        self.breaches = {}
+        self.markup = Markup()
+        self.highs = []
+        self.lows = []
+        self.doubted_fills = []
+
+        self.goal = Goal()
+        self.trade = None
+        self.ending = SignalEnd()
+        self.routed_to = 0
+        self.held_back = None
+        self.pending = PendingApprovals()
+        self.orders = Orders()
+
+        self.timer_at = NEVER
+        self.stop_watching()
+
+    @property
+    def trading(self) -> InstrumentState:
+        """The venue listing to which this symbol's orders are currently routed."""
+        return self.listings[self.lead.routed_to]
+
+    @property
+    def is_shortable(self) -> bool:
+        """Whether any listing can be sold short."""
+        return self.spec.shortable or any(each.spec.shortable for each in self.listings)
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether it can no longer be held: it has left the universe, was delisted, or expires without a roll."""
+        named = self.restrictions
+        return NO_MEMBER in named or DELISTED in named or (EXPIRING in named and not self.spec.roll_to)
+
+    def held(self, side: int) -> Decimal:
+        """Return the unsigned quantity that is held long (`side` 1) or short (-1); 0 if there is no such position."""
+        quantity = self.position.quantity * side
+        return quantity if quantity > ZERO else ZERO  # noqa: FURB136 - `max` takes twice as long
+
+    def held_or_ordered(self, side: int) -> Decimal:
+        """Return the unsigned long (`side` 1) or short (-1) quantity if all open entries filled and no exit did."""
+        quantity = self.held(side)
+        for order in self.orders.working.values():
+            if order.terms.side == side and order.terms.role == "entry":
+                quantity += order.open
+        return quantity
+
+    def entry_price(self) -> Decimal:
+        """Return the open position's average entry price. For a rolled future, it allows for the earlier contracts."""
+        average = self.position.cost / (self.position.quantity * self.spec.multiplier)
+        return average + self.trade.entry_offset if self.trade else average
+
+    # The prices that call for a decision. All others are quiet, and a backtest skips them.
+
+    def stop_watching(self) -> None:
+        """Make all prices and bars quiet. Each decision begins with this, and then watches what it needs."""
+        self.quiet_from = -inf
+        self.quiet_to = inf
+        self.watched_bar = NEVER
+
+    def watch_above(self, level: float) -> None:
+        """Ask for a decision when the price rises above `level`."""
+        self.quiet_to = min(self.quiet_to, level)
+
+    def watch_below(self, level: float) -> None:
+        """Ask for a decision when the price falls below `level`."""
+        self.quiet_from = max(self.quiet_from, level)
+
+    def watch_next_price(self) -> None:
+        """Ask for a decision at the next price, whatever it is."""
+        self.quiet_from = inf
+
+    def watch_close(self, bars: int) -> None:
+        """Ask for a decision once this number of bars has closed, counted from the book's first bar."""
+        self.watched_bar = min(self.watched_bar, bars)
+
+    def watch_next_close(self) -> None:
+        """Ask for a decision when the next bar closes."""
+        self.watch_close(self.market.bars + 1)
+
+
+def instruments_of(book: Book) -> list[InstrumentState]:
+    """Return the state of each instrument of a new book, in the book's order."""
+    parts = zip(book.instruments, calendars(book), entry_hours(book), clocks(book).values(), strict=True)
+    listed = [InstrumentState(index, *each) for index, each in enumerate(parts)]
+    for instrument, listings in zip(listed, book.listings, strict=True):
+        instrument.listings = [listed[index] for index in listings]
+        instrument.lead = instrument.listings[0]
+        instrument.is_routed = len(listings) > 1
+
+        spec = instrument.spec
+        is_ever_barred = spec.kept_flat or spec.member or spec.expiry
+        instrument.has_timetable = bool(is_ever_barred or book.strategy.flat_before_close_min)
+    return listed

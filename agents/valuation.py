@@ -1,0 +1,62 @@
+"""What a book's cash and positions are worth, in its currency and at the last prices."""
+
+from __future__ import annotations
+
+from decimal import Context, Decimal
+
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
+from quorum.ledger.money import CONTEXT, ONE, exact
+from quorum.ledger.rates import converted
+
+_UNIT = Context(prec=20, rounding=CONTEXT.rounding)
+"""Leaves 14 digits for a quantity, so that its notional divided by the unit is that quantity again."""
+
+
+def pair_prices(desk: Desk) -> dict[int, float]:
+    """Return the last prices of the pairs that convert currencies, by their index."""
+    return {index: desk.listed[index].market.price for index in desk.rates.converted_by}
+
+
+def exchange_rate(desk: Desk, instrument: InstrumentState) -> Decimal:
+    """Return the exchange rate from an instrument's currency to the book's; 0 if it is not known yet."""
+    return desk.rates.at(instrument.index, pair_prices(desk)) if instrument.index in desk.rates.foreign else ONE
+
+
+def unit_value(desk: Desk, instrument: InstrumentState, price: Decimal) -> Decimal:
+    """Return the notional of one share, coin or contract at `price`, in the book's currency."""
+    unit = price * instrument.spec.multiplier
+    return _UNIT.multiply(unit, exchange_rate(desk, instrument)) if instrument.index in desk.rates.foreign else unit
+
+
+def position_value(desk: Desk, instrument: InstrumentState) -> Decimal:
+    """Return the signed notional of a position."""
+    value = instrument.position.quantity * instrument.spec.multiplier * exact(instrument.market.price)
+    return converted(value, exchange_rate(desk, instrument)) if instrument.index in desk.rates.foreign else value
+
+
+def cash(desk: Desk) -> Decimal:
+    """Return the total cash in the book's currency, with foreign balances converted at the latest rates."""
+    if not desk.accounts.balances:
+        return desk.accounts.cash
+    foreign = {currency: balance.cash for currency, balance in desk.accounts.balances.items()}
+    return desk.accounts.cash + desk.rates.worth(foreign, pair_prices(desk))
+
+
+def equity(desk: Desk) -> Decimal:
+    """Return cash plus the value of all positions, in the book's currency."""
+    if desk.last_equity[0] == desk.seq != desk.priced_seq:
+        return desk.last_equity[1]
+    equity = cash(desk)
+    for name in desk.active:
+        equity += position_value(desk, desk.instruments[name])
+    desk.last_equity = desk.seq, equity
+    return equity
+
+
+def fee_rate(desk: Desk, instrument: InstrumentState, side: int) -> Decimal:
+    """Return the expected cost of a market buy (`side` 1) or sell (-1), as a fraction of its notional.
+
+    It includes fees, tax and half the spread.
+    """
+    return exact(desk.book.venue.at(instrument.name).in_bps(instrument.spec, instrument.market.price, side)) / 10_000

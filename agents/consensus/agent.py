@@ -60,9 +60,9 @@ def on_event(desk: Desk, event: Event) -> Sequence[Result]:  # noqa: C901 - one 
         case ModelStageChanged():
             return tally.strike(desk, event)
         case ConsensusReached() if event.weights is None:
-            outcomes.predict(desk, event)
+            outcomes.record_call(desk, event)
         case ConsensusFailed() if event.reason != "superseded":
-            outcomes.predict(desk, event)
+            outcomes.record_call(desk, event)
         case NewsVetted():
             questions.ask_on_news(desk, event)
         case AnalysisRequested():
@@ -115,7 +115,7 @@ def _count_answer(desk: Desk, answer: VerdictGiven | VerdictFailed) -> Sequence[
     """Count a model's answer, and return the votes that it decides."""
     # Only a first answer is the model's own, so only that counts towards its accuracy.
     if isinstance(answer, VerdictGiven) and not answer.is_second_round:
-        outcomes.predict(desk, answer)
+        outcomes.record_call(desk, answer)
         rounds.record_verdict(desk, answer)
         parts.remember_vote(desk, answer)
 

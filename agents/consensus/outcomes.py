@@ -42,7 +42,7 @@ SAME_RETURN_PCT = 1e-6
 # Calls
 
 
-def predict(desk: Desk, event: VerdictGiven | ConsensusReached | ConsensusFailed) -> None:
+def record_call(desk: Desk, event: VerdictGiven | ConsensusReached | ConsensusFailed) -> None:
     """Record an answer or the result of a vote for scoring, even if it came too late to trade.
 
     A HOLD or a failed vote is recorded only because it takes back a call that has not started.
@@ -51,37 +51,37 @@ def predict(desk: Desk, event: VerdictGiven | ConsensusReached | ConsensusFailed
         return
     if event.instrument == PORTFOLIO and isinstance(event, VerdictGiven):
         for each in (each for each in desk.listed if each.spec.traded):
-            _follow_market(desk, each, event)
+            _record_market_call(desk, each, event)
 
     instrument = desk.instruments.get(event.instrument)
     if instrument is None:
         return
     if isinstance(event, VerdictGiven):
         # An answer that a later vote has used again is no new call.
-        if event.repeats and any(each.id == event.repeats for each in _calls_about(desk, instrument.name).open):
+        if event.repeats and any(each.id == event.repeats for each in _predictions_of(desk, instrument.name).open):
             return
-        _follow_market(desk, instrument, event)
+        _record_market_call(desk, instrument, event)
 
-    call = _call(desk, instrument, event.id, event.question)
+    call = _market_call(desk, instrument, event.id, event.question)
     call.model = event.model if isinstance(event, VerdictGiven) else VOTE_NAME
     call.action = "HOLD"
     if not isinstance(event, ConsensusFailed):
         call.action = event.action
         call.confidence = event.confidence
-    _add(desk, call)
+    _open_call(desk, call)
 
 
-def _calls_about(desk: Desk, instrument: str) -> Predictions:
+def _predictions_of(desk: Desk, instrument: str) -> Predictions:
     return desk.voting.outcomes.of.setdefault(instrument, Predictions())
 
 
-def _follow_market(desk: Desk, instrument: InstrumentState, answer: VerdictGiven) -> None:
+def _record_market_call(desk: Desk, instrument: InstrumentState, answer: VerdictGiven) -> None:
     """Record a call of the market with the first answer to a question."""
-    if not any(each.question == answer.question for each in reversed(_calls_about(desk, instrument.name).open)):
-        _add(desk, _call(desk, instrument, answer.id, answer.question))
+    if not any(each.question == answer.question for each in reversed(_predictions_of(desk, instrument.name).open)):
+        _open_call(desk, _market_call(desk, instrument, answer.id, answer.question))
 
 
-def _call(desk: Desk, instrument: InstrumentState, id: str, question: str) -> Prediction:
+def _market_call(desk: Desk, instrument: InstrumentState, id: str, question: str) -> Prediction:
     """Return a call of the market that is made now. Its horizon is the one that questions name."""
     market = instrument.market
 
@@ -105,9 +105,9 @@ def _call(desk: Desk, instrument: InstrumentState, id: str, question: str) -> Pr
     )
 
 
-def _add(desk: Desk, call: Prediction) -> None:
+def _open_call(desk: Desk, call: Prediction) -> None:
     state = desk.voting.outcomes
-    predictions = _calls_about(desk, call.instrument)
+    predictions = _predictions_of(desk, call.instrument)
     call.number = state.noted
     state.noted += 1
     predictions.open.append(call)
@@ -215,20 +215,20 @@ def _publish(desk: Desk, call: Prediction) -> None:
 
 def recall(desk: Desk, instrument: InstrumentState, calls: Sequence[PastCall]) -> None:
     """Record earlier answers as calls that have seen no price, in place of those with the same ids."""
-    predictions = _calls_about(desk, instrument.name)
+    predictions = _predictions_of(desk, instrument.name)
     ids = {each.id for each in calls}
     predictions.open = [call for call in predictions.open if call.id not in ids]
     predictions.past = [call for call in predictions.past if call.id not in ids]
 
     questions = set[str]()
     for each in calls:
-        market = _call(desk, instrument, each.id, each.question)
+        market = _market_call(desk, instrument, each.id, each.question)
         market = replace(market, made_at=each.made_at, tradable_from=each.made_at, horizon_ns=each.horizon_ns)
         own = replace(market, model=each.model, action=each.action, confidence=each.confidence)
         if each.question not in questions and each.model != VOTE_NAME:
             questions.add(each.question)
-            _add(desk, market)
-        _add(desk, replace(own, outcome=each.outcome, was_correct=each.was_correct))
+            _open_call(desk, market)
+        _open_call(desk, replace(own, outcome=each.outcome, was_correct=each.was_correct))
 
 
 def rescore(desk: Desk, instrument: InstrumentState, history: Sequence[Candle]) -> None:

@@ -11,7 +11,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion.text_window import LATE_S, concerned, is_foreign, unread_min
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.ingestion import Bookmark, SeenText
-from quorum.agents.text.gist import Gist, gist_of
+from quorum.agents.text.headlines import HeadlineFeatures, features_of
 from quorum.agents.text.routine import is_routine
 from quorum.agents.text.similarity import similar
 from quorum.schemas.base import NS_PER_MIN, text_keys_of
@@ -84,6 +84,7 @@ def stories_of(desk: Desk, instrument: InstrumentState) -> tuple[list[TextPart],
 
 
 def _part_of(desk: Desk, story: Story, bookmark: Bookmark) -> TextPart:
+    """Return a story as a prompt shows it: its first text, how often it was retold, and its newest headline."""
     first, *others = story
     return TextPart(
         cites=first.id,
@@ -120,7 +121,10 @@ def _ranked(desk: Desk, instrument: InstrumentState, stories: list[Story], bookm
     """Return stories in the order of their rank, their relevance, their sources, and when they were last told."""
     if len(stories) <= 1:
         return stories
-    ranked = [Ranked(story, _rank(desk, story[0], bookmark), _sources(story)) for story in stories]
+    ranked = []
+    for story in stories:
+        sources = [source.casefold() for each in story for source in (each.source, *each.copied_by)]
+        ranked.append(Ranked(story, _rank(desk, story[0], bookmark), dict.fromkeys(sources)))
 
     def importance(each: Ranked) -> tuple[float, ...]:
         points = _relevance(desk, instrument, each.story[0], each.sources)
@@ -128,13 +132,9 @@ def _ranked(desk: Desk, instrument: InstrumentState, stories: list[Story], bookm
 
     ranked.sort(key=importance, reverse=True)
     if len(ranked) > FEW_STORIES:
-        _join_topics([each for each in ranked if each.rank == Rank.NEW and each.story[0].title_chars])
+        _join_topics([each for each in ranked if each.rank == Rank.NEW and each.story[0].is_article])
         ranked.sort(key=importance, reverse=True)
     return [each.story for each in ranked]
-
-
-def _sources(story: Story) -> dict[str, None]:
-    return dict.fromkeys(source.casefold() for each in story for source in (each.source, *each.copied_by))
 
 
 def _join_topics(articles: list[Ranked]) -> None:
@@ -143,18 +143,20 @@ def _join_topics(articles: list[Ranked]) -> None:
     A big event is told in many ways, which differ too much to be one story. They would crowd out all other news. A
     denial never counts as a repeat of what it denies.
     """
-    leaders: list[tuple[Ranked, Gist]] = []
+    leaders: list[tuple[Ranked, HeadlineFeatures]] = []
     for article in articles:
-        gist = gist_of(article.story[0].headline)
-        alike = similar(gist.vector, [known.vector for _, known in leaders], SAME_TOPIC_PCT)
+        features = features_of(article.story[0].headline)
+        alike = similar(features.vector, [known.vector for _, known in leaders], SAME_TOPIC_PCT)
         same_topic = (
-            leader for leader, known in compress(leaders, alike) if ("not" in known.stances) == ("not" in gist.stances)
+            leader
+            for leader, known in compress(leaders, alike)
+            if ("not" in known.stances) == ("not" in features.stances)
         )
         if leader := next(same_topic, None):
             leader.sources |= article.sources
             article.rank = Rank.REPEAT
         else:
-            leaders.append((article, gist))
+            leaders.append((article, features))
 
 
 def _rank(desk: Desk, first: SeenText, bookmark: Bookmark) -> Rank:

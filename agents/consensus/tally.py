@@ -95,7 +95,8 @@ def _open_question(desk: Desk, event: QuestionAsked) -> OpenQuestion:
 
     if _screen_has_vote(desk):
         question.votes[desk.book.analysts.screen] = None
-        if answer := state.screening.pop(event.question, None):
+        answer = state.screening.pop(event.question, None)
+        if answer and _is_countable(answer, question):
             _count(desk, answer, question)
     return question
 
@@ -125,8 +126,9 @@ def count(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
         return ()
 
     question = state.open.get(event.question)
-    if not (question and _count(desk, event, question)):
+    if not (question and _is_countable(event, question)):
         return ()
+    _count(desk, event, question)
     if all(question.votes.values()):
         return _conclude(desk, event.question, question)
 
@@ -136,24 +138,23 @@ def count(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
     return ()
 
 
-def _count(desk: Desk, event: VerdictGiven | VerdictFailed, question: OpenQuestion) -> bool:
-    """Record an answer as a vote. Return False instead if it is late, unsolicited or a repeat."""
-    model = event.model
-    votes = question.votes
-    is_late = event.observed_at > question.deadline_at
-    is_awaited = model in votes and votes[model] is None
+def _is_countable(event: VerdictGiven | VerdictFailed, question: OpenQuestion) -> bool:
+    """Return whether an answer is on time, was asked for in this round, and is the model's first."""
+    is_on_time = event.observed_at <= question.deadline_at
+    is_awaited = event.model in question.votes and question.votes[event.model] is None
     is_of_this_round = event.is_second_round == (question.round == "second")
-    if is_late or not is_awaited or not is_of_this_round:
-        return False
+    return is_on_time and is_awaited and is_of_this_round
 
+
+def _count(desk: Desk, event: VerdictGiven | VerdictFailed, question: OpenQuestion) -> None:
+    """Record an answer as a vote."""
     if not isinstance(event, VerdictGiven):
         failure = as_name(f"{event.reason}: {event.detail}" if event.detail else event.reason)
-        votes[model] = _no_vote(question, model, failure, event.id)
+        question.votes[event.model] = _no_vote(question, event.model, failure, event.id)
     elif question.universe:
         _count_portfolio(desk, event, question)
     else:
         _count_action(desk, event, question)
-    return True
 
 
 def _count_portfolio(desk: Desk, verdict: VerdictGiven, question: OpenQuestion) -> None:
@@ -189,15 +190,15 @@ def _count_action(desk: Desk, verdict: VerdictGiven, question: OpenQuestion) -> 
     )
 
 
-def is_disputed(desk: Desk, question: OpenQuestion, taken: list[Vote], again: Sequence[str]) -> bool:
-    """Return whether a second round of voting is worthwhile: the first-round votes `taken` are enough, but disagree.
+def is_disputed(desk: Desk, question: OpenQuestion, sided: list[Vote], again: Sequence[str]) -> bool:
+    """Return whether a second round of voting is worthwhile: the first-round votes `sided` are enough, but disagree.
 
     It is not if the votes of the models outside `again`, which would not be asked again, already decide the result.
     """
-    differ = any((vote.action, vote.weights) != (taken[0].action, taken[0].weights) for vote in taken)
-    standing = [vote for vote in taken if vote.model not in again]
+    differ = any((vote.action, vote.weights) != (sided[0].action, sided[0].weights) for vote in sided)
+    standing = [vote for vote in sided if vote.model not in again]
     is_settled = not question.universe and _agreeing(desk, standing)
-    return differ and _suffice(desk, taken) and not is_settled
+    return differ and _are_enough(desk, sided) and not is_settled
 
 
 def end_first_round(desk: Desk, question_id: str, again: Sequence[str]) -> Sequence[Result]:
@@ -235,22 +236,22 @@ def _conclude(desk: Desk, question_id: str, question: OpenQuestion, *, time_is_u
     if question_id not in state.open:  # this event may have decided a newer question
         return ()
 
-    taken = [vote for vote in question.votes.values() if vote and takes_side(vote)]
-    has_quorum = _suffice(desk, taken)
+    sided = [vote for vote in question.votes.values() if vote and takes_side(vote)]
+    has_quorum = _are_enough(desk, sided)
     is_waiting = not (time_is_up or all(question.votes.values()))
 
     if has_quorum and question.universe:
         if is_waiting:  # every answer may change the weights
             return ()
-        result = _reached_on_portfolio(desk, question_id, question, taken)
-    elif has_quorum and (agreeing := _agreeing(desk, taken)):
+        result = _reached_on_portfolio(desk, question_id, question, sided)
+    elif has_quorum and (agreeing := _agreeing(desk, sided)):
         result = _reached(desk, question_id, question, agreeing, is_fallback=False)
-    elif desk.book.consensus.fallback and (only := _fallback(desk, question, taken, time_is_up=time_is_up)):
+    elif desk.book.consensus.fallback and (only := _fallback(desk, question, sided, time_is_up=time_is_up)):
         result = _reached(desk, question_id, question, only, is_fallback=True)
     elif is_waiting:
         return ()
     else:
-        result = _failed(desk, question_id, question, taken)
+        result = _failed(desk, question_id, question, sided)
 
     del state.open[question_id]
     superseded = [*_supersede(desk, question)] if type(result) is ConsensusReached else []
@@ -286,16 +287,16 @@ def _supersede(desk: Desk, decided: OpenQuestion) -> Iterator[Result]:
         )
 
 
-def _agreeing(desk: Desk, taken: list[Vote]) -> list[Vote]:
+def _agreeing(desk: Desk, sided: list[Vote]) -> list[Vote]:
     """Return the votes for the action that has won, if any."""
     for action in ACTIONS:
-        agreeing = [vote for vote in taken if vote.action == action]
-        if _suffice(desk, agreeing):
+        agreeing = [vote for vote in sided if vote.action == action]
+        if _are_enough(desk, agreeing):
             return agreeing
     return []
 
 
-def _fallback(desk: Desk, question: OpenQuestion, taken: list[Vote], *, time_is_up: bool) -> list[Vote]:
+def _fallback(desk: Desk, question: OpenQuestion, sided: list[Vote], *, time_is_up: bool) -> list[Vote]:
     """Return the fallback model's vote if it took a side, and only the failures of others prevent a quorum."""
     if question.round == "second":  # it would overrule those who have disagreed with it
         return []
@@ -305,11 +306,11 @@ def _fallback(desk: Desk, question: OpenQuestion, taken: list[Vote], *, time_is_
     waiting = [vote for vote in missing if not time_is_up and question.votes[vote.model] is None]
     down = [vote for vote in missing if vote not in waiting]
 
-    is_needed = not _suffice(desk, taken + waiting) and _suffice(desk, taken + down)
-    return [vote for vote in taken if is_needed and vote.model == desk.book.consensus.fallback]
+    is_needed = not _are_enough(desk, sided + waiting) and _are_enough(desk, sided + down)
+    return [vote for vote in sided if is_needed and vote.model == desk.book.consensus.fallback]
 
 
-def _suffice(desk: Desk, votes: Sequence[Vote]) -> bool:
+def _are_enough(desk: Desk, votes: Sequence[Vote]) -> bool:
     """Return whether these votes win if they agree: by number, or by weight if votes are weighted."""
     needed = desk.book.consensus.agree
     if desk.book.consensus.weights != "accuracy":
@@ -320,13 +321,13 @@ def _suffice(desk: Desk, votes: Sequence[Vote]) -> bool:
     return len(votes) >= min(2, needed) and 2 * weight > (2 * needed - 1) * EQUAL
 
 
-def _failed(desk: Desk, question_id: str, question: OpenQuestion, taken: list[Vote]) -> Result:
+def _failed(desk: Desk, question_id: str, question: OpenQuestion, sided: list[Vote]) -> Result:
     """Emit `ConsensusFailed`. The reason is `no_quorum` only if the models that failed could have made a quorum."""
     reason: Literal["disagreement", "no_quorum", "abstained"]
     votes = _all_votes(question, SILENT)
-    if _suffice(desk, taken):
+    if _are_enough(desk, sided):
         reason = "disagreement"
-    elif _suffice(desk, taken + [vote for vote in votes if vote.failure]):
+    elif _are_enough(desk, sided + [vote for vote in votes if vote.failure]):
         reason = "no_quorum"
     else:
         reason = "abstained"
@@ -335,23 +336,19 @@ def _failed(desk: Desk, question_id: str, question: OpenQuestion, taken: list[Vo
     failed = desk.emit(
         ConsensusFailed, key, desk.cause, instrument=key, question=question_id, reason=reason, votes=votes
     )
-    if reason == "disagreement" and _may_alert(desk, failed):
-        desk.alert("warning", f"{key}: the models disagree ({', '.join(map(_in_words, votes))})", key)
+    if reason == "disagreement":
+        _alert_of_disagreement(desk, key, votes)
     return failed
 
 
-def _may_alert(desk: Desk, failed: ConsensusFailed) -> bool:
-    """Return whether the book wants disagreement alerts and the last one is old enough. If so, note the new one."""
+def _alert_of_disagreement(desk: Desk, key: str, votes: Sequence[Vote]) -> None:
+    """Alert that the models disagree about an instrument, if the book wants that and the last alert is old enough."""
     every_min = desk.book.consensus.disagreement_alert_min
-    if every_min is None:
-        return False
-
-    now = failed.observed_at
-    last_at = desk.voting.consensus.alerted_at.get(failed.instrument)
-    if last_at is not None and now - last_at < every_min * NS_PER_MIN:
-        return False
-    desk.voting.consensus.alerted_at[failed.instrument] = now
-    return True
+    alerted_at = desk.voting.consensus.alerted_at
+    if every_min is None or (key in alerted_at and desk.now - alerted_at[key] < every_min * NS_PER_MIN):
+        return
+    alerted_at[key] = desk.now
+    desk.alert("warning", f"{key}: the models disagree ({', '.join(map(_in_words, votes))})", key)
 
 
 def _reached(
@@ -397,7 +394,7 @@ def _reached(
     return desk.publish(reached)
 
 
-def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, taken: list[Vote]) -> Result:
+def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, sided: list[Vote]) -> Result:
     """Emit the agreed weights. A position that the voters were not asked about keeps its own.
 
     The last rebalance counts as done. Otherwise a vote for no change would undo it, and the next one would undo that.
@@ -405,11 +402,11 @@ def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, 
     present = expected_weights(desk)
     agree = desk.book.consensus.agree
     asked = {key: present.get(key, 0.0) for key in question.universe}
-    answers = [(vote.weights or {}) | {key: asked.get(key, 0.0) for key in vote.keeps} for vote in taken]
+    answers = [(vote.weights or {}) | {key: asked.get(key, 0.0) for key in vote.keeps} for vote in sided]
     weights = present | agreed(asked, answers, agree)
 
     # The result has the highest confidence that `agree` voters reach.
-    confidence = sorted(vote.confidence for vote in taken)[-agree]
+    confidence = sorted(vote.confidence for vote in sided)[-agree]
     return desk.emit(
         ConsensusReached,
         PORTFOLIO,
@@ -418,7 +415,7 @@ def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, 
         question=question_id,
         action="HOLD",
         confidence=confidence,
-        agree=len(taken),
+        agree=len(sided),
         of=len(question.votes),
         votes=_all_votes(question, SILENT),
         weights={key: weight for key, weight in sorted(weights.items()) if weight},

@@ -181,8 +181,8 @@ def _send(state: ExecutorState, instrument: TradedInstrument, order: RequestedOr
     positions = {key: each for key, each in state.instruments.items() if each.position}
     stale_ns = 2 * max(POLL_NS, len(positions) * WATCH_NS)  # or the first quote is stale again before the last is read
     for key, other in positions.items():
-        has_price = other.is_listed and state.backoffs.get((ReadQuote, key), CallBackoff()).failures < MAX_FAILURES
-        if has_price and state.now - other.quoted_at > stale_ns:
+        can_be_quoted = other.is_listed and state.backoffs.get((ReadQuote, key), CallBackoff()).failures < MAX_FAILURES
+        if can_be_quoted and state.now - other.quoted_at > stale_ns:
             yield VenueCall(Rank.ENTER, ReadQuote(key), order.arrival)
             return
 
@@ -236,7 +236,11 @@ def _send_at(
         end(state, order, OrderCanceled, NO_ROOM)
     elif not (order.lacks_power and buying_power.will_grow(state)):  # otherwise it waits for the buying power
         quantity = floor_to_step(power / unit, instrument.market.lot_size) if order.lacks_power else quantity
-        if _admit(state, instrument, order, quantity, unit, held) and _clear_stops(state, instrument, order, price):
+        if not _admit(state, instrument, order, quantity, unit, held):
+            return
+        if _is_blocked_by_stop(instrument, order):
+            _make_way(state, instrument, order, price)
+        else:
             draft = _draft(instrument, order, quantity, price, held, min(cash, power))
             yield VenueCall(Rank.ENTER, [draft], order.arrival)
 
@@ -258,27 +262,25 @@ def _admit(
     return not order.is_ended
 
 
-def _clear_stops(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder, price: Decimal) -> bool:
-    """Return whether no stop keeps an entry out of a one-sided market. Otherwise have the stops make way, or end it.
-
-    They make way once, and only for an add that can fill at once.
-    """
-    request = order.request
+def _is_blocked_by_stop(instrument: TradedInstrument, order: RequestedOrder) -> bool:
+    """Return whether a stop keeps an entry out of a market that allows open orders on one side only."""
     stops = (each for each in instrument.live.values() if each.order.role == "stop")
-    if not instrument.market.is_one_sided or all(stop.placement.side == request.side for stop in stops):
-        return True
+    return instrument.market.is_one_sided and any(stop.placement.side != order.request.side for stop in stops)
 
+
+def _make_way(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder, price: Decimal) -> None:
+    """Have the stops make way for an entry, or end it. They do so once, and only for an add that can fill at once."""
+    request = order.request
     would_rest = request.limit_price and (price - request.limit_price) * SIGN[request.side] > ZERO
     if would_rest or request.post_only:
         end(state, order, OrderCanceled, DECLINED + BESIDE_STOP)
     elif 0 < order.stops_wait_until <= state.now:
         end(state, order, OrderCanceled, STOP_STAYED)
-    elif instrument.may_close and not _is_clearing(state):
+    elif instrument.may_close and not _are_stops_making_way(state):
         order.stops_wait_until = state.now + STOPS_WAIT_NS
-    return False
 
 
-def _is_clearing(state: ExecutorState) -> bool:
+def _are_stops_making_way(state: ExecutorState) -> bool:
     """Return whether stops are making way for an add that is not sent yet. Instruments take turns at that."""
     orders = (order for instrument in state.instruments.values() for order in instrument.orders.values())
     return any(order.is_wanted and not order.placements and state.now < order.stops_wait_until for order in orders)

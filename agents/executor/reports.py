@@ -250,9 +250,9 @@ def _plan_retry(
         instrument.doubt()
         instrument.count_again()
         instrument.is_contested |= (placed.order.role, listed.status) == ("stop", "canceled")
-        has_price_left = placed.order.is_limit_exit and placed.is_immediate
+        has_missed_its_price = placed.order.is_limit_exit and placed.is_immediate
         may_be_flat = placed.order.role == "stop" and instrument.lost_closers
-        if has_price_left or may_be_flat:  # neither is a failure
+        if has_missed_its_price or may_be_flat:  # neither is a failure
             _defer(placed, state.now + WATCH_NS)
         elif is_young and state.now >= instrument.adopted_at + POLL_NS:  # or it has made room for an unlogged stop
             _fail(state, placed)

@@ -9,7 +9,7 @@ from math import fsum
 from quorum.agents.desk import Desk
 from quorum.agents.state.ingestion import Bookmark, ComparedText, SeenText, Tone
 from quorum.agents.text.disguise import cleaned
-from quorum.agents.text.gist import differ, gist_of
+from quorum.agents.text.headlines import features_of, may_differ
 from quorum.agents.text.similarity import similar
 from quorum.market.calendar import Clock
 from quorum.schemas.base import MARKET, NS_PER_MIN, NS_PER_S, Event, by_text_key
@@ -136,21 +136,22 @@ def include(desk: Desk, event: NewsVetted) -> None:
 
 def _story_of(desk: Desk, new: SeenText) -> int:
     """Return the story that an article retells, or else its own number. Posts and filings stand alone."""
-    if not new.title_chars or new.is_filing:
+    if not new.is_article or new.is_filing:
         return new.number
 
     # The first article of each recent story stands for that story.
-    articles = [each for each in desk.texts.quoted if each.key == new.key and each.vetted and each.title_chars]
+    articles = [each for each in desk.texts.quoted if each.key == new.key and each.vetted and each.is_article]
     firsts = [each for each in articles if each.story == each.number and not each.is_filing][-STORIES_COMPARED:]
     if not firsts:
         return new.number
 
-    own, *gists = (gist_of(each.headline) for each in (new, *firsts))
-    alike = similar(own.vector, [each.vector for each in gists], SAME_STORY_PCT)
-    for first, gist, is_alike in zip(firsts, gists, alike, strict=True):
-        is_column = first.source == new.source and gist == own  # a standing title, such as "Morning briefing"
-        may_retell = is_alike and own.is_complete and gist.is_complete and not is_column
-        if may_retell and not differ(gist, own, by_numbers=True):
+    own = features_of(new.headline)
+    known_features = [features_of(each.headline) for each in firsts]
+    alike = similar(own.vector, [each.vector for each in known_features], SAME_STORY_PCT)
+    for first, features, is_alike in zip(firsts, known_features, alike, strict=True):
+        is_column = first.source == new.source and features == own  # a standing title, such as "Morning briefing"
+        may_retell = is_alike and own.is_complete and features.is_complete and not is_column
+        if may_retell and not may_differ(features, own, by_numbers=True):
             return first.story
     return new.number
 

@@ -15,7 +15,7 @@ from quorum.agents.ingestion import price_check, text_window
 from quorum.agents.state.ingestion import ComparedText, UnpricedText
 from quorum.agents.text.disguise import cleaned, skeleton
 from quorum.agents.text.examination import Examined, examine
-from quorum.agents.text.gist import backs, covers, differ
+from quorum.agents.text.headlines import adds_nothing, is_retelling, may_differ
 from quorum.agents.text.injection import FLAGGED_FROM
 from quorum.agents.text.similarity import contained, similar
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
@@ -105,7 +105,13 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
     confirmed = _claiming_the_same(desk, compared, desk.texts.waiting.values())
     move = price_check.doubted_move(desk, event, text) if examined.mentions_move else None
 
-    if _is_duplicate(desk, compared, examined, confirms=bool(confirmed)):
+    # Only recent texts make this one a duplicate.
+    _forget(desk, compared.observed_at)
+    _forget_words(desk, compared.observed_at)
+    worded_before = _was_worded_before(desk, compared.fingerprint, compared.key)
+    _note_words(desk, compared, examined)
+
+    if _is_duplicate(desk, compared, worded_before=worded_before, confirms=bool(confirmed)):
         yield desk.emit(NewsDiscarded, event.key, event.id, source=source, reason="duplicate")
     elif move and price_check.is_priced(desk, move):
         yield _flag(desk, compared, text, "no_price_move", move.words, move_pct=price_check.shown_pct(desk, move))
@@ -150,8 +156,8 @@ def _as_compared(event: Event, source: str, examined: Examined) -> ComparedText:
         observed_at=event.observed_at,
         sentiment=examined.sentiment,
         claims=examined.claims,
-        sketch=examined.sketch,
-        gist=examined.gist,
+        wording=examined.wording,
+        features=examined.features,
         is_article=isinstance(event, NewsPublished),
         is_repost=isinstance(event, TweetPosted) and (event.is_retweet or event.text.startswith("RT @")),
         fingerprint=examined.fingerprint,
@@ -161,18 +167,23 @@ def _as_compared(event: Event, source: str, examined: Examined) -> ComparedText:
 # Duplicates
 
 
-def _is_duplicate(desk: Desk, compared: ComparedText, examined: Examined, *, confirms: bool) -> bool:
-    """Return whether a text repeats a recent one, and remember its words.
+def _note_words(desk: Desk, compared: ComparedText, examined: Examined) -> None:
+    """Remember a text's words, so that a later text with the same ones is a duplicate."""
+    now = compared.observed_at
+    _remember_words(desk, compared.fingerprint, compared.key, now)
+
+    # A plain article is remembered also without its numbers, which is how a post that repeats it is compared.
+    has_claim_or_stance = compared.claims or (compared.features and compared.features.stances)
+    if compared.is_article and not has_claim_or_stance:
+        _forget_words(desk, now)
+        _remember_words(desk, examined.fingerprint_of_words, compared.key, now)
+
+
+def _is_duplicate(desk: Desk, compared: ComparedText, *, worded_before: bool, confirms: bool) -> bool:
+    """Return whether a text repeats a recent one. `worded_before` says whether its exact words have been seen.
 
     A text that `confirms` a waiting claim as its second source may repeat that claim.
     """
-    _forget(desk, compared.observed_at)
-    worded_before = _was_worded_before(desk, compared.fingerprint, compared.key, compared.observed_at)
-    has_claim_or_stance = compared.claims or (compared.gist and compared.gist.stances)
-    if compared.is_article and not has_claim_or_stance:
-        # Remember it also without its numbers, which is how a post that repeats it is compared.
-        _was_worded_before(desk, examined.fingerprint_of_words, compared.key, compared.observed_at)
-
     if _is_copy(desk, compared, desk.texts.vetted):
         return True
     if confirms:
@@ -192,15 +203,15 @@ def _is_paraphrase(desk: Desk, compared: ComparedText) -> bool:
 
     It must come from a listed source or the same one. Otherwise anyone could silence news by posting a guess.
     """
-    if compared.gist is None or not desk.book.text.meaning_pct:
+    if compared.features is None or not desk.book.text.meaning_pct:
         return False
 
     oldest = compared.observed_at - desk.book.text.window_min * NS_PER_MIN
     return any(
-        covers(each.gist, compared.gist, desk.book.text.meaning_pct)
+        is_retelling(each.features, compared.features, desk.book.text.meaning_pct)
         for each in desk.texts.vetted
         if each.observed_at > oldest
-        and each.gist
+        and each.features
         and each.key == compared.key
         and all(kind in each.claims for kind in compared.claims)
         and each.sentiment * compared.sentiment >= 0  # their tones are not opposite
@@ -215,19 +226,23 @@ def _is_copy(desk: Desk, compared: ComparedText, others: list[ComparedText]) -> 
         return False
 
     # However alike their wording, texts that differ in what they say are no copies.
-    gist = compared.gist
+    features = compared.features
     by_one_word = bool(desk.book.text.meaning_pct or compared.claims)  # a flood of mood must not pass with synonyms
     by_numbers = compared.is_article
-    sketches = [
-        each.sketch
+    wordings = [
+        each.wording
         for each in others
         if each.key == compared.key
-        and not (gist and each.gist and differ(gist, each.gist, by_one_word=by_one_word, by_numbers=by_numbers))
+        and not (
+            features
+            and each.features
+            and may_differ(features, each.features, by_one_word=by_one_word, by_numbers=by_numbers)
+        )
     ]
 
-    if any(similar(compared.sketch, sketches, similar_pct)):
+    if any(similar(compared.wording, wordings, similar_pct)):
         return True
-    return any(contained(compared.sketch, sketches, max(CONTAINED_PCT, similar_pct)))
+    return any(contained(compared.wording, wordings, max(CONTAINED_PCT, similar_pct)))
 
 
 def _forget(desk: Desk, now: int) -> None:
@@ -246,23 +261,30 @@ def _forget(desk: Desk, now: int) -> None:
                 desk.texts.seen.pop(f"{expired.fingerprint}/{instrument}", None)
 
 
-def _was_worded_before(desk: Desk, fingerprint: str, key: str, now: int) -> bool:
-    """Return whether every instrument that `key` concerns has had the same words recently, and remember them."""
+def _was_worded_before(desk: Desk, fingerprint: str, key: str) -> bool:
+    """Return whether every instrument that `key` concerns has had the same words recently."""
+    seen = desk.texts.seen
+    concerned = text_window.concerned(desk, key)
+    return fingerprint in seen or all(f"{fingerprint}/{instrument}" in seen for instrument in concerned)
+
+
+def _forget_words(desk: Desk, now: int) -> None:
+    """Drop the fingerprints that are too old to count, and the oldest ones if there is no room for another."""
     seen = desk.texts.seen
     oldest = now - desk.book.text.dedupe_hours * 3600 * NS_PER_S
     while seen and (len(seen) >= MAX_REMEMBERED or next(iter(seen.values())) < oldest):
         del seen[next(iter(seen))]
 
-    concerned = text_window.concerned(desk, key)
-    if fingerprint in seen or all(f"{fingerprint}/{instrument}" in seen for instrument in concerned):
-        return True
 
-    # A text about all instruments is remembered once, and any other once for each of its instruments.
+def _remember_words(desk: Desk, fingerprint: str, key: str, now: int) -> None:
+    """Remember a text about all instruments once, and any other once for each of its instruments."""
+    if _was_worded_before(desk, fingerprint, key):
+        return
+    concerned = text_window.concerned(desk, key)
     is_for_all = len(concerned) == len(desk.instrument_ids)
     seen_keys = [fingerprint] if is_for_all else [f"{fingerprint}/{instrument}" for instrument in concerned]
     for seen_key in seen_keys:
-        seen.setdefault(seen_key, now)
-    return False
+        desk.texts.seen.setdefault(seen_key, now)
 
 
 # Claims
@@ -299,9 +321,9 @@ def _has_same_claims(known: ComparedText, new: ComparedText) -> bool:
 
 def _claiming_the_same(desk: Desk, compared: ComparedText, others: Iterable[ComparedText]) -> list[ComparedText]:
     """Return the recent texts that make the same claim and come from other sources that the book lists."""
-    gist = compared.gist
+    features = compared.features
     may_confirm = compared.source.casefold() in desk.derived(_sources) and not compared.is_repost
-    if not (desk.book.text.corroborate_min and compared.claims and gist and may_confirm):
+    if not (desk.book.text.corroborate_min and compared.claims and features and may_confirm):
         return []
 
     oldest = compared.observed_at - desk.book.text.corroborate_min * NS_PER_MIN
@@ -317,11 +339,17 @@ def _claiming_the_same(desk: Desk, compared: ComparedText, others: Iterable[Comp
     ]
 
     # Both texts will be vetted, so neither may add anything.
-    near = [each for each in near if each.gist and backs(each.gist, gist) and backs(gist, each.gist)]
+    near = [
+        each
+        for each in near
+        if each.features and adds_nothing(each.features, features) and adds_nothing(features, each.features)
+    ]
 
     if desk.book.text.meaning_pct:
-        return [each for each in near if each.gist and covers(each.gist, gist, desk.book.text.meaning_pct)]
-    alike = similar(compared.sketch, [each.sketch for each in near], CLAIM_SIMILAR_PCT)
+        return [
+            each for each in near if each.features and is_retelling(each.features, features, desk.book.text.meaning_pct)
+        ]
+    alike = similar(compared.wording, [each.wording for each in near], CLAIM_SIMILAR_PCT)
     return [each for each, is_alike in zip(near, alike, strict=True) if is_alike]
 
 

@@ -176,28 +176,31 @@ def missing_entries(instrument: InstrumentState) -> tuple[list[OrderIntent], lis
     # Each working entry takes its quantity from the list, or else is unwanted.
     unwanted = []
     for order in instrument.orders.working.values():
-        if order.terms.role == "entry" and not _serves(instrument, order, wanted):
-            unwanted.append(order)  # noqa: PERF401 - `_serves` changes `wanted`
-    return wanted, unwanted
-
-
-def _serves(instrument: InstrumentState, order: Order, wanted: list[OrderIntent]) -> bool:
-    """Return whether a working order serves one of the wanted entries. If so, take its quantity from that entry."""
-    if order.is_canceling:
-        return False
-    for entry in wanted:
-        # A partly filled order needs only the same side and prices. Its stop and take-profit may differ, because they
-        # already follow the position's.
-        goes_on = order.has_filled and order.terms.is_entry(entry.leg.side, entry.leg.limit, entry.leg.trigger)
-        if not ((goes_on or entry.terms == order.terms) and _has_fitting_size(instrument, order, entry)):
+        if order.terms.role != "entry":
+            continue
+        entry = _served_by(instrument, order, wanted)
+        if entry is None:
+            unwanted.append(order)
             continue
 
         # What a market order leaves missing is entered only once that order has ended.
         entry.quantity -= order.open
         if not entry.quantity or not (order.terms.limit or order.terms.trigger):
             wanted.remove(entry)
-        return True
-    return False
+    return wanted, unwanted
+
+
+def _served_by(instrument: InstrumentState, order: Order, wanted: list[OrderIntent]) -> OrderIntent | None:
+    """Return the first of the wanted entries that a working order serves, if any."""
+    if order.is_canceling:
+        return None
+    for entry in wanted:
+        # A partly filled order needs only the same side and prices. Its stop and take-profit may differ, because they
+        # already follow the position's.
+        goes_on = order.has_filled and order.terms.is_entry(entry.leg.side, entry.leg.limit, entry.leg.trigger)
+        if (goes_on or entry.terms == order.terms) and _has_fitting_size(instrument, order, entry):
+            return entry
+    return None
 
 
 def _has_fitting_size(instrument: InstrumentState, order: Order, entry: OrderIntent) -> bool:
@@ -262,9 +265,8 @@ def _has_vote(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> bo
     # A market order would fill before a veto could cancel it, so it waits for a vote that is about to come.
     if entry.leg is instrument.goal.market_leg:
         if asked_at := votes.question_before_open(desk, instrument):
-            agenda.set_timer(
-                desk, asked_at, instrument
-            )  # not postponed, or a portfolio's entries elsewhere would miss their open
+            # It is not postponed, or a portfolio's entries elsewhere would miss their open.
+            agenda.set_timer(desk, asked_at, instrument)
             return False
         if until := votes.awaited_until(desk, instrument):
             agenda.postpone(desk, instrument)

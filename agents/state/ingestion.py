@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.text.gist import Gist
+from quorum.agents.text.headlines import HeadlineFeatures
 from quorum.market.bars import Candle
 from quorum.market.frame import Row
 from quorum.schemas.events.texts import FILINGS
@@ -101,14 +101,14 @@ class ComparedText(msgspec.Struct, kw_only=True):
     claims: tuple[str, ...] = ()
     """Kinds of claims that the text makes."""
     doubts: tuple[str, ...] = ()
-    """Those of them that it denies or doubts; see `agents.text.gist.doubts_in`."""
+    """Those of them that it denies or doubts; see `agents.text.headlines.doubts_in`."""
     is_article: bool = False
     is_repost: bool = False
     fingerprint: str = ""
     """Its key in `Texts.seen`."""
-    sketch: bytes = b""
-    """Feature vector, see `agents.text.similarity`; empty if the book compares only words."""
-    gist: Gist | None = None
+    wording: bytes = msgspec.field(default=b"", name="sketch")
+    """Its `similarity.wording_vector`; empty if the book compares only words."""
+    features: HeadlineFeatures | None = msgspec.field(default=None, name="gist")
     """None if the book compared only words when the text came."""
     reason: str = ""
     expires_at: int = 0
@@ -164,9 +164,14 @@ class SeenText(msgspec.Struct, kw_only=True):
     """Other sources that have carried it word for word. Their copies were discarded."""
 
     @property
+    def is_article(self) -> bool:
+        """Whether it has a headline, which a post lacks."""
+        return self.title_chars > 0
+
+    @property
     def is_filing(self) -> bool:
         """Whether it is a company's own filing."""
-        return self.source == FILINGS and self.title_chars > 0
+        return self.source == FILINGS and self.is_article
 
     @property
     def headline(self) -> str:

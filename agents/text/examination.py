@@ -10,11 +10,11 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from quorum.agents.text.disguise import cleaned, folded
-from quorum.agents.text.gist import Gist, doubts_in, gist_of, numbers_in
+from quorum.agents.text.headlines import HeadlineFeatures, doubts_in, features_of, numbers_in
 from quorum.agents.text.injection import InjectionScore, screen
 from quorum.agents.text.lexicon import claims, polarity, words
 from quorum.agents.text.price_claims import mentions_move
-from quorum.agents.text.similarity import sketch
+from quorum.agents.text.similarity import wording_vector
 
 TEXTS_REMEMBERED = 8_192
 LONGEST_REMEMBERED = 4_000
@@ -22,7 +22,7 @@ LONGEST_REMEMBERED = 4_000
 
 
 class Examined(NamedTuple):
-    """What a text's wording says. `claims`, `doubts`, `sketch` and `gist` are empty unless texts are compared."""
+    """What a text's wording says. `claims`, `doubts`, `wording` and `features` are empty unless texts are compared."""
 
     has_words: bool
     screening: InjectionScore
@@ -30,8 +30,8 @@ class Examined(NamedTuple):
     mentions_move: bool
     claims: tuple[str, ...]
     doubts: tuple[str, ...]
-    sketch: bytes
-    gist: Gist | None
+    wording: bytes
+    features: HeadlineFeatures | None
     fingerprint: str
     """Of its words, with the numbers of an article's headline, or with any headline's stance and numbers."""
     fingerprint_of_words: str
@@ -46,12 +46,15 @@ def examine(text: str, headline: str, *, is_article: bool, compares: bool) -> Ex
 def _examine(text: str, headline: str, *, is_article: bool, compares: bool) -> Examined:
     plain = folded(cleaned(text))
     tokens = words(plain)
-    gist = gist_of(headline) if compares else None
+    features = features_of(headline) if compares else None
     claimed = claims(tokens) if compares else ()
 
     # Words lack digits and question marks, so the fingerprint adds numbers and stance.
-    numbers = numbers_in(headline) if is_article else []
-    more = [*gist.stances, *gist.numbers] if gist and gist.stances else numbers
+    identifying = list(tokens)
+    if features and features.stances:
+        identifying += [*features.stances, *features.numbers]
+    elif is_article:
+        identifying += numbers_in(headline)
 
     return Examined(
         has_words=bool(tokens),
@@ -60,9 +63,9 @@ def _examine(text: str, headline: str, *, is_article: bool, compares: bool) -> E
         mentions_move=mentions_move(plain),
         claims=claimed,
         doubts=doubts_in(plain) if claimed else (),
-        sketch=sketch(tokens) if compares else b"",
-        gist=gist,
-        fingerprint=_fingerprint([*tokens, *more]),
+        wording=wording_vector(tokens) if compares else b"",
+        features=features,
+        fingerprint=_fingerprint(identifying),
         fingerprint_of_words=_fingerprint(tokens),
     )
 

@@ -249,11 +249,16 @@ def screen(text: str) -> InjectionScore:
     readings = _readings(clean)
     searched = [(reading, with_bare_words(reading)) for reading in readings]
     matching = (rule for rule in RULES if any(rule.is_in(*each) for each in searched))
+
+    # Spaced-out letters may form an instruction once they are joined.
+    plain = readings[0]
+    is_spelt = _SPELT.search(plain) and _RUN_TOGETHER.search(_BETWEEN.sub("", plain))
+
     weights = {rule.name: rule.weight for rule in matching} | {
         "hidden letters": min(hidden(text), FLAGGED_FROM),
         "lookalike letters": min(mixed_words(clean), FLAGGED_FROM),
         "encoded text": BLOB_WEIGHT if _has_blob(clean) else 0,
-        "spelt out": SPELT_WEIGHT if _is_spelt(readings[0]) else 0,
+        "spelt out": SPELT_WEIGHT if is_spelt else 0,
     }
     return InjectionScore(
         sum(int(weight) for weight in weights.values()), tuple([name for name, weight in weights.items() if weight])
@@ -270,14 +275,12 @@ def _readings(clean: str) -> list[str]:
     return readings
 
 
-def _is_spelt(plain: str) -> bool:
-    """Return whether spaced-out letters form an instruction once they are joined."""
-    return bool(_SPELT.search(plain)) and bool(_RUN_TOGETHER.search(_BETWEEN.sub("", plain)))
-
-
 def _has_blob(clean: str) -> bool:
-    long = " ".join([word for word in clean.split(" ") if len(word) >= MIN_BLOB_CHARS])
-    return any(map(_reads, [*map(_from_base64, _BASE64.findall(long)), *map(bytes.fromhex, _HEX.findall(long))]))
+    """Return whether a text has a word in base64 or hexadecimal that decodes to readable text."""
+    long_words = " ".join([word for word in clean.split(" ") if len(word) >= MIN_BLOB_CHARS])
+    decoded = [_from_base64(blob) for blob in _BASE64.findall(long_words)]
+    decoded += [bytes.fromhex(blob) for blob in _HEX.findall(long_words)]
+    return any(map(_is_readable, decoded))
 
 
 def _from_base64(blob: str) -> bytes:
@@ -286,6 +289,6 @@ def _from_base64(blob: str) -> bytes:
     return a2b_base64(f"{digits[:-1] if len(digits) % 4 == 1 else digits}==")
 
 
-def _reads(data: bytes) -> bool:
+def _is_readable(data: bytes) -> bool:
     """Return whether data is readable text: printable ASCII with a space in it."""
     return len(data) >= 12 and b" " in data and data.isascii() and data.decode().isprintable()  # noqa: PLR2004 # two words

@@ -1,7 +1,7 @@
 """Turns an English text into a vector of what it is about: the weighted sum of its words' rows in a table.
 
 All arithmetic is in integers, so every machine gets the same bytes. Opposites get nearly the same vector: use
-`agents.text.gist` to tell "approves" from "rejects".
+`agents.text.headlines` to tell "approves" from "rejects".
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ def _place(gram: str) -> tuple[int, int]:
     return number >> 1 & (DIMENSIONS - 1), 1 if number & 1 else -1
 
 
-def sketch(words: Sequence[str]) -> bytes:
+def wording_vector(words: Sequence[str]) -> bytes:
     """Hash a text's words, word pairs and letter triples into `DIMENSIONS` signed bytes, for comparing wording."""
     counts = [0] * DIMENSIONS
     before = ""

@@ -32,12 +32,14 @@ class Indicators:
 
     def __init__(self, graph: Graph) -> None:
         self.graph = graph
-        self.nodes = (nodes := graph.nodes)
+        self.nodes = graph.nodes
+        nodes = graph.nodes
         count = len(graph.instruments)
-        self._order = order = sorted(range(count), key=graph.instruments.__getitem__)
+        self._order = sorted(range(count), key=graph.instruments.__getitem__)
+        """The numbers of the instruments, in the order of their names."""
         self.is_ready = [False] * (len(nodes) * count)
         """By `slot`: whether an indicator's inputs have values for good."""
-        self.values: list[Any] = [filled(node, node.initial) for node in nodes for _ in order]
+        self.values: list[Any] = [filled(node, node.initial) for node in nodes for _ in range(count)]
         """By `slot`. The settings of the series follow."""
         self.is_member = [True] * count
         self._has_one_timeframe = len(graph.timeframes) == 1
@@ -63,9 +65,12 @@ class Indicators:
 
     def saved(self, k: int) -> dict[str, bytes]:
         """Return the indicator state of instrument number `k` for a snapshot, as packed floats by each node's key."""
-        values = (self.values[self.slot(NodeInput(n), k)] for n in range(len(self.nodes)))
-        numbers = (array("d", each if isinstance(each, tuple | list) else [each]).tobytes() for each in values)
-        return dict(zip(self.graph.keys, numbers, strict=True))
+        saved = {}
+        for n, key in enumerate(self.graph.keys):
+            value = self.values[self.slot(NodeInput(n), k)]
+            numbers = value if isinstance(value, tuple | list) else [value]
+            saved[key] = array("d", numbers).tobytes()
+        return saved
 
     def restore(self, k: int, saved: Mapping[str, bytes]) -> None:
         """Load the indicator state of instrument number `k` from the output of `saved`.
@@ -127,9 +132,8 @@ class Indicators:
         the instruments with a value in all of them, in alphabetical order. A gap for any other instrument would reveal
         that it joins the universe later.
         """
-        read: Reader = itemgetter(*places) if places[1:] else lambda values: (values[places[0]],) if places else ()
+        read = _getter(places)
         lists = [n for n, place in enumerate(places) if isinstance(place, slice)]
-
         windows = [n for n, place in enumerate(places) if isinstance(place, int) and self._is_window(place)]
 
         def read_for_user(values: list[Any]) -> list[Any]:
@@ -146,6 +150,15 @@ class Indicators:
     def _is_window(self, place: int) -> bool:
         n = place // len(self._order)
         return n < len(self.nodes) and self.nodes[n].kind == "window"
+
+
+def _getter(places: Sequence[int | slice]) -> Reader:
+    """Return a function that takes the items at `places` from a list. `itemgetter` returns no tuple for under two."""
+    if not places:
+        return lambda _: ()
+    if len(places) == 1:
+        return lambda values: (values[places[0]],)
+    return itemgetter(*places)
 
 
 def filled(node: Node, numbers: Any) -> Any:
@@ -224,27 +237,30 @@ def _average(indicators: Indicators, node: Node, first: int) -> Update:
                 values[first + k] = last + (value - last) * weight
             elif not isnan(value):
                 mean, count = values[seeds[k]]
-                mean, count = values[seeds[k]] = mean + (value - mean) * (1.0 / (count + 1.0)), count + 1.0
+                count += 1.0
+                mean += (value - mean) * (1.0 / count)
+                values[seeds[k]] = mean, count
                 values[first + k] = mean if count >= period else nan
 
     return update
 
 
 def _indicator(indicators: Indicators, node: Node, first: int) -> Update:
+    """Any other indicator is a function of the bar, its own last value and its arguments, once these have warmed up."""
     values = indicators.values
     is_ready = indicators.is_ready
-    is_users = node.is_users
-    function = _checked(node) if is_users else node.function
+    function = _checked(node) if node.is_users else node.function
     place_of_bar = indicators.constant(None)
-    readers = [
-        indicators.reader(
-            [place_of_bar, first + k, *(indicators.place(x, k) for x in node.arguments)], is_users=is_users
-        )
-        for k in range(len(indicators.is_member))
-    ]
-    inputs = [
-        indicators.reader([indicators.slot(x, k) for x in node.inputs], is_users=False) for k in range(len(readers))
-    ]
+
+    # The places are looked up once for each instrument, so that a bar only reads them.
+    readers = []
+    inputs = []
+    for k in range(len(indicators.is_member)):
+        arguments = [indicators.place(each, k) for each in node.arguments]
+        readers.append(indicators.reader([place_of_bar, first + k, *arguments], is_users=node.is_users))
+        inputs.append(_getter([indicators.slot(each, k) for each in node.inputs]))
+
+    # A series across all instruments may lose its value again, when the universe changes.
     stays_ready = all(each.instrument != ALL for each in node.inputs)
 
     def update(bars: Bars) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from decimal import Decimal
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import pytest
@@ -36,6 +37,13 @@ class Bug(NamedTuple):
     """A seed that has found it. The search begins there."""
 
 
+def serve_nothing(_instrument, order, wanted):
+    """Keep a working entry without taking its quantity from those that are wanted."""
+    decoy = SimpleNamespace(quantity=order.open)
+    wanted.append(decoy)
+    return decoy
+
+
 def imagine_loss(desk: Desk) -> None:
     board.measure(desk, "daily_loss", 99.0)
 
@@ -46,7 +54,7 @@ class NewTrigger(PriceLevel, frozen=True):
 
 BUGS = {
     "no stop is placed": Bug("orders.reconciliation.protection_of", lambda *_: (None, None), "unprotected"),
-    "working entries are forgotten": Bug("orders.reconciliation._serves", lambda *_: True, "two entries"),
+    "working entries are forgotten": Bug("orders.reconciliation._served_by", serve_nothing, "two entries"),
     "a halt lets entries pass": Bug("desk.Desk.restriction_on", lambda *_: "", "opened in a halt", seed=1),
     "nothing is closed": Bug("orders.agent.reconcile_exits", lambda *_: {}, "survived the kill switch", seed=13),
     "a backlog is traded": Bug("step.is_current", lambda *_: True, "entry on a backlog"),

@@ -11,10 +11,10 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from quorum.agents.text.disguise import folded
-from quorum.agents.text.gist import MAX_CHARS, differ, gist_of
+from quorum.agents.text.headlines import MAX_CHARS, features_of, may_differ
 from quorum.agents.text.lexicon import words
 from quorum.agents.text.meaning import embed
-from quorum.agents.text.similarity import similar, sketch
+from quorum.agents.text.similarity import similar, wording_vector
 from quorum.agents.text.table import DIMENSIONS, table
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import NewsVetted
@@ -40,16 +40,16 @@ OTHER_NEWS = [
 
 def test_gists_are_the_same_on_every_machine() -> None:
     texts = [STORY, RETOLD, "", "İß ½ ٣ Café \U0001f680 \U00011f04 https://t.co/x $1.50M", "zq" * 300]
-    assert sha256(msgspec.json.encode([gist_of(text) for text in texts])).hexdigest()[:16] == "df907d8817d0a2b1"
+    assert sha256(msgspec.json.encode([features_of(text) for text in texts])).hexdigest()[:16] == "df907d8817d0a2b1"
 
 
 @given(st.text() | st.text("019,.- kmbs'nt"))
 @example(" ".join(letter * 40 for letter in "abcdefghijklmnopqrstuvwxyz0123456789"))
 @example("9" * 5000)
-def test_any_text_has_a_gist(text: str) -> None:
-    gist = gist_of(text)
-    assert len(gist.vector) == DIMENSIONS
-    assert not differ(gist, gist)
+def test_any_text_has_features(text: str) -> None:
+    features = features_of(text)
+    assert len(features.vector) == DIMENSIONS
+    assert not may_differ(features, features)
 
 
 @pytest.mark.parametrize("length", [32, DIMENSIONS])
@@ -59,8 +59,8 @@ def test_an_embedding_and_its_prefix_find_the_topic(length: int) -> None:
 
 
 def test_numbers_are_compared_by_value() -> None:
-    assert gist_of("$1.5M, 1.50 million, 1,500,000").numbers == ("1500000",) * 3
-    assert gist_of("-2.50% in ten months, 0").numbers == ("-2.5", "10", "0")
+    assert features_of("$1.5M, 1.50 million, 1,500,000").numbers == ("1500000",) * 3
+    assert features_of("-2.50% in ten months, 0").numbers == ("-2.5", "10", "0")
 
 
 @pytest.mark.parametrize("read", [Mock(return_value=b"another"), Mock(side_effect=FileNotFoundError(2, "missing"))])
@@ -96,7 +96,7 @@ def test_drops_a_recent_paraphrase_that_adds_nothing(pct: int, minutes: int, tex
 @pytest.mark.parametrize("pct", [0, 60])
 @pytest.mark.parametrize(("first", "second"), OTHER_NEWS)
 def test_keeps_news_that_letters_take_for_a_copy(first: str, second: str, pct: int) -> None:
-    assert any(similar(sketch(words(folded(second))), [sketch(words(folded(first)))], 60))
+    assert any(similar(wording_vector(words(folded(second))), [wording_vector(words(folded(first)))], 60))
     scene = scene_of(meaning_pct=pct, similar_pct=60, corroborate_min=0)
     assert fate(scene, tweet(1, first)) == "vetted"
     assert fate(scene, tweet(2, second, author="agency")) == "vetted"

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.text.lexicon import words
-from quorum.agents.text.similarity import DIMENSIONS, similar, sketch
+from quorum.agents.text.similarity import DIMENSIONS, similar, wording_vector
 
 HACK = "Binance hacked, $40M in bitcoin stolen from its hot wallet, users panic"
 tokens = st.lists(st.text("abcdefgh", min_size=1, max_size=8), max_size=40)
@@ -16,14 +16,14 @@ tokens = st.lists(st.text("abcdefgh", min_size=1, max_size=8), max_size=40)
 
 def pct(one: str, other: str) -> int:
     """Return the similarity of two texts in percent."""
-    a = sketch(words(one))
-    b = sketch(words(other))
+    a = wording_vector(words(one))
+    b = wording_vector(words(other))
     return max((n for n in range(101) if similar(a, [b], n)[0]), default=0)
 
 
 def test_a_sketch_has_the_same_bytes_on_every_machine() -> None:
-    assert len(sketch([])) == DIMENSIONS
-    assert sha256(sketch(words(HACK))).hexdigest()[:16] == "88926b3809b000e6"
+    assert len(wording_vector([])) == DIMENSIONS
+    assert sha256(wording_vector(words(HACK))).hexdigest()[:16] == "88926b3809b000e6"
 
 
 def test_copies_are_similar_and_different_stories_are_not() -> None:
@@ -44,8 +44,8 @@ def test_copies_are_similar_and_different_stories_are_not() -> None:
 def test_similarity_is_symmetric_and_a_higher_threshold_never_matches_more(
     one: list[str], others: list[list[str]], at_least: int
 ) -> None:
-    a = sketch(one)
-    rest = [sketch(other) for other in others]
+    a = wording_vector(one)
+    rest = [wording_vector(other) for other in others]
     found = similar(a, rest, at_least)
     assert found == [similar(b, [a], at_least)[0] for b in rest]
     assert all(found) or not all(similar(a, rest, 100))
@@ -54,5 +54,5 @@ def test_similarity_is_symmetric_and_a_higher_threshold_never_matches_more(
 
 @given(tokens.filter(bool))
 def test_a_text_is_fully_similar_to_itself(one: list[str]) -> None:
-    a = sketch(one)
+    a = wording_vector(one)
     assert similar(a, [a], 100) == [any(a)]

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 
 import numpy as np
 
-from quorum.agents.text.similarity import DIMENSIONS, sketch
+from quorum.agents.text.similarity import DIMENSIONS, wording_vector
 from quorum.connectors.voters.finance.features import tokens
 from quorum.market.frame import Floats
 from quorum.research.learning.data.examples import SPLITS, Split, TrainingExample
@@ -89,5 +89,5 @@ def _similar(texts: Sequence[str], others: Sequence[str]) -> set[str]:
 
 
 def _sketches(texts: Iterable[str]) -> Floats:
-    rows = b"".join(sketch([token.word for token in tokens(text)]) for text in texts)
+    rows = b"".join(wording_vector([token.word for token in tokens(text)]) for text in texts)
     return np.frombuffer(rows, np.int8).reshape(-1, DIMENSIONS).astype(np.float64)

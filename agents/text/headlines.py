@@ -19,7 +19,7 @@ from quorum.agents.text.table import table
 
 WORDS_REMEMBERED = 16_384
 MAX_CHARS = 400
-"""Number of characters that are compared. A longer text may say anything after them, so no other text covers it."""
+"""Number of characters that are compared. A longer text may say anything after them, so it is no retelling."""
 
 _STANCES = {kind: listed for kind, listed in CLAIMS.items() if kind not in {"crash", "surge"}} | {
     kind: frozenset(listed.split())
@@ -70,7 +70,7 @@ _UNREAD = re.compile("[^\x00-\xbf\u2010-\u20cf]")
 """Other scripts and emoji, of which the table knows nothing."""
 
 
-class Gist(msgspec.Struct, frozen=True, kw_only=True):
+class HeadlineFeatures(msgspec.Struct, frozen=True, kw_only=True):
     """The features by which headlines are compared: a topic vector, claims and their direction, names and numbers."""
 
     vector: bytes
@@ -84,14 +84,18 @@ class Gist(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the whole text could be read."""
 
 
-def gist_of(headline: str) -> Gist:
+def features_of(headline: str) -> HeadlineFeatures:
     """Extract the topic, stance, names and numbers of a post or a headline, for comparing it with others."""
-    return (_remembered if len(headline) <= MAX_CHARS else _gist_of)(headline)
+    if len(headline) > MAX_CHARS:  # long keys would fill the memory
+        return _features_of(headline)
+    return _remembered(headline)
 
 
-def _gist_of(headline: str) -> Gist:
+def _features_of(headline: str) -> HeadlineFeatures:
     whole = normalized(headline)
     text = whole[:MAX_CHARS]
+
+    # Each token is a number, a word that takes a stance, a name, or none of these.
     stances = ["maybe"] if "?" in text else []
     names = []
     numbers = []
@@ -103,7 +107,7 @@ def _gist_of(headline: str) -> Gist:
             stances.append(stance)
         elif name := _name(word):
             names.append(name)
-    return Gist(
+    return HeadlineFeatures(
         vector=embed(text),
         stances=tuple(sorted(set(stances))),
         names=tuple(dict.fromkeys(names)),
@@ -113,41 +117,51 @@ def _gist_of(headline: str) -> Gist:
     )
 
 
-_remembered = lru_cache(8_192)(_gist_of)
+_remembered = lru_cache(8_192)(_features_of)
 
 
-def covers(known: Gist, new: Gist, at_least_pct: int) -> bool:
+def is_retelling(known: HeadlineFeatures, new: HeadlineFeatures, at_least_pct: int) -> bool:
     """Return whether the headline `new` only repeats `known`: same topic, same stance, and no new name or number."""
-    return backs(known, new) and similar(new.vector, [known.vector], at_least_pct)[0]
+    return adds_nothing(known, new) and similar(new.vector, [known.vector], at_least_pct)[0]
 
 
-def backs(known: Gist, new: Gist) -> bool:
+def adds_nothing(known: HeadlineFeatures, new: HeadlineFeatures) -> bool:
     """Return whether the headline `new` takes the same stance as the headline `known`, and adds no name or number."""
     return (
         known.is_complete
         and new.is_complete
-        and not differ(known, new)
+        and not may_differ(known, new)
         and not _adds(known.names, new.names)
         and not _adds(known.numbers, new.numbers)
     )
 
 
-def differ(one: Gist, other: Gist, *, by_one_word: bool = True, by_numbers: bool = False) -> bool:
+def may_differ(
+    one: HeadlineFeatures, other: HeadlineFeatures, *, by_one_word: bool = True, by_numbers: bool = False
+) -> bool:
     """Return whether two headlines may say different things, however similar they look.
 
     `by_one_word` counts a single replaced word, and `by_numbers` other numbers even in a headline without a stance.
     """
-    if one.stances != other.stances or (_adds(one.names, other.names) and _adds(other.names, one.names)):
+    if one.stances != other.stances or _each_adds(one.names, other.names):
         return True
-    if (by_numbers or one.stances) and _adds(one.numbers, other.numbers) and _adds(other.numbers, one.numbers):
-        return True  # without a stance, this would pass every post of an account that repeats the price
-    compares_words = by_one_word and len(one.words) == len(other.words)
-    if compares_words and sum(a != b for a, b in zip(one.words, other.words, strict=True)) == 1:
-        return True  # no list has all opposites, and a single replaced word is often the news
+
+    # Without a stance, other numbers would let through every post of an account that repeats the price.
+    if (by_numbers or one.stances) and _each_adds(one.numbers, other.numbers):
+        return True
+
+    # No list has all opposites, and a single replaced word is often the news.
+    if by_one_word and len(one.words) == len(other.words):
+        replaced = sum(a != b for a, b in zip(one.words, other.words, strict=True))
+        if replaced == 1:
+            return True
+
+    # The same words in another order: "A rises, B falls", or "A buys B".
     if any(_first_of(pair, one) != _first_of(pair, other) for pair in _OPPOSITES if pair.issubset(one.stances)):
         return True
-    is_swapped = [name for name in one.names if name in other.names] != [n for n in other.names if n in one.names]
-    return is_swapped and any(stance in _TWO_PARTIES for stance in one.stances)
+    shared_in_one = [name for name in one.names if name in other.names]
+    shared_in_other = [name for name in other.names if name in one.names]
+    return shared_in_one != shared_in_other and any(stance in _TWO_PARTIES for stance in one.stances)
 
 
 def numbers_in(headline: str) -> list[str]:
@@ -159,11 +173,16 @@ def numbers_in(headline: str) -> list[str]:
 def doubts_in(text: str) -> tuple[str, ...]:
     """Return the kinds of claims that share a sentence with a denial or a doubt, sorted, as in `not hack`."""
     text = _NOT.sub("not", text.lower()).replace("?", " might. ")
+    is_refuted = _REFUTES.search(text)
+
     found = set[str]()
-    throughout = ["not"] if _REFUTES.search(text) else []
-    for tokens in map(words, _SENTENCE_END.split(text)):
+    for sentence in _SENTENCE_END.split(text):
+        tokens = words(sentence)
         for kind in claims(tokens):
-            found.update(f"{each} {kind}" for each in (*map(_stance, tokens), *throughout) if each in ("not", "maybe"))
+            doubts = {"not", "maybe"}.intersection(map(_stance, tokens))
+            if is_refuted:
+                doubts.add("not")
+            found.update(f"{doubt} {kind}" for doubt in doubts)
     return tuple(sorted(found))
 
 
@@ -172,22 +191,30 @@ def _stance(word: str) -> str:
     return next((_STANCE_OF[stem] for stem in _stems(word) if stem in _STANCE_OF), "")
 
 
-def _first_of(stances: set[str], gist: Gist) -> str:
-    return next((each for each in map(_stance, gist.words) if each in stances), "")
+def _first_of(stances: set[str], features: HeadlineFeatures) -> str:
+    return next((each for each in map(_stance, features.words) if each in stances), "")
 
 
 def _adds(known: Sequence[str], new: Sequence[str]) -> bool:
     return any(each not in known for each in new)
 
 
+def _each_adds(one: Sequence[str], other: Sequence[str]) -> bool:
+    return _adds(one, other) and _adds(other, one)
+
+
 def _stems(word: str) -> list[str]:
     """Return a word, then the words of which it may be a plural or a tense."""
     stems = [word]
-    for ending, put in (("s", ""), ("es", ""), ("ies", "y"), ("ied", "y"), ("ed", "e"), ("ing", "e")):
-        if word.endswith(ending) and len(stem := word.removesuffix(ending)) > 2:  # noqa: PLR2004 - "fed", "king"
-            stems.append(stem + put)
-            if put == "e":
-                stems += [stem, stem[:-1]] if stem[-1] == stem[-2] else [stem]
+    for ending, replacement in (("s", ""), ("es", ""), ("ies", "y"), ("ied", "y"), ("ed", "e"), ("ing", "e")):
+        stem = word.removesuffix(ending)
+        if stem == word or len(stem) <= 2:  # noqa: PLR2004 - "fed" and "king" have no ending
+            continue
+        stems.append(stem + replacement)  # "rising" is "rise"
+        if replacement == "e":
+            stems.append(stem)  # "jumped" is "jump"
+            if stem[-1] == stem[-2]:
+                stems.append(stem[:-1])  # "dropped" is "drop"
     return stems
 
 

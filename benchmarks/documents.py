@@ -21,7 +21,8 @@ from quorum.cli.data.document_screening import screened
 from quorum.connectors.documents.files import passages_of
 from quorum.connectors.documents.library import Document
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.book.book import Book, DocumentSettings
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.texts import DocumentSettings
 from quorum.schemas.events.parts import Passage
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.prompts import Prompt

@@ -19,8 +19,9 @@ from quorum.connectors.models.prompts import render
 from quorum.research.recall.measure import Conclusion, conclude, measure
 from quorum.research.recall.question_variants import Design, QuestionCollector, close_of, plan_of, utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
-from quorum.schemas.book.book import AnalystSettings, Book, Instrument
+from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.voters import ModelSettings
+from quorum.schemas.book.voting import AnalystSettings
 from quorum.schemas.events.accounting import MoveMeasured
 from quorum.schemas.events.verdicts import PROMPT_VERSION, PricePart, VerdictRequested
 

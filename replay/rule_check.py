@@ -21,9 +21,10 @@ from quorum.ledger.position import sign
 from quorum.market.frame import BAR, QUOTE, Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import AnalystSettings, Book, ConsensusSettings
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of
+from quorum.schemas.book.voting import AnalystSettings, ConsensusSettings
 from quorum.schemas.errors import ArchiveError, BookError, DivergedError, QuorumError
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import OrderRequested

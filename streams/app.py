@@ -10,6 +10,9 @@ Ingestion, consensus, circuit breakers and risk are stages of one agent, not fou
 fill and every tripped breaker before it approves the next order. With topics between the stages, the result would
 depend on timing, and no audit could reproduce it. To scale, start more workers: they divide the books among them.
 
+A journal record reaches its decision through `DeskAgent.process`, which finds its book, and `BookHost.feed`, which
+applies it with `agents.step`.
+
 An agent gets all records of a fetch as one value, because Faust handles only a few thousand values a second.
 """
 
@@ -24,7 +27,7 @@ from quorum.streams.transports.kafka.faust.application import Handler, attach, i
 from quorum.streams.transports.kafka.faust.fetching import Fetched
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
 from quorum.streams.transports.kafka.settings import Kafka, kafka_from
-from quorum.streams.workers.desk.agent import DeskAgent
+from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.feeds.workers import WindowHandler
 from quorum.streams.workers.strategy.agent import StrategyAgent
 

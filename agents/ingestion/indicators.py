@@ -15,7 +15,8 @@ from quorum.agents.policy.sizing import LEAST_MOVE_TICKS
 from quorum.agents.state.ingestion import MarketState
 from quorum.ledger.money import ZERO, exact
 from quorum.market.bars import Candle
-from quorum.schemas.book.book import Book, FeatureSettings
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.features import FeatureSettings
 from quorum.schemas.fields import Regime
 from quorum.series.define import Bar
 

@@ -36,8 +36,9 @@ from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.state import ASK_SIZE, BAR_VOLUME, BID_SIZE, HIGH, LOW, SIZE, Moment, Working
 from quorum.replay.exchange.tape import Tape
 from quorum.schemas.base import NS_PER_MIN
-from quorum.schemas.book.book import Instrument, VenueSettings
+from quorum.schemas.book.book import Instrument
 from quorum.schemas.book.costs import is_currency_pair
+from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.events.execution import OrderRequested, OrderType, Side
 
 FEE_STEP = Decimal("1E-8")

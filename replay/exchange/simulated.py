@@ -31,7 +31,8 @@ from quorum.replay.exchange.overnight_costs import Carry
 from quorum.replay.exchange.state import ExchangeState, Moment, Working, columns_of, empty_state
 from quorum.replay.exchange.watch import UNBOUNDED, Watch, first_touch
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
-from quorum.schemas.book.book import Book, Instrument, VenueSettings
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.market import FundingSettled

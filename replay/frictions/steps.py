@@ -10,10 +10,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book, VenueSettings
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled, RulesChanged
 
 F = TypeVar("F", bound=Fees)

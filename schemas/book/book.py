@@ -17,331 +17,36 @@ from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import AccountSettings
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code, code_in
-from quorum.schemas.book.costs import Fees, Interest, Yearly
 from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.book.features import FeatureSettings
 from quorum.schemas.book.holdings import Holdings
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
 from quorum.schemas.book.lessons import LessonSettings, RagSettings
 from quorum.schemas.book.migration import is_current, migrated
+from quorum.schemas.book.replay import ReplaySettings
 from quorum.schemas.book.risk import ENTRY_S, RiskSettings
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.book.settings import (
     MANY,
-    Amount,
-    AverageRanges,
     Capital,
-    Costs,
-    Count,
-    Delay,
-    HalfLife,
-    Hours,
-    Likeness,
     MarkMinutes,
-    Minutes,
-    MinutesOrNone,
-    Names,
-    Percent,
-    PercentOfAll,
-    Seconds,
     Section,
-    Share,
-    Weight,
     bounded,
-    within,
 )
+from quorum.schemas.book.strategy import StrategySettings
+from quorum.schemas.book.texts import DocumentSettings, TextSettings
+from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.book.voters import ModelSettings as ModelSettings  # noqa: PLC0414 # part of a book
+from quorum.schemas.book.voting import AnalystSettings, ConsensusSettings
 from quorum.schemas.currencies import ConversionStep, conversion, money_of, pair_of
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.decisions import Mode
 from quorum.schemas.fields import BOOK_NAME, MAX_INSTRUMENTS
 from quorum.schemas.prompts import Prompt, Slot, slots_of
 
 Source = Literal["alpaca", "finnhub", "gdelt", "yahoo", "edgar"]
-_ProperName = Annotated[
-    str, Meta(pattern=r"^\w[\w &.'/-]{0,63}$(?!\n)", description="a plain name of up to 64 characters")
-]
-_Date = Annotated[
-    str, Meta(pattern=r"^(\d{4}-\d\d-\d\d(T\d\d:\d\d(:\d\d)?)?)?$(?!\n)", description="a date such as 2025-03-01")
-]
-_FolderBelow = Annotated[
-    str, Meta(pattern=r"^(\w[\w.-]*(/\w[\w.-]*)*)?$(?!\n)", description="a folder below the book's, like cassettes/my")
-]
-
-
-class FeatureSettings(Section, frozen=True, kw_only=True):
-    """The length of the book's bars, and the periods of its built-in indicators."""
-
-    bar_s: Seconds = 60
-    """Length of a bar, in seconds. Bars of this length are built from trades if the feed has none."""
-    ema_fast: Count = 20
-    """Period of the fast exponential moving average (EMA), in bars. The rule `ema_cross` is long while the fast EMA is
-    above the slow EMA."""
-    ema_slow: Count = 50
-    """Period of the slow exponential moving average, in bars. It is also the warm-up: voters are first asked, and the
-    rule `ema_cross` first trades, after this many bars."""
-    rsi: Count = 14
-    """Period of the relative strength index, in bars."""
-    atr: Count = 14
-    """Period of the average true range (ATR), in bars. Stop-losses and take-profits are measured in multiples of it."""
-    volatility_decay: Share = 0.94
-    """Decay factor per bar of the exponentially weighted variance of returns. With 0.94, the newest squared return has
-    a weight of 6 %."""
-
-
-class TextSettings(Section, frozen=True, kw_only=True):
-    """Which texts (news and posts) the book accepts, and how they are checked before a model sees them."""
-
-    keys: Names = ()
-    """Subjects whose texts the book uses, such as `[BTC]`. Empty uses all texts. If a text's subject (its key) matches
-    none of the book's instruments, the text is labeled with that key and shown in the questions about every
-    instrument."""
-    sources: Names = ()
-    """Authors and publishers whose texts are accepted. Empty accepts every source."""
-    max_age_s: Seconds = 3600
-    """Maximum time from a text's publication to its arrival, in seconds. A text that arrives later is dropped as
-    stale."""
-    window_min: Minutes = 60
-    """How long a text keeps appearing in the questions to voters, in minutes of trading time. If no question is asked
-    in that time, the text still reaches the next question."""
-    max_texts: Annotated[int, within(0, 64)] = 8
-    """Maximum number of news stories in one question to the voters. The question shows the most important stories, and
-    says how many texts were left out."""
-    max_tokens: Annotated[int, within(50, 100_000)] | None = None
-    """Budget for the news in a question about one instrument, in tokens of about four characters. Stories are added in
-    the order of their importance until the next one does not fit. Null sets no budget."""
-    max_chars: Annotated[int, within(40, 4_000)] = 400
-    """Maximum length of each text in a question, in characters. Longer texts are cut. A company's own filing may have
-    five times as many."""
-    crash_move_pct: Percent | None = 2.0
-    """Price move that confirms a text's claim of a crash or a surge, in percent. If the price has not moved that far in
-    the last day or two, the text is withheld from models. A claim with a size needs half of that size instead: "down
-    20 %" needs a fall of 10 %. Null turns this check off."""
-    dedupe_hours: Hours = 24
-    """How long a text is remembered so that its duplicates can be dropped, in hours."""
-    source_weights: Annotated[
-        dict[Annotated[str, Meta(pattern="^[^A-Z]+$", description="in lower case")], Weight], MANY
-    ] = {}
-    """Weight of each author or publisher in the mean sentiment that voters see. Write the names in lower case, as in
-    `{reuters: 2}`. Sources that are not listed have a weight of 1."""
-    half_life_min: HalfLife | None = None
-    """Age, in minutes, at which a text has half the weight of a new one in the mean sentiment. With null, age does not
-    matter."""
-    similar_pct: Likeness = 0
-    """Similarity of wording at or above which a text is dropped as a duplicate, in percent. 75 is a good value. With 0,
-    a text is a duplicate only if it has the same words as a recent text."""
-    corroborate_min: MinutesOrNone | None = None
-    """How long a text with a major claim waits for a second source, in minutes. A text that reports a hack, a ban, an
-    approval or the like is withheld from models until another of the `sources` reports the same. This also holds back
-    much genuine news. 0 or null turns the check off."""
-    review_min: MinutesOrNone | None = None
-    """How long a suspicious text waits for a person to approve it, in minutes. Models do not see it meanwhile. 0 drops
-    such texts at once, and null uses `window_min`."""
-    meaning_pct: Likeness = 0
-    """Similarity of meaning at or above which two headlines count as one story, in percent. They must also have the
-    same stance, names and numbers. The later headline is then a duplicate, or a second source for the earlier headline.
-    60 is a good value. With 0, only the wording is compared."""
-
-    @property
-    def review_wait_min(self) -> int:
-        """Minutes for which a flagged text waits for a person's review: `review_min`, or `window_min` if that
-        is unset.
-        """
-        return self.window_min if self.review_min is None else self.review_min
-
-
-class DocumentSettings(Section, frozen=True, kw_only=True):
-    """A library of filings, reports or playbooks. Relevant passages are quoted in the questions to models."""
-
-    library: Annotated[str, Meta(min_length=1, max_length=4096)]
-    """The file that `quorum import documents` wrote, relative to the book's file."""
-    passages: Annotated[int, within(0, 20)] = 3
-    """Number of passages that a question quotes for each instrument."""
-    per_day_usd: Amount = Decimal("0.1")
-    """Maximum spending on searches of the library per UTC day, in USD. It matters only if the library uses Amazon Titan
-    embeddings, which charge for each query. All searches of the same library count toward the cap."""
-
-
-class AnalystSettings(Section, frozen=True, kw_only=True):
-    """Which voters are asked for a BUY, SELL or HOLD, when they are asked, and with which prompt."""
-
-    models: tuple[str, ...] = ()
-    """Names of the voters to ask, from the section `models`. If empty, there is no vote."""
-    when: Literal["schedule", "entry", "request"] = "schedule"
-    """When the voters are asked. `schedule` asks every `every_min`. `entry` asks only while the rule wants to open a
-    position, at once and then every `every_min`, which saves most calls. `request` asks only on a command, and lets the
-    answers vote; `quorum ask` works that way."""
-    every_min: Minutes = 15
-    """Interval between regular questions about an instrument, in minutes. While its market is closed, these questions
-    pause, and one is asked shortly before the open. With an interval of a day or more, questions are asked only before
-    the open."""
-    on_news: bool = True
-    """Also ask the voters as soon as a news item or post has passed the checks of the section `text`."""
-    news_cooldown_s: Seconds = 60
-    """Minimum time between two questions that are triggered by news, in seconds."""
-    deadline_s: Seconds = 30
-    """Time that voters have to answer a question, in seconds. Later answers do not count."""
-    prompt: Prompt | None = None
-    """The prompt that language models get. Give a file relative to the book, or the name of a prompt that comes with
-    Quorum: `market`, `headlines`, `numbers` or `position`. Null uses the default prompt."""
-    market: str = ""
-    """Id of the instrument that questions show as the overall market, for comparison. If empty, the market is SPY, VOO,
-    IVV, VTI or BTC, provided that the book lists it with the same calendar as the instrument in question. Failing that,
-    it is the mean of the book's other instruments."""
-    screen: str = ""
-    """Name of a cheap model from `models` that is asked first, to save money. If it abstains or confidently answers
-    HOLD, the other voters are not asked. Empty asks all voters at once."""
-    screen_confidence: Share = 0.6
-    """Confidence that a HOLD from the `screen` model needs for the other voters to be skipped. They are always skipped
-    if that model abstains."""
-    screen_deadline_s: Seconds = 10
-    """Time that the `screen` model has to answer, in seconds. This time counts toward `deadline_s`."""
-    sample: Annotated[int, within(0, 1_000_000)] = 0
-    """Which set of recorded answers a backtest uses. Each number has its own set, so changing it asks the models the
-    same questions again. That shows how much a result depends on chance in their answers."""
-    mask: bool = False
-    """Hide names, dates and price levels from all models but the built-in voters. In a backtest, a language model might
-    otherwise recognize the period and remember what happened next."""
-    mask_names: Annotated[tuple[_ProperName, ...], Meta(max_length=100)] = ()
-    """Additional names that `mask` removes from texts, such as companies, products and people."""
-
-
-class ConsensusSettings(Section, frozen=True, kw_only=True):
-    """How many voters must agree, and how votes are weighted."""
-
-    agree: Count = 2
-    """Number of voters that must give the same answer. If fewer agree, the vote gives no signal."""
-    fallback: str = ""
-    """Name of the voter that decides alone when too many others fail or answer late. It does not step in for voters
-    that abstain. If empty, such a vote gives no signal."""
-    second_round: bool = False
-    """If the voters disagree, show them each other's reasons and ask again. The second answers count. Both rounds must
-    fit into `analysts.deadline_s`."""
-    min_confidence: Share = 0.0
-    """Confidence below which a voter's BUY or SELL counts as HOLD."""
-    weights: Literal["equal", "accuracy"] = "equal"
-    """How votes are weighted. With `equal`, all voters count the same. With `accuracy`, a voter counts more the more
-    often it has been right in this book."""
-    calibrate: bool = False
-    """Replace a voter's stated confidence with its measured hit rate at that confidence. A voter that says 0.9 but is
-    then right 60 % of the time comes to count as about 0.6."""
-    prior_outcomes: Count = 20
-    """Strength of the prior on a voter's accuracy, as a number of neutral outcomes. They are added to the voter's
-    measured outcomes, so a larger number makes its weight change more slowly."""
-    disagreement_alert_min: Minutes | None = None
-    """Minimum time between two alerts that the voters disagree about an instrument, in minutes. Null turns these alerts
-    off."""
-    tolerance_pct: Annotated[float, within(0.01, 100)] = 0.25
-    """For the rule `portfolio_vote`: the no-trade band around each weight, in percent of equity. With 0.25, a position
-    of 10.2 % is not resized to a wanted 10 %."""
-
-    @property
-    def learns(self) -> bool:
-        """Whether the voters' past accuracy is used to weight their votes or to calibrate their confidence."""
-        return self.weights == "accuracy" or self.calibrate
-
-
-LARGEST_PARAMETER = 1e15
-Parameter = Annotated[float, within(-LARGEST_PARAMETER, LARGEST_PARAMETER)]
-
-
-class StrategySettings(Section, frozen=True, kw_only=True):
-    """The trading rule, how it combines with the models' vote, and the default stop-loss and take-profit."""
-
-    mode: Mode = "consensus"
-    """How the models' vote and the trading rule combine. `consensus` enters when both agree, and exits when either
-    turns against the position. `override` also lets a very confident vote trade without the rule. In `advisory`, the
-    rule trades and the vote can only veto an entry. A book without voters defaults to `advisory`."""
-    bias_ttl_min: Minutes = 60
-    """The horizon: how long the result of a vote stays in force, and over what time each answer is scored, in minutes
-    of trading time. With daily bars, 1,440 is one session."""
-    rule: Literal["ema_cross", "none", "portfolio_vote", "external"] | Code = "ema_cross"
-    """The trading rule: a Python file relative to the book, or a name from `quorum strategy list`. With `none`, the
-    vote alone decides. With `portfolio_vote`, the voters answer with portfolio weights for all instruments. With
-    `external`, another program sends the target positions, over HTTP or on the topic `external-targets`."""
-    settings: dict[str, Parameter] = msgspec.field(default={}, name="with")
-    """Values for the parameters of the rule and its indicators. For example, `{buy: 25, strength.period: 10}` sets the
-    rule's parameter `buy` and the period of its indicator `strength`."""
-    override_confidence: Share = 0.8
-    """In mode `override`: the confidence at or above which a vote trades without the rule's agreement."""
-    hold_exits: bool = False
-    """Close the position when the voters agree on HOLD."""
-    stop_atr: AverageRanges | None = None
-    """Distance of the stop-loss from the entry price, in average true ranges (ATRs). A vote may set a closer stop. With
-    null, the book adds no stop of its own."""
-    take_profit_atr: AverageRanges | None = None
-    """Distance of the take-profit from the entry price, in average true ranges (ATRs). A vote may set a closer
-    take-profit. With null, the book adds none of its own."""
-    limit_expiry_s: Seconds | None = None
-    """Time after which an unfilled limit or stop entry of a rule or an operator expires, in seconds. A rule can
-    override it for one order with `bars`. With null, a rule's entry does not expire, and a manual entry expires after
-    five bars or an hour, whichever is longer. An `external` strategy ends its entries itself."""
-    flat_before_close_min: Annotated[int, within(1, 720)] | None = None
-    """Close all positions this many minutes before the end of each trading day. This applies to instruments with a
-    `calendar`. A position that the strategy still wants is opened again at the next open. Null keeps positions
-    overnight."""
-
-    @property
-    def is_hosted(self) -> bool:
-        """Whether the strategy is a built-in rule or a Python file that Quorum runs, not a vote or another program."""
-        return self.rule not in ("none", "portfolio_vote", "external")
-
-    @property
-    def code(self) -> Code | None:
-        """The strategy file, or None if the rule is built in."""
-        return None if isinstance(self.rule, str) else self.rule
-
-
-class VenueSettings(Fees, frozen=True, kw_only=True):
-    """Costs and behavior of the simulated exchange, which fills orders in backtests and paper trading."""
-
-    slippage_bps: Costs = 1.0
-    """Slippage of market, stop and take-profit fills, in basis points. With 1, a buy that meets a price of 100 fills at
-    100.01."""
-    latency_ms: Delay = 100
-    """One-way delay between the book and the venue, in milliseconds. It applies to the order, and again to the report
-    of its fill. A market order that is decided at a bar's close fills at the next bar's open. If it takes a tenth of a
-    bar or a minute to arrive, whichever is shorter, it fills at that bar's close instead."""
-    max_volume_pct: Annotated[float, within(0.0001, 100)] | None = None
-    """Maximum share of a bar's or a trade's volume that the book can fill, in percent. The rest of the order stays
-    open. Null sets no limit."""
-    stop_overrun_pct: PercentOfAll | None = None
-    """How far beyond its trigger a stop fills, in percent of the way to the bar's worst price. With 15, a sell stop at
-    95 fills at 94.40 if the bar's low is 91. Null means 15 divided by the square root of the bar's length in minutes,
-    or 0 if `slippage_bps` is 0."""
-    fees: Annotated[dict[str, Fees], MANY] = {}
-    """Costs of particular venues or instruments, as in `{kraken: {taker_bps: 26}}`. A key is an instrument's id, or the
-    venue's name after the `@`. An instrument inherits the costs that it leaves out from its venue, and a venue inherits
-    them from the section `venue`. Risk checks and `execution.route` use these costs with real money too."""
-    debit_pct: Yearly = 5.0
-    """Interest on a loan, which is a negative cash balance in any currency, in percent per year."""
-    interest: dict[str, Interest] = {}
-    """Interest rates on the cash in particular currencies, as in `{USD: {credit_pct: 4, debit_pct: 6}}`. Other
-    currencies earn nothing, and pay `debit_pct`."""
-
-    def at(self, instrument: str) -> Fees:
-        """Return an instrument's trading costs: its own entry in `fees`, or else its venue's, or else the defaults."""
-        return self.fees.get(instrument) or self.fees.get(venue_of(instrument)) or self
-
-
-class ReplaySettings(Section, frozen=True, kw_only=True):
-    """The default period and recorded answers of a backtest. Options on the command line override them."""
-
-    start: _Date = msgspec.field(default="", name="from")
-    """First day or time of the backtest, in UTC, such as `2025-03-01` or `2025-03-01T14:30`. Earlier data warms up the
-    indicators, and tells what the strategy holds at the start. If empty, the backtest starts where the archive does."""
-    end: _Date = msgspec.field(default="", name="to")
-    """Day on which the backtest ends, in UTC and exclusive. With `2025-04-01`, the last day traded is 31 March. If
-    empty, the backtest runs to the end of the archive."""
-    cassette: _FolderBelow = ""
-    """Folder in which the models' answers are recorded, so that each is paid for only once. It must be inside the
-    folder of the book's file, as `cassettes/my` is. `quorum replay` asks for missing answers after you confirm their
-    price."""
-    allow: Names = ()
-    """Codes of the refusals that you have checked and want to override, such as `[split]` for a fall that is a real
-    crash. The backtest then runs, and its result says what you confirmed."""
 
 
 class Book(Section, frozen=True, kw_only=True):

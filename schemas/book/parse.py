@@ -9,9 +9,10 @@ from typing import Any
 import msgspec
 
 from quorum.schemas.base import venue_of
-from quorum.schemas.book.book import Book, FeatureSettings
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.book.costs import Fees
+from quorum.schemas.book.features import FeatureSettings
 from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.book.settings import Section, bounded

@@ -18,7 +18,7 @@ from quorum.streams.supervisor.restart_loop import Turns
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
 from quorum.streams.transports.kafka.faust.running import FaustPart
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.desk.agent import DeskAgent
+from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.feeds.windows import Windows
 from quorum.streams.workers.feeds.workers import ProcessedRole, WindowHandler
 from quorum.streams.workers.strategy.agent import StrategyAgent

@@ -19,7 +19,8 @@ from quorum.agents.accounts import agent as accounts
 from quorum.agents.desk import Desk
 from quorum.ledger.money import CONTEXT
 from quorum.schemas.base import NS_PER_MIN
-from quorum.schemas.book.book import Book, Instrument, VenueSettings
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.codec import decode
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderFilled

@@ -18,7 +18,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.hosting.agent_parts import DeskPart
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.desk import agent as application
+from quorum.streams.workers.desk import worker as application
 from tests.support.patience import PATIENCE_S, is_reached
 
 pytestmark = pytest.mark.nightly
@@ -28,7 +28,7 @@ STUCK = """
 import json, sys, threading, time
 import faust
 from quorum.streams.hosting.agent_parts import DeskPart
-from quorum.streams.workers.desk import agent as application
+from quorum.streams.workers.desk import worker as application
 from quorum.streams.transports.kafka.faust import running as fausthost
 from quorum.streams.transports.kafka.settings import Kafka
 

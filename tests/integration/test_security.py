@@ -26,7 +26,7 @@ from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka, kafka_from
-from quorum.streams.workers.desk import agent as application
+from quorum.streams.workers.desk import worker as application
 from tests.support.integration.commits import wait_for_commits
 from tests.support.integration.session import ROOT
 from tests.support.patience import PATIENCE_S

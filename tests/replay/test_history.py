@@ -14,7 +14,9 @@ from quorum.agents.settings import started
 from quorum.agents.step import on_market_data, step
 from quorum.archive.reader.archive import open_archive
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
-from quorum.schemas.book.book import Book, FeatureSettings, Instrument, StrategySettings
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.features import FeatureSettings
+from quorum.schemas.book.strategy import StrategySettings
 from quorum.schemas.errors import ArchiveError
 from quorum.streams.ops.warm_up_bars import histories
 from tests.support.replay.archives import BTC, DAY, ETH, archive, bar, trade

@@ -19,8 +19,9 @@ from quorum.reports.explain.evidence import explain
 from quorum.reports.explain.text import order_lines, why_not_lines
 from quorum.reports.measures.sweep_outcomes import Setting
 from quorum.runs.rundir import RunDir
-from quorum.schemas.book.book import AnalystSettings, StrategySettings
 from quorum.schemas.book.lessons import RagSettings
+from quorum.schemas.book.strategy import StrategySettings
+from quorum.schemas.book.voting import AnalystSettings
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled

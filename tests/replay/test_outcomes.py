@@ -12,7 +12,7 @@ from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.scorecard import scorecard
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
-from quorum.schemas.book.book import FeatureSettings
+from quorum.schemas.book.features import FeatureSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from tests.support.replay.excursions import naive_excursion
 from tests.support.replay.market import IDS, START, engine_of

@@ -21,15 +21,11 @@ from quorum.replay.settings import BacktestOptions, Sources
 from quorum.research.experiments.sweep import book_with, settings_of
 from quorum.runs.log import log_sha256_of
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import (
-    AnalystSettings,
-    Book,
-    ConsensusSettings,
-    ModelSettings,
-    StrategySettings,
-)
+from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.book.strategy import StrategySettings
+from quorum.schemas.book.voting import AnalystSettings, ConsensusSettings
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.decisions import Mode

@@ -14,8 +14,8 @@ from quorum.reports.measures.curves import buy_and_hold, deepest_drawdown, drawd
 from quorum.reports.measures.equity_marks import curve_of
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
-from quorum.schemas.book.book import VenueSettings
 from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.book.venue import VenueSettings
 from tests.support.replay.fake_run import book_of
 
 HOUR = 3600 * NS_PER_S

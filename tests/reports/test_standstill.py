@@ -12,7 +12,8 @@ import pytest
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Summary
 from quorum.schemas.base import NS_PER_DAY, Event
-from quorum.schemas.book.book import ConsensusSettings, StrategySettings
+from quorum.schemas.book.strategy import StrategySettings
+from quorum.schemas.book.voting import ConsensusSettings
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import (
     BreakerReset,

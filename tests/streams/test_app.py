@@ -26,7 +26,7 @@ from quorum.streams.transports.kafka.faust.fetching import Fetched
 from quorum.streams.transports.kafka.faust.journal import JournalHandler
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.desk.agent import DeskAgent
+from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.feeds.windows import Watermark
 from quorum.streams.workers.feeds.workers import PartitionState, WindowHandler
 from tests.support.archive.processed.trades import AT, trade
@@ -113,7 +113,7 @@ def test_the_agent_of_bars_publishes_a_finished_minute_unless_a_rebalance_has_ov
 
 
 def test_a_desk_saves_no_state_that_another_has_continued(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.workers.desk.agent.KafkaPublisher", Mock())
+    monkeypatch.setattr("quorum.streams.workers.desk.worker.KafkaPublisher", Mock())
     agent = DeskAgent(Kafka())
     desks = {n: Mock() for n in range(4)}
     agent.partitions.update(desks)

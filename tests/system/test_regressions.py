@@ -19,7 +19,7 @@ from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import JournalRecord, entries_of, read_own
 from quorum.streams.transports.kafka.settings import partition_of
-from quorum.streams.workers.desk.agent import DeskAgent
+from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.sequencer.registry import Registry
 from quorum.streams.workers.sequencer.sequencer import Sequencer
 from quorum.streams.workers.sequencer.writer import Journal

@@ -48,9 +48,9 @@ from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions
 from quorum.streams.transports.kafka.wire import places_of
 from quorum.streams.workers.desk import bookhost, worker
-from quorum.streams.workers.desk.agent import DeskAgent
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.desk.snapshots import restore
+from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.paper.executor import PaperExecutor
 from quorum.streams.workers.paper.rebuild import REBUILT
 from quorum.streams.workers.sequencer.registry import Registry

@@ -18,8 +18,9 @@ from quorum.archive.reader.files import Place
 from quorum.reports.measures.sweep_outcomes import Setting
 from quorum.research.experiments.matrix_schema import Matrix
 from quorum.research.experiments.sweep import Build
-from quorum.schemas.book.book import LARGEST_PARAMETER, Book
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import Scalar, with_values
+from quorum.schemas.book.strategy import LARGEST_PARAMETER
 from quorum.schemas.errors import QuorumError
 from quorum.strategies.library import FOLLOWERS, follower, suffix_of
 

@@ -18,7 +18,8 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.exchange.state import Moment, Working
 from quorum.research.gap.session import ORDER_KIND, Counterparts, GapStep, LiveSession, Timed, live_rank, nearest
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.book.book import Book, Instrument, VenueSettings
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import (
     CancelRequested,

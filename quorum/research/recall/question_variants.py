@@ -26,8 +26,9 @@ from quorum.replay.settings import Progress
 from quorum.replay.warm_up import Past
 from quorum.runs.log import NoLog
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
-from quorum.schemas.book.book import Book, ConsensusSettings
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.rollout import RolloutSettings
+from quorum.schemas.book.voting import ConsensusSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.accounting import MoveMeasured
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, VerdictRequested

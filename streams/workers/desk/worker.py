@@ -13,7 +13,7 @@ an executor reports a difference, such as that loss. An unanswered exit is repea
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from logging import getLogger
 from typing import cast
@@ -28,7 +28,7 @@ from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import BookValue, JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.schemas.topics import BOOKS, JOURNAL
+from quorum.schemas.topics import BOOKS, JOURNAL, PARTITIONS
 from quorum.streams.supervisor.monitoring.metrics import DeskMeter, show_standing, show_value
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import newest_progress, newest_record, read_back, read_events
@@ -52,6 +52,60 @@ MAX_JOINED = 100
 """Batch size, in journal records of one book, at which the desk stops joining Kafka records. More is no faster."""
 _ROUTINE = frozenset((*MARKET_EVENTS, ClockTicked))
 log = getLogger("quorum.desk")
+
+
+class DeskAgent:
+    """The work of the Faust agent `decide_orders`: it passes journal records to the books of their partition."""
+
+    def __init__(self, kafka: Kafka, books: Sequence[Book] = (), clock: Callable[[], int] = time.time_ns) -> None:
+        """Create the agent; nothing is read or sent yet.
+
+        `books` are books whose settings are not in their journals. `clock` returns the timestamps of published records
+        in ns; the paper executor relies on those of orders.
+        """
+        self._kafka = kafka
+        self._books = books
+        self._publisher = KafkaPublisher(kafka, clock)
+        self.partitions: dict[int, DeskPartition] = {}
+        self._elsewhere: set[int] = set()
+        """Partitions that other desks have now."""
+        self._outdated: set[int] = set()
+        """Partitions that other desks have had since this one last processed them."""
+        self.is_idle = True
+        """Whether no record is being processed and all resulting events have been sent; False after a failure."""
+
+    def close(self) -> None:
+        """Stop publishing decisions. A record in progress fails."""
+        self._publisher.close()
+
+    def on_assigned(self, partitions: set[int]) -> None:
+        """Note which partitions this desk has after a rebalance."""
+        self._elsewhere = set(range(PARTITIONS)) - partitions
+        self._outdated |= self._elsewhere
+
+    def process(self, partition: int, records: Iterable[JournalRecord]) -> int:
+        """Process consecutive Kafka records of a journal partition, and return the next offset that its books need."""
+        self.is_idle = False
+        desk = self.partitions.get(partition)
+        if desk is None:
+            desk = DeskPartition(self._kafka, partition, self._books, self._publisher)
+            self.partitions[partition] = desk
+
+        desk.process(records)
+        if partition not in self._elsewhere:
+            self._outdated.discard(partition)
+        self.is_idle = True
+        return desk.offset or 0
+
+    def save(self) -> None:
+        """Save every book's state, so that the next worker resumes from here even if it runs another version.
+
+        After a failed record nothing is saved, because the state may reflect events that were never published. Nor
+        is an outdated state, which would hide the one that another desk has saved.
+        """
+        for partition, desk in self.partitions.items():
+            if self.is_idle and partition not in self._outdated:
+                desk.close()
 
 
 class DeskPartition:

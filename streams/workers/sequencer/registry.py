@@ -16,9 +16,10 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book, VenueSettings, book_of
+from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.migration import is_current
+from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.fields import MAX_SETTINGS_CHARS

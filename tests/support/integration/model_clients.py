@@ -9,8 +9,9 @@ from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.connectors.models.provider import parameters_sha256
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter
-from quorum.schemas.book.book import AnalystSettings, Book, Instrument, ModelSettings
+from quorum.schemas.book.book import Book, Instrument, ModelSettings
 from quorum.schemas.book.voters import BudgetSettings
+from quorum.schemas.book.voting import AnalystSettings
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictRequested
 
 WORST = Decimal("0.5")

@@ -13,7 +13,8 @@ from quorum.archive.reader.archive import Archive
 from quorum.archive.reader.files import READ_ROWS
 from quorum.market.frame import Frame
 from quorum.schemas.base import NS_PER_MIN
-from quorum.schemas.book.book import Book, Instrument, TextSettings
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.texts import TextSettings
 
 DAY = 1_500_000_000_000_000_000 // (1440 * NS_PER_MIN) * (1440 * NS_PER_MIN)
 """2017-07-14, midnight UTC."""

@@ -15,17 +15,12 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions, Reached
 from quorum.reports.pages.results import Summary
-from quorum.schemas.book.book import (
-    AnalystSettings,
-    Book,
-    ConsensusSettings,
-    FeatureSettings,
-    Instrument,
-    ModelSettings,
-    StrategySettings,
-)
+from quorum.schemas.book.book import Book, Instrument, ModelSettings
+from quorum.schemas.book.features import FeatureSettings
 from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.book.strategy import StrategySettings
 from quorum.schemas.book.voters import BudgetSettings
+from quorum.schemas.book.voting import AnalystSettings, ConsensusSettings
 from tests.support.connectors.models.stubmodel import StubModel
 from tests.support.replay.archives import BTC, archive, bar
 

@@ -12,7 +12,8 @@ import pyarrow.parquet as pq
 
 from quorum.runs.log import DERIVED_TOPICS, JOURNAL
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
-from quorum.schemas.book.book import AnalystSettings, Book, Instrument, ModelSettings
+from quorum.schemas.book.book import Book, Instrument, ModelSettings
+from quorum.schemas.book.voting import AnalystSettings
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import EquityMarked, OutcomeMeasured, PositionChanged
 from quorum.schemas.events.control import ClockTicked

@@ -9,7 +9,8 @@ from typing import Literal
 import msgspec
 
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
-from quorum.schemas.book.book import AnalystSettings, Book, Instrument, ModelSettings
+from quorum.schemas.book.book import Book, Instrument, ModelSettings
+from quorum.schemas.book.voting import AnalystSettings
 from quorum.schemas.codec import encode
 from quorum.schemas.events.verdicts import InstructionPart, TextPart, VerdictGiven, VerdictRequested
 

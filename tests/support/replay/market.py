@@ -17,18 +17,13 @@ from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.runs.log import Log
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
-from quorum.schemas.book.book import (
-    AnalystSettings,
-    Book,
-    ConsensusSettings,
-    FeatureSettings,
-    Instrument,
-    ModelSettings,
-    StrategySettings,
-    VenueSettings,
-)
+from quorum.schemas.book.book import Book, Instrument, ModelSettings
 from quorum.schemas.book.breakers import BreakerSettings
+from quorum.schemas.book.features import FeatureSettings
 from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.book.strategy import StrategySettings
+from quorum.schemas.book.venue import VenueSettings
+from quorum.schemas.book.voting import AnalystSettings, ConsensusSettings
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.strategies.host.host import CodeHost

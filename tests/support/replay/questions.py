@@ -4,13 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorum.schemas.book.book import (
-    AnalystSettings,
-    Book,
-    ConsensusSettings,
-    ModelSettings,
-    StrategySettings,
-)
+from quorum.schemas.book.book import Book, ModelSettings
+from quorum.schemas.book.strategy import StrategySettings
+from quorum.schemas.book.voting import AnalystSettings, ConsensusSettings
 from quorum.schemas.events.decisions import Mode
 from tests.support.replay.market import Market, book_of
 

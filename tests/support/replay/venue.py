@@ -18,7 +18,8 @@ from quorum.agents.state.snapshot import NEVER
 from quorum.market.frame import BAR, QUOTE, TRADE, Frame
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.book.book import Book, Instrument, VenueSettings
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.events.execution import (
     CancelRequested,
     OrderAccepted,

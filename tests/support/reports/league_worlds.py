@@ -18,7 +18,8 @@ from quorum.reports.league.entrants import Entrant
 from quorum.reports.league.skill import LEVEL, Gains, gains_of, parts_of
 from quorum.reports.league.table import League, league_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
-from quorum.schemas.book.book import AnalystSettings, Book, Instrument
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.voting import AnalystSettings
 from quorum.schemas.events.accounting import VOTE_NAME
 
 DAYS = 250

@@ -17,8 +17,9 @@ from msgspec.structs import replace
 
 from quorum.ledger.money import UNLIMITED
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
-from quorum.schemas.book.book import ConsensusSettings, ModelSettings
+from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.book.voting import ConsensusSettings
 from quorum.schemas.events.control import RulesChanged
 from quorum.schemas.events.decisions import (
     ConfirmationRequested,

@@ -23,7 +23,7 @@ from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.desk.agent import DeskAgent
+from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.executor.worker import VenueExecutor
 from quorum.streams.workers.sequencer.clock import SteadyClock
 from quorum.streams.workers.sequencer.registry import Registry

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from quorum.connectors.voters import Failure
 from quorum.replay.point_in_time import Known
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.book.book import DocumentSettings
+from quorum.schemas.book.texts import DocumentSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.connectors.documents.libraries import imported, word_counts
 from tests.support.connectors.models.agent.rig import HELLO, JOINS, NEW, NOW, Gateway, Program, book_of, call, market

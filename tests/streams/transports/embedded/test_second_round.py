@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.schemas.book.book import Book, ConsensusSettings
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.voters import BudgetSettings
+from quorum.schemas.book.voting import ConsensusSettings
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven

@@ -11,8 +11,9 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
-from quorum.schemas.book.book import Book, VenueSettings, settings_of
+from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.parse import parse_book
+from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BookChangeRequested, BookPaused, BookResumed, Command, KillSwitchPulled
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled

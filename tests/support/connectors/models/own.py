@@ -8,8 +8,9 @@ from contextlib import contextmanager
 from quorum.connectors.models import close_clients, model_clients
 from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.voters import Voter
-from quorum.schemas.book.book import AnalystSettings, Book, Instrument, ModelSettings
+from quorum.schemas.book.book import Book, Instrument, ModelSettings
 from quorum.schemas.book.code import Code
+from quorum.schemas.book.voting import AnalystSettings
 
 BUY = "dict(action='BUY', confidence=0.5, reasoning='Up.')"
 PATIENCE_S = 600

@@ -1,0 +1,30 @@
+"""How a book builds its bars and indicators."""
+
+from __future__ import annotations
+
+from quorum.schemas.book.settings import (
+    Count,
+    Seconds,
+    Section,
+    Share,
+)
+
+
+class FeatureSettings(Section, frozen=True, kw_only=True):
+    """The length of the book's bars, and the periods of its built-in indicators."""
+
+    bar_s: Seconds = 60
+    """Length of a bar, in seconds. Bars of this length are built from trades if the feed has none."""
+    ema_fast: Count = 20
+    """Period of the fast exponential moving average (EMA), in bars. The rule `ema_cross` is long while the fast EMA is
+    above the slow EMA."""
+    ema_slow: Count = 50
+    """Period of the slow exponential moving average, in bars. It is also the warm-up: voters are first asked, and the
+    rule `ema_cross` first trades, after this many bars."""
+    rsi: Count = 14
+    """Period of the relative strength index, in bars."""
+    atr: Count = 14
+    """Period of the average true range (ATR), in bars. Stop-losses and take-profits are measured in multiples of it."""
+    volatility_decay: Share = 0.94
+    """Decay factor per bar of the exponentially weighted variance of returns. With 0.94, the newest squared return has
+    a weight of 6 %."""

@@ -1,4 +1,4 @@
-"""Candles, the intervals that they cover, and their prices across splits."""
+"""Turns market events into candles, for the page and the report: their prices, their intervals, and splits."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import TypeVar
 import msgspec
 import numpy as np
 
-from quorum.market.frame import Floats, Ints
+from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Ints
 from quorum.market.periods import FIRST_MONDAY_S, WEEK_S
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
@@ -17,6 +17,9 @@ from quorum.schemas.events.corporate_actions import CorporateActionApplied
 T = TypeVar("T", int, Ints)
 Curve = tuple[Ints, Floats]
 """Times in ns, ascending, and values."""
+OPEN, HIGH, LOW, CLOSE, VOLUME = range(5)
+"""The first index of `bars`, and of the `values` of market events. The second is the time."""
+TRADE_SIZE = ASK = 1
 
 
 class Candles(msgspec.Struct, frozen=True):
@@ -28,6 +31,12 @@ class Candles(msgspec.Struct, frozen=True):
     high: list[float] = []
     low: list[float] = []
     volume: list[float] = []
+
+    @classmethod
+    def of(cls, time_s: Ints, bars: Floats) -> Candles:
+        """Return one candle for each bar."""
+        opens, highs, lows, closes, volumes = bars.tolist()
+        return cls(time_s.tolist(), closes, opens, highs, lows, volumes)
 
 
 class Shares(msgspec.Struct, frozen=True):
@@ -50,22 +59,30 @@ class Shares(msgspec.Struct, frozen=True):
         return np.asarray(prod(np.where(at > since, ratio, 1.0) for since, ratio in self.splits) / self.unit)
 
 
-def joined(bars: Floats, time_s: Ints, factor: Floats) -> Candles:
-    """Merge consecutive bars with the same `time_s` into candles, and multiply their prices by the split factor
-    `factor`.
-    """
-    if not len(time_s):
-        return Candles()
-    opens, highs, lows, closes, volumes = (*(bars[:4] * factor), bars[4] / factor) if factor.ndim else bars[:5]
-    firsts = np.append(0, np.flatnonzero(time_s[1:] != time_s[:-1]) + 1)
-    return Candles(
-        time_s=time_s[firsts].tolist(),
-        open=opens[firsts].tolist(),
-        high=np.maximum.reduceat(highs, firsts).tolist(),
-        low=np.minimum.reduceat(lows, firsts).tolist(),
-        close=closes[np.append(firsts[1:], len(time_s)) - 1].tolist(),
-        volume=np.add.reduceat(volumes, firsts).tolist(),
-    )
+def prices_of(kind: Ints, values: Floats) -> Floats:
+    """Return each bar's close, each trade's price, and the midpoint of each quote."""
+    prices: Floats = np.where(kind == BAR, values[CLOSE], values[0])
+    is_quote = kind == QUOTE
+    return np.where(is_quote, 0.5 * (prices + values[ASK]), prices) if is_quote.any() else prices
+
+
+def as_bars(kind: Ints, values: Floats) -> Floats:
+    """Return market events as bars. That of a trade or a quote has only one price, and a quote has no volume."""
+    prices = np.where(kind == BAR, values[:VOLUME], prices_of(kind, values))
+    return np.vstack([prices, np.where(kind == TRADE, values[TRADE_SIZE], values[VOLUME])])
+
+
+def adjusted(bars: Floats, factor: Floats) -> Floats:
+    """Return bars in other shares; see `Shares.factor`."""
+    return np.vstack([bars[:VOLUME] * factor, bars[VOLUME] / factor])
+
+
+def merged(bars: Floats, firsts: Ints) -> Floats:
+    """Merge consecutive bars into longer ones, which begin at the indexes `firsts`."""
+    lasts = np.append(firsts[1:], bars.shape[1]) - 1
+    highs = np.maximum.reduceat(bars[HIGH], firsts)
+    lows = np.minimum.reduceat(bars[LOW], firsts)
+    return np.array([bars[OPEN, firsts], highs, lows, bars[CLOSE, lasts], np.add.reduceat(bars[VOLUME], firsts)])
 
 
 def candle_of(at: T, interval_s: int) -> T:

@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 
+from quorum.market.frame import Floats, Ints
 from quorum.reports.explain.describe import describe
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
@@ -47,7 +48,7 @@ def run_chart(results: Results, instrument: str) -> Figure:
         ("Drawdown", (times, -100 * drawdowns(equity)), "loss", "y2"),
         ("Price", results.prices.get(instrument, (times[:0], equity[:0])), "price", "y3"),
     ):
-        x, y = figures.downsample(*curve, MAX_POINTS)
+        x, y = downsample(*curve, MAX_POINTS)
         traces.append({"name": name, "x": x.astype("datetime64[ns]"), "y": y, "yaxis": axis, "line": {"color": color}})
     traces += [*_trades(results, instrument), *_breakers(results, instrument)]
     panes = {
@@ -164,9 +165,22 @@ def returns_chart(equities: Mapping[str, Table]) -> Figure:
     for name, table in equities.items():
         times = table["time"].to_numpy()
         equity = table["equity"].to_numpy()
-        times, returns = figures.downsample(times, (equity / equity[0] - 1) * 100, MAX_POINTS)
+        times, returns = downsample(times, (equity / equity[0] - 1) * 100, MAX_POINTS)
         traces.append({"mode": "lines", "name": escape(name), "x": times, "y": returns})
     return _figure(traces, {"yaxis": {"title": {"text": "Return"}, "ticksuffix": " %"}, "hovermode": "x unified"})
+
+
+def downsample(times: Ints, values: Floats, limit: int) -> tuple[Ints, Floats]:
+    """Reduce a curve to at most `limit` points: the first, the last, and the extremes of each span between."""
+    if len(times) <= limit:
+        return times, values
+    edges = np.linspace(1, len(times) - 1, limit // 2).astype(int)
+    indices = {0, len(times) - 1}
+    for lo, hi in zip(edges[:-1].tolist(), edges[1:].tolist(), strict=True):
+        span = values[lo:hi]
+        indices.update((lo + int(span.argmin()), lo + int(span.argmax())))
+    index = np.array(sorted(indices))
+    return times[index], values[index]
 
 
 def _figure(traces: list[dict[str, Any]], layout: dict[str, Any]) -> Figure:

@@ -11,8 +11,7 @@ import numpy as np
 from quorum.display.formats import day, moment
 from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import drawdowns
-from quorum.reports.pages.figures import downsample
-from quorum.research.charts import palette
+from quorum.research.charts import downsample, palette
 from quorum.schemas.base import NS_PER_DAY
 
 WIDTH = 760

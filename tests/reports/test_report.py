@@ -16,9 +16,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from jinja2 import DictLoader, Environment
 
-from quorum.reports.pages.figures import downsample
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.run_report import CompiledTemplates, script_json
+from quorum.research.charts import downsample
 from quorum.schemas.events.decisions import ConsensusReached
 from tests.support.replay.fake_run import FakeRun, book_of
 from tests.support.replay.plausible import HOSTILE, plausible

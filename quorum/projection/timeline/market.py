@@ -10,15 +10,15 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from quorum.market.frame import BAR, QUOTE, TRADE, WIDTH, Depths, Floats, Frame, Ints, Published
-from quorum.projection.candles import Candles, Shares, joined
+from quorum.market.frame import BAR, WIDTH, Depths, Floats, Frame, Ints, Published
+from quorum.projection.candles import Candles, Shares, adjusted, as_bars, merged, prices_of
 from quorum.projection.timeframes import Timeframe
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import Event
 
 SEQ, OBSERVED_AT, OCCURRED_AT, KIND, NUMBER = range(5)
-OPEN, HIGH, LOW, CLOSE, VOLUME, INTERVAL_NS, PRICE = range(WIDTH + 1)
-TRADE_SIZE = 1
+INTERVAL_NS = 5
+PRICE = WIDTH
 
 
 class PriceColumns:
@@ -75,8 +75,7 @@ class PriceColumns:
             self._latest = np.resize(self._latest, lo + hi)
         self._ints[:, lo:hi] = seqs, frame.observed_at[rows], frame.occurred_at[rows], kind, number
         self._floats[:PRICE, lo:hi] = values
-        ticked = np.where(kind == QUOTE, 0.5 * (values[0] + values[1]), values[0])
-        self._floats[PRICE, lo:hi] = np.where(kind == BAR, values[CLOSE], ticked)
+        self._floats[PRICE, lo:hi] = prices_of(kind, values)
         before = self._latest.item(lo - 1) if lo else 0
         self._latest[lo:hi] = np.maximum.accumulate(np.maximum(frame.occurred_at[rows], before))
         self._count = hi
@@ -156,8 +155,7 @@ class PriceColumns:
             rows = rows[np.unique(began[rows], return_index=True)[1]]
             ticks = np.flatnonzero(~is_bar & (began > (began[rows[-1]] if len(rows) else -1)))
             rows = np.append(rows, ticks[began[ticks].argsort(kind="stable")])
-            volume = np.where(ints[KIND, rows] == TRADE, floats[TRADE_SIZE, rows], floats[VOLUME, rows])
-            floats = np.vstack([np.where(is_bar[rows], floats[:VOLUME, rows], floats[PRICE, rows]), volume])
+            floats = as_bars(ints[KIND, rows], floats[:, rows])
             began = began[rows]
             is_bar = is_bar[rows]
         if calendar := timeframe.calendar:
@@ -165,7 +163,13 @@ class PriceColumns:
             kept = calendar.opens.take(sessions, mode="clip") <= began
             floats = floats[:PRICE, kept]
             began = began[kept]
-        return joined(floats, timeframe.candle_of(began + 1), shares.factor(began))
+        if not len(began):
+            return Candles()
+        if shares.splits:
+            floats = adjusted(floats, shares.factor(began))
+        time_s = timeframe.candle_of(began + 1)
+        firsts = np.append(0, np.flatnonzero(time_s[1:] != time_s[:-1]) + 1)
+        return Candles.of(time_s[firsts], merged(floats, firsts))
 
 
 class PositionToValue(NamedTuple):

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from quorum.market.frame import BAR, QUOTE, TRADE, Floats, Frame
-from quorum.projection.candles import Candles, Shares, candle_of
+from quorum.market.frame import BAR, Floats, Frame
+from quorum.projection.candles import Candles, Shares, adjusted, as_bars, candle_of, merged
 from quorum.reports.measures.instrument_rows import run_starts
 from quorum.reports.spool import Column
 from quorum.schemas.base import NS_PER_S
@@ -51,13 +51,12 @@ class CandleSampler:
         self._span_s = max(self._span_s, int(frame.observed_at.max()) // NS_PER_S - self._first_s)
         values = frame.values.T
         is_bar = frame.kind == BAR
-        price = np.where(frame.kind == QUOTE, 0.5 * (values[0] + values[1]), values[0])
-        volume = np.where(is_bar, values[4], np.where(frame.kind == TRADE, values[1], 0.0))
+        *prices, volume = as_bars(frame.kind, values)
         columns = (
             frame.instrument,
             np.where(is_bar, values[5] / NS_PER_S, TICKS),
             (frame.occurred_at - is_bar) // NS_PER_S,  # a bar occurs at its end
-            *np.where(is_bar, values[:4], price),
+            *prices,
             _summable(volume),
         )
         table = np.array(columns, np.float64)[:, ~is_bar | (values[5] <= self._bar_s * NS_PER_S)]
@@ -70,9 +69,8 @@ class CandleSampler:
         table = _merged(np.hstack([_merged(splits.adjusted(each), interval_s) for each in parts]), interval_s)
         for own in np.split(table, table[INSTRUMENT].searchsorted(np.arange(1, self._count)), axis=1):
             finest = own[:, own[SOURCE_S] == own[SOURCE_S, :1]]
-            opens, highs, lows, closes = _rounded(finest[OPEN:VOLUME], 8).tolist()
-            volumes = _rounded(finest[VOLUME], 3).tolist()
-            yield Candles(_starts(finest, interval_s).tolist(), closes, opens, highs, lows, volumes)
+            bars = np.vstack([_rounded(finest[OPEN:VOLUME], 8), _rounded(finest[VOLUME], 3)])
+            yield Candles.of(_starts(finest, interval_s), bars)
 
 
 class _Splits:
@@ -86,8 +84,7 @@ class _Splits:
     def adjusted(self, table: Floats) -> Floats:
         """Restate a table of candles, in place, in the shares of the run's end."""
         factor = self._factors[self._keys.searchsorted(table[INSTRUMENT] * TICKS + table[BEGAN_S], "right") - 1]
-        table[OPEN:VOLUME] *= factor
-        table[VOLUME] /= factor
+        table[OPEN:] = adjusted(table[OPEN:], factor)
         return table
 
 
@@ -109,11 +106,7 @@ def _merged(table: Floats, interval_s: int) -> Floats:
     order = np.lexsort((starts, table[SOURCE_S], table[INSTRUMENT]))
     table = table.take(order, axis=1)
     firsts = run_starts(starts[order], *table[:BEGAN_S])
-    merged = table.take(firsts, axis=1)
-    merged[CLOSE] = table[CLOSE, np.append(firsts[1:], len(order)) - 1]
-    for column, combine in ((HIGH, np.maximum), (LOW, np.minimum), (VOLUME, np.add)):
-        merged[column] = combine.reduceat(table[column], firsts)
-    return merged
+    return np.vstack([table[:OPEN, firsts], merged(table[OPEN:], firsts)])
 
 
 def _rounded(values: Floats, digits: int) -> Floats:

@@ -198,7 +198,8 @@ class Drawdown(NamedTuple):
 
 def drawdowns(values: Floats) -> Floats:
     """Return how far each point is below the highest point so far, as a share of that high (0 or more)."""
-    return 1 - values / np.maximum.accumulate(values)
+    peaks = np.maximum.accumulate(values)
+    return 1 - np.divide(values, peaks, out=np.ones(len(values)), where=peaks > 0)
 
 
 def deepest_drawdown(times: Ints, values: Floats) -> Drawdown | None:

@@ -15,7 +15,8 @@ import pyarrow.parquet as pq
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.market.bars import BAR_POLL_NS
-from quorum.market.frame import BAR, QUOTE, Floats, Frame, Ints
+from quorum.market.frame import BAR, Frame, Ints
+from quorum.projection.candles import prices_of
 from quorum.reports.measures.candle_samples import CandleSampler
 from quorum.reports.measures.curves import spread_times
 from quorum.reports.measures.instrument_rows import ByInstrument
@@ -38,13 +39,6 @@ def price_times(frame: Frame) -> Ints:
         return frame.observed_at
     longest_wait = np.minimum(frame.values[:, 5] / 10, NS_PER_MIN - BAR_POLL_NS)  # see `grace_ns`
     return np.where(is_late & (delay <= longest_wait), frame.occurred_at, frame.observed_at)
-
-
-def _prices_of(frame: Frame) -> Floats:
-    """Return each bar's close, each trade's price, and the midpoint of each quote."""
-    prices = np.where(frame.kind == BAR, frame.values[:, 3], frame.values[:, 0])
-    is_quote = frame.kind == QUOTE
-    return np.where(is_quote, 0.5 * (prices + frame.values[:, 1]), prices) if is_quote.any() else prices
 
 
 class PriceSampler:
@@ -81,7 +75,7 @@ class PriceSampler:
         """As for the agents, a mark sees the prices of its moment, and a late bar sets none."""
         rows = ByInstrument(frame.instrument)
         times = rows.running_max(price_times(frame)[rows.order], self._times)
-        prices = _prices_of(frame)[rows.order]
+        prices = prices_of(frame.kind, frame.values.T)[rows.order]
         for row in self._late_bars.find(frame, rows):
             k = rows.instrument[row]
             prices[row] = prices[row - 1] if row and rows.instrument[row - 1] == k else self._prices[k]

@@ -17,6 +17,7 @@ from quorum.projection.candles import Candles, Curve, Shares, candle_of
 from quorum.projection.timeframes import Timeframe
 from quorum.reports.explain.describe import describe
 from quorum.reports.measures.candle_samples import CandleSampler
+from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.trades import PositionChange
 from quorum.runs.rundir import Prices
 from quorum.schemas.base import NS_PER_S, Event
@@ -202,13 +203,11 @@ def equity_of(
     if not len(grid):
         return Equity([], [], [], [], [])
     grid = grid[np.append(True, grid[1:] > grid[:-1])]
-    earned = equity / capital
     ends = timeframe.end_of(grid) * NS_PER_S
-    peak = np.maximum.accumulate(earned)
-    fall = 100.0 * np.divide(peak - earned, peak, out=np.zeros_like(peak), where=peak > 0.0)
+    fall = 100 * drawdowns(equity / capital)
     lasts = _rows_by(times, ends)
     deepest = extremes(np.maximum, fall, int(times.searchsorted(span[0])) - 1, lasts)
-    bought = held[1].take(held[0].searchsorted(ends, "right") - 1, mode="clip") if held else np.empty(0)
+    bought = held[1][_rows_by(held[0], ends)] if held else np.empty(0)
     columns = grid, equity[lasts].round(8), fall[lasts].round(4), deepest.round(4), bought.round(4)
     return Equity(*(each.tolist() for each in columns))
 

@@ -1,4 +1,4 @@
-"""Describes the charts of the offline pages, which quorum/api/web/figures.js draws, and thins out long curves."""
+"""Describes the charts of the offline pages, which quorum/api/web/figures.js draws."""
 
 from __future__ import annotations
 
@@ -6,9 +6,7 @@ from collections.abc import Sequence
 from typing import Literal
 
 import msgspec
-import numpy as np
 
-from quorum.market.frame import Floats, Ints
 from quorum.schemas.book.parse import Scalar
 
 LineKind = Literal["line", "dashed", "dotted"]
@@ -75,16 +73,3 @@ class Waterfall(msgspec.Struct, frozen=True, tag=True):
 
 
 Chart = ReturnsChart | LineChart | HeatMap | Waterfall
-
-
-def downsample(times: Ints, values: Floats, limit: int) -> tuple[Ints, Floats]:
-    """Reduce a curve to at most `limit` points: the first, the last, and the extremes of each span between."""
-    if len(times) <= limit:
-        return times, values
-    edges = np.linspace(1, len(times) - 1, limit // 2).astype(int)
-    indices = {0, len(times) - 1}
-    for lo, hi in zip(edges[:-1].tolist(), edges[1:].tolist(), strict=True):
-        span = values[lo:hi]
-        indices.update((lo + int(span.argmin()), lo + int(span.argmax())))
-    index = np.array(sorted(indices))
-    return times[index], values[index]

@@ -15,6 +15,7 @@ from quorum.reports.dataset import read_examples
 from quorum.reports.explain.event_search import RunFinder
 from quorum.reports.explain.text import verdict_lines
 from quorum.reports.explain.verdict import why_verdict
+from quorum.reports.league.calls import Calls
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.tally import Tally
@@ -80,7 +81,8 @@ def test_the_summary(run):
 
 def test_the_accuracy_of_the_api():
     logs = [*VERDICTS, *OUTCOMES], [*VERDICTS, *OUTCOMES, ONCE, MENDED, *LATER]
-    scores = [score_models("run:a", "run", columns_of(events), ScoreFilter()).models for events in logs]
+    tables = [columns_of(events, entrants_of(Calls(events))) for events in logs]
+    scores = [score_models("run:a", "run", columns, ScoreFilter()).models for columns in tables]
     before, after = (next(each for each in models if each.model == WRONG.model) for models in scores)
     assert (after.answers, after.accuracy.predictions) == (before.answers, before.accuracy.predictions)
     assert after.accuracy.hits == before.accuracy.hits + 1

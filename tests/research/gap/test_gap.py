@@ -167,7 +167,7 @@ def test_the_backtest_is_that_of_quorum_replay(book: Book, tmp_path: Path) -> No
     run.run(lambda _: None)
     assert run.engine
     assert valuation.equity(run.engine.desk) - book.cash == gap.backtest != 0
-    assert "not a live session" in refusal("compare", tmp_path / "run")
+    assert "not an exported live session" in refusal("compare", tmp_path / "run")
 
 
 @pytest.mark.slow

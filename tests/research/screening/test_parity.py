@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 
 from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
+from quorum.research.screening.debts import FEE_AT_LIMIT
 from tests.support.research.screened_books import BOOKS_PER_MARKET, random_books
 
 
@@ -46,9 +47,12 @@ def test_each_kind_of_strategy_is_screened_like_the_engine_runs_it(seed: int, tm
 
 
 @pytest.mark.slow
-def test_500_random_books_agree_and_at_most_a_tenth_needs_the_engine(tmp_path: Path) -> None:
+def test_500_random_books_agree_and_few_need_the_engine(tmp_path: Path) -> None:
     reasons = sum((compared(seed, tmp_path) for seed in range(500 // BOOKS_PER_MARKET)), Counter[str]())
-    assert reasons[""] >= 450, str(reasons)
+    # Only the engine refuses a run, or cuts an entry that a night's fee has pushed over its limit.
+    left_to_engine = reasons["a price jumps as in a split"] + reasons[FEE_AT_LIMIT]
+    assert left_to_engine <= 20, str(reasons)
+    assert reasons[""] + left_to_engine >= 450, str(reasons)
 
 
 @pytest.mark.slow

@@ -11,12 +11,12 @@ from typing import Any
 import numpy as np
 
 from quorum.market.frame import Floats, Ints
+from quorum.reports import web
 from quorum.reports.explain.describe import describe
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages import figures, sweep
 from quorum.reports.pages.results import Results
-from quorum.reports.pages.script_bundle import WEB
 from quorum.research.table import Table, optional_module
 from quorum.schemas.events.decisions import BreakerTripped
 
@@ -190,7 +190,7 @@ def _figure(traces: list[dict[str, Any]], layout: dict[str, Any]) -> Figure:
 
 def palette() -> dict[str, str]:
     """Return the report's light colors by name, from the first rule of its style sheet."""
-    light = (WEB / "css/base.css").read_text(encoding="utf-8").partition("}")[0]
+    light = (web.FOLDER / "css/base.css").read_text(encoding="utf-8").partition("}")[0]
     return dict(re.findall(r"--([\w-]+): (#\w+)", light))
 
 

@@ -7,7 +7,8 @@ from hashlib import sha256
 import httpx2
 import pytest
 
-from quorum.api.web import FOLDER, PREFIX
+from quorum.api.web import PREFIX
+from quorum.reports.web import FOLDER
 
 
 def test_the_chart_library_is_as_published() -> None:
@@ -20,10 +21,6 @@ def test_scripts_are_cached_but_the_page_that_names_their_version_is_not(client:
     page = client.get("/")
     assert (page.headers["cache-control"], f'"{PREFIX}main.js"' in page.text) == ("no-store", True)
     assert "immutable" in client.get(f"{PREFIX}main.js").headers["cache-control"]
-
-
-def test_the_modules_come_in_one_request(client: httpx2.Client) -> None:
-    assert "\nimport " not in client.get(f"{PREFIX}main.js").text
 
 
 @pytest.mark.parametrize("name", ["__init__.py", "index.html", "lib", "..%2Fsecurity%2Flogin.js", "%2Fetc%2Fpasswd"])

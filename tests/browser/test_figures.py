@@ -79,6 +79,20 @@ def test_many_settings_get_a_chart_each(tab: Page, tmp_path: Path) -> None:
     expect(tab.locator(".readout").first.locator("b")).to_have_text(["a 2", "30", "61", "45.5"])
 
 
+def test_a_script_that_got_into_the_markup_does_not_run(tab: Page, tmp_path: Path, complaints: list[str]) -> None:
+    complaints.append("Content Security Policy")
+    open_sweep(tab, tmp_path, {"a": [1, 2]})
+    planted = """
+        <script>window.ran = true</script>
+        <script src="data:text/javascript,window.ran=true"></script>
+        <script type="module" src="data:text/javascript,window.ran=true"></script>
+    """
+    path = tmp_path / "sweep.html"
+    path.write_text(path.read_text("utf-8").replace("</body>", f"{planted}</body>"), "utf-8")
+    open_file(tab, path)
+    assert tab.evaluate("window.ran") is None
+
+
 def rising_market(folder: Path, **settings: object) -> Path:
     """Write 60 days of rising prices, and return a book that trades them."""
     import_bars(folder, TOY, dates("2022-01-01", 60), range(100, 160))

@@ -125,7 +125,7 @@ def words(page: Page) -> str:
 
 def test_hostile_text_is_displayed_but_never_executed(root: Path, page: Page) -> None:
     assert HOSTILE in page.text
-    assert 'alert("pwned")' not in "".join(page.scripts[::2])
+    assert 'alert("pwned")' not in "".join([page.scripts[0], *page.scripts[2:]])
     raw = (root / "report.html").read_text(encoding="utf-8")
     assert '<script>alert("pwned")' not in raw
     assert not page.all("img")
@@ -141,11 +141,10 @@ def test_the_page_loads_no_external_resources(page: Page) -> None:
 
 def test_content_security_policy_allows_only_the_pages_own_scripts(page: Page) -> None:
     (policy,) = [a["content"] for a in page.all("meta") if a.get("http-equiv") == "Content-Security-Policy"]
-    data = page.scripts[1]
-    scripts = page.scripts[::2]
-    assert [a.get("type", "") for a in page.all("script")] == ["", "application/json", ""]
-    hashes = [f"'sha256-{b64encode(sha256(s.encode()).digest()).decode()}'" for s in scripts]
-    assert f"script-src {hashes[0]} {hashes[1]};" in policy
+    theme, data, *scripts = page.scripts
+    assert [a.get("type", "") for a in page.all("script")] == ["", "application/json", "importmap", ""]
+    hashes = [f"'sha256-{b64encode(sha256(s.encode()).digest()).decode()}'" for s in (theme, *scripts)]
+    assert f"script-src {' '.join(hashes)} 'strict-dynamic';" in policy
     assert policy.startswith("default-src 'none';")
     assert data.startswith("{")
 

@@ -1,9 +1,10 @@
 // Runs the UI. A page is an async function from the URL's parameters to elements. It is called again whenever the URL
 // or a live book changes, and `patch` applies the difference.
 
+import { h, patch } from "reports/lib/dom.js";
+import { adjust, current, startRouting } from "reports/lib/route.js";
+import { alarm, heading, shownRun } from "reports/parts/basics.js";
 import { ApiError, folderOf, isLive, results } from "./lib/api.js";
-import { h, patch } from "./lib/dom.js";
-import { adjust, current, startRouting } from "./lib/route.js";
 import { onChange } from "./lib/stream.js";
 import { bookPage } from "./pages/book.js";
 import { booksPage } from "./pages/books.js";
@@ -14,7 +15,6 @@ import { resultPage } from "./pages/result.js";
 import { studyPage } from "./pages/study.js";
 import { showWhy } from "./pages/why.js";
 import { newPage, whatIfPage } from "./pages/work.js";
-import { alarm, heading, shownRun } from "./parts/basics.js";
 import { checkServer, server, showFrame, showLost } from "./parts/frame.js";
 import { runsIn } from "./parts/overlay.js";
 

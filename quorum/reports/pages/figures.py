@@ -1,4 +1,4 @@
-"""Describes the charts of the offline pages, which quorum/api/web/figures.js draws."""
+"""Describes the charts of the offline pages, which quorum/reports/web/figures.js draws."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the Models page and the report draw of a league. quorum/api/web/parts/league.js lays it out."""
+"""What the Models page and the report draw of a league. quorum/reports/web/parts/league.js lays it out."""
 
 from __future__ import annotations
 

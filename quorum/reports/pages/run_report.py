@@ -27,6 +27,7 @@ from markupsafe import Markup, escape
 from quorum.display import formats
 from quorum.projection.candles import candle_of
 from quorum.projection.timeframes import Timeframe
+from quorum.reports import web
 from quorum.reports.explain.describe import describe
 from quorum.reports.explain.evidence import EventTrail
 from quorum.reports.league.listing import list_calls
@@ -42,7 +43,6 @@ from quorum.reports.pages.league_sheet import league_sheet_of
 from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.rollout import rollout_section
-from quorum.reports.pages.script_bundle import WEB, bundle
 from quorum.reports.pages.tear_sheet import Measured, tear_sheet_of
 from quorum.reports.pages.weights import Rebalances, weights_section
 from quorum.runs.log import JOURNAL
@@ -100,24 +100,30 @@ def write_report(
         "league": _league(results),
     }
     context["result"] = sheet.result
-    _write("report", path, data, context, bundle("report.js").encode())
+    _write("report", path, data, context, "report.js")
 
 
 def write_page(name: str, path: Path, charts: Sequence[Chart], context: dict[str, Any]) -> None:
     """Write an offline HTML page from the template `name`.html, filled with `context`, and with these charts."""
-    _write(name, path, {"charts": charts}, context, bundle("figures.js").encode())
+    _write(name, path, {"charts": charts}, context, "figures.js")
 
 
-def _write(name: str, path: Path, data: dict[str, Any], context: dict[str, Any], script: bytes) -> None:
-    files = WEB / "theme.js", WEB / "css/base.css", WEB / "css/parts.css", TEMPLATES / "report.css"
+def _write(name: str, path: Path, data: dict[str, Any], context: dict[str, Any], module: str) -> None:
+    """Write the template `name`.html with its styles, its data and its scripts, of which `module` runs the page."""
+    files = web.FOLDER / "theme.js", web.FOLDER / "css/base.css", web.FOLDER / "css/parts.css", TEMPLATES / "report.css"
     theme, *css = (Markup(each.read_text("utf-8")) for each in files)  # noqa: S704 - ours
+    import_map = web.offline_import_map()
+    start = (TEMPLATES / "start.js").read_text("utf-8")
+    policy = _policy(theme, import_map, start)
+
     template = templates().get_template(f"{name}.html")
-    policy = _policy(theme.encode(), script)
     page = template.render(**context, policy=policy, theme=theme, css=css, scripts=SCRIPTS_PLACE)
     before, after = page.encode().split(SCRIPTS_PLACE.encode())
     with path.open("wb") as file:
         file.writelines(chain((before, b'<script type="application/json" id="data">'), _json(data), [b"</script>"]))
-        file.writelines((b"\n<script>", script, b"</script>", after))
+        file.write(f'\n<script type="importmap">{import_map}</script>'.encode())
+        file.write(f'\n<script data-module="{web.MODULE_PREFIX}{module}">{start}</script>'.encode())
+        file.write(after)
 
 
 def _json(data: dict[str, Any]) -> Iterator[bytes]:
@@ -204,10 +210,10 @@ def script_json(value: object) -> bytes:
     return msgspec.json.encode(value).replace(b"<", rb"\u003c")
 
 
-def _policy(*scripts: bytes) -> str:
-    hashes = " ".join(f"'sha256-{b64encode(sha256(script).digest()).decode()}'" for script in scripts)
+def _policy(*scripts: str) -> str:
+    hashes = " ".join(f"'sha256-{b64encode(sha256(script.encode()).digest()).decode()}'" for script in scripts)
     return (
-        f"default-src 'none'; script-src {hashes}; style-src 'unsafe-inline'; img-src data: blob:; "
+        f"default-src 'none'; script-src {hashes} 'strict-dynamic'; style-src 'unsafe-inline'; img-src data: blob:; "
         "base-uri 'none'; form-action 'none'"
     )
 

@@ -1,6 +1,6 @@
 // Calls the JSON API. A failure is an ApiError with a sentence for the reader.
 
-import { query } from "./route.js";
+import { query } from "reports/lib/route.js";
 
 const MAX_CACHED = 40;
 const TIMEOUT_MS = 300_000;

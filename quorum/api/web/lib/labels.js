@@ -1,6 +1,6 @@
 // Names settings as a trader would. Books and commands use their paths, such as `risk.order_pct`.
 
-import * as format from "./format.js";
+import * as format from "reports/lib/format.js";
 
 export const PARAMETER = "strategy.with.";
 const LABELS = {

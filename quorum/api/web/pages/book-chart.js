@@ -1,12 +1,12 @@
 // Fetches what the chart and the trades of a book show.
 
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { go, refresh } from "reports/lib/route.js";
+import { alarm, card } from "reports/parts/basics.js";
+import { chosenOf, instrumentsTable, readTrades, tradeCard, tradesTable } from "reports/parts/trades.js";
+import { endOf, tradingChart, viewOf } from "reports/parts/trading-chart.js";
 import { bookPath, isLive, recent } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { go, refresh } from "../lib/route.js";
-import { alarm, card } from "../parts/basics.js";
-import { chosenOf, instrumentsTable, readTrades, tradeCard, tradesTable } from "../parts/trades.js";
-import { endOf, tradingChart, viewOf } from "../parts/trading-chart.js";
 import { moveTo } from "./book-slider.js";
 
 const LIVE_MAX_AGE_MS = 2000;

@@ -1,11 +1,11 @@
 // From the idea to reality: what each friction took from a run's return. It takes replays, so it waits to be asked.
 
+import { announce } from "reports/lib/dom.js";
+import { refresh } from "reports/lib/route.js";
+import { alarm, button, caption, card, prose } from "reports/parts/basics.js";
+import { waterfall } from "reports/parts/waterfall.js";
 import { apiUrl, bookPath, post } from "../lib/api.js";
-import { announce } from "../lib/dom.js";
-import { refresh } from "../lib/route.js";
-import { alarm, button, caption, card, prose } from "../parts/basics.js";
 import { may } from "../parts/frame.js";
-import { waterfall } from "../parts/waterfall.js";
 
 const TITLE = "From the idea to reality";
 const asked = new Map();

@@ -1,10 +1,10 @@
 // The slider over a book's journal, and the buttons and keys that move it.
 
+import { announce, h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, current } from "reports/lib/route.js";
+import { button, field } from "reports/parts/basics.js";
 import { bookPath, get } from "../lib/api.js";
-import { announce, h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust, current } from "../lib/route.js";
-import { button, field } from "../parts/basics.js";
 import { showLost } from "../parts/frame.js";
 
 const KEYS = {

@@ -1,12 +1,12 @@
 // The state of a book at one moment: positions and orders, what was pending, the votes, and why it did not trade.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust, current, go } from "../lib/route.js";
-import { badge, button, caption, card, empty, facts, gain, name, prose, side, table, time } from "../parts/basics.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, current, go } from "reports/lib/route.js";
+import { badge, button, caption, card, empty, facts, gain, name, prose, side, table, time } from "reports/parts/basics.js";
+import { whyLink } from "reports/parts/events.js";
+import { vote } from "reports/parts/evidence.js";
 import { commandButton } from "../parts/command.js";
-import { whyLink } from "../parts/events.js";
-import { vote } from "../parts/evidence.js";
 
 const BLOCKING = new Set(["halt", "breaker", "data", "risk", "venue"]);
 const MAX_MISSES = 3;

@@ -1,11 +1,11 @@
 // A book over time. `seq` in the URL is the journal record that is shown; without it, the page follows the newest.
 
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, url } from "reports/lib/route.js";
+import { button, card, caveats, empty, heading, moneyBadge, name, select } from "reports/parts/basics.js";
+import { eventList } from "reports/parts/events.js";
 import { bookName, bookPath, get, isLive, recent } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust, url } from "../lib/route.js";
-import { button, card, caveats, empty, heading, moneyBadge, name, select } from "../parts/basics.js";
-import { eventList } from "../parts/events.js";
 import { moneyOf, server } from "../parts/frame.js";
 import {
   bookChoices, bookPicker, figures, haltButtons, haltNote, healthAlarm, lockNotes, statusBadge,

@@ -1,10 +1,10 @@
 // The settings in which runs differ, as columns of their table. The table is drawn without waiting for them.
 
+import { h } from "reports/lib/dom.js";
+import { adjust, refresh } from "reports/lib/route.js";
+import { folded, name } from "reports/parts/basics.js";
 import { get } from "../lib/api.js";
-import { h } from "../lib/dom.js";
 import { labelsOf, valueLabel } from "../lib/labels.js";
-import { adjust, refresh } from "../lib/route.js";
-import { folded, name } from "../parts/basics.js";
 import { server } from "../parts/frame.js";
 
 const SHOWN = 3;

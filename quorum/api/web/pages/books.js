@@ -1,16 +1,16 @@
 // All live books, finished runs and studies. Runs that are ticked are drawn on one chart.
 
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, current, url } from "reports/lib/route.js";
+import { alarm, badge, button, caption, card, empty, field, gain, heading, moneyBadge, name, prose, side } from "reports/parts/basics.js";
+import { dataTable } from "reports/parts/table.js";
 import { bookName } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
 import { ruleLabel } from "../lib/labels.js";
-import { adjust, current, url } from "../lib/route.js";
-import { alarm, badge, button, caption, card, empty, field, gain, heading, moneyBadge, name, prose, side } from "../parts/basics.js";
 import { BACKTEST, checkServer, server } from "../parts/frame.js";
 import { figures, haltButtons, haltNote, healthAlarm, statusBadge } from "../parts/glance.js";
 import { equityCard, overlayOf, runsIn, settingsTable } from "../parts/overlay.js";
 import { deleteButton, editButton, noteOf } from "../parts/result-label.js";
-import { dataTable } from "../parts/table.js";
 import { settingColumns } from "./books-settings.js";
 
 export async function booksPage(route) {

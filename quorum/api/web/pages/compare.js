@@ -1,11 +1,11 @@
 // Runs side by side. For two of them, also the first event that differs, and what came of it.
 
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, go, refresh, url } from "reports/lib/route.js";
+import { alarm, button, caption, card, caveats, empty, heading, name, prose, select, time } from "reports/parts/basics.js";
+import { whyLink } from "reports/parts/events.js";
 import { bookName, get } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust, go, refresh, url } from "../lib/route.js";
-import { alarm, button, caption, card, caveats, empty, heading, name, prose, select, time } from "../parts/basics.js";
-import { whyLink } from "../parts/events.js";
 import { server } from "../parts/frame.js";
 import { bookChoices } from "../parts/glance.js";
 import { equityCard, letter, metricsTable, overlayOf, plain, runsIn, settingsTable } from "../parts/overlay.js";

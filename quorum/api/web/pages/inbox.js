@@ -1,15 +1,15 @@
 // What waits for a person, then alerts, gaps in the data and refused records.
 
-import { bookName, isLive, recent } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust } from "../lib/route.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust } from "reports/lib/route.js";
 import {
   badge, button, caption, card, caveats, empty, facts, folded, gist, heading, moneyBadge, name, prose, side, time,
-} from "../parts/basics.js";
+} from "reports/parts/basics.js";
+import { whyLink } from "reports/parts/events.js";
+import { evidence, levels } from "reports/parts/evidence.js";
+import { bookName, isLive, recent } from "../lib/api.js";
 import { commandButton } from "../parts/command.js";
-import { whyLink } from "../parts/events.js";
-import { evidence, levels } from "../parts/evidence.js";
 import { moneyOf, server } from "../parts/frame.js";
 import { bookChoices, bookPicker, healthAlarm } from "../parts/glance.js";
 

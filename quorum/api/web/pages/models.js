@@ -1,14 +1,14 @@
 // Which model can be trusted with money: the league, the calls of one of its rows, and how reliably the models answer.
 
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust } from "reports/lib/route.js";
+import { card, empty, heading, name, prose, select, table } from "reports/parts/basics.js";
+import { calibrationCard } from "reports/parts/calibration.js";
+import { callsCard, chosenRow, leagueCard } from "reports/parts/league.js";
 import { apiUrl, bookPath, isLive, recent } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust } from "../lib/route.js";
-import { card, empty, heading, name, prose, select, table } from "../parts/basics.js";
-import { calibrationCard } from "../parts/calibration.js";
 import { server } from "../parts/frame.js";
 import { bookChoices, bookPicker } from "../parts/glance.js";
-import { callsCard, chosenRow, leagueCard } from "../parts/league.js";
 
 const LIVE_MAX_AGE_MS = 5000;
 

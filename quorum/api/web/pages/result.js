@@ -1,14 +1,14 @@
 // What a run opens on: its tear sheet. It does not wait for the run's log, which can take seconds to read.
 
+import { h } from "reports/lib/dom.js";
+import { adjust, refresh, url } from "reports/lib/route.js";
+import { caveats, heading, moneyBadge, name, part } from "reports/parts/basics.js";
+import { bookOf, resultCards, resultOverview } from "reports/parts/results.js";
+import { instrumentsTable, readTrades, tradesTable } from "reports/parts/trades.js";
 import { apiUrl, bookName, bookPath, recent } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import { adjust, refresh, url } from "../lib/route.js";
-import { caveats, heading, moneyBadge, name, part } from "../parts/basics.js";
 import { moneyOf, server } from "../parts/frame.js";
 import { bookChoices, bookPicker } from "../parts/glance.js";
 import { editButton, noteOf } from "../parts/result-label.js";
-import { bookOf, resultCards, resultOverview } from "../parts/results.js";
-import { instrumentsTable, readTrades, tradesTable } from "../parts/trades.js";
 import { frictionsCard } from "./book-frictions.js";
 
 const ofLog = new WeakMap();

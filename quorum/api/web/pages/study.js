@@ -1,17 +1,17 @@
 // A sweep, an experiment or an arena: its significance test, a heat map over two of its settings, and its candidates.
 // A sweep keeps no logs, so one of its rows is replayed when it is opened for the first time.
 
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, current, refresh, url } from "reports/lib/route.js";
+import { button, caption, card, caveats, heading, name, prose, select, table } from "reports/parts/basics.js";
+import { tint } from "reports/parts/heat-map.js";
+import { dataTable } from "reports/parts/table.js";
 import { apiUrl, bookName, post, recent } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
 import { labelsOf, valueLabel } from "../lib/labels.js";
-import { adjust, current, refresh, url } from "../lib/route.js";
-import { button, caption, card, caveats, heading, name, prose, select, table } from "../parts/basics.js";
 import { canKeep, checkServer, server } from "../parts/frame.js";
-import { tint } from "../parts/heat-map.js";
 import { failure, jobList, latestJobs, whenEnded } from "../parts/jobs.js";
 import { editButton, noteOf } from "../parts/result-label.js";
-import { dataTable } from "../parts/table.js";
 
 const MAX_VALUES = 60;
 const METRICS = {

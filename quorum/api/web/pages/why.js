@@ -1,12 +1,12 @@
 // The panel that opens over any page with the causes and effects of the event named by `why` in the URL.
 
+import { h, patch } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, current, url } from "reports/lib/route.js";
+import { alarm, button, caption, caveats, folded, name, prose, time } from "reports/parts/basics.js";
+import { eventList, kind, whyLink } from "reports/parts/events.js";
+import { evidence } from "reports/parts/evidence.js";
 import { bookName, bookPath, get } from "../lib/api.js";
-import { h, patch } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust, current, url } from "../lib/route.js";
-import { alarm, button, caption, caveats, folded, name, prose, time } from "../parts/basics.js";
-import { eventList, kind, whyLink } from "../parts/events.js";
-import { evidence } from "../parts/evidence.js";
 
 // The evidence of these events quotes in full what their sentence would repeat.
 const HEADLINES = {

@@ -1,10 +1,10 @@
 // A draft is what the user has chosen for one base: data, a book or a run. The server checks it after each change, and
 // answers with its form. A button may act only while that answer is for exactly what the page shows.
 
+import { adjust, current, refresh } from "reports/lib/route.js";
+import { button } from "reports/parts/basics.js";
 import { apiUrl, post } from "../lib/api.js";
 import { PARAMETER } from "../lib/labels.js";
-import { adjust, current, refresh } from "../lib/route.js";
-import { button } from "../parts/basics.js";
 
 const drafts = new Map();
 /** Files or a ticker that are on their way to become the base. */

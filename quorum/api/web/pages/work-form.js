@@ -1,10 +1,10 @@
 // The fields of a draft: its rule, its voters and its settings, each with its help and its error.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { refresh } from "reports/lib/route.js";
+import { alarm, badge, caption, card, caveats, empty, field, name, prose, select } from "reports/parts/basics.js";
 import { labelsOf, PARAMETER, ruleLabel, sectionLabel } from "../lib/labels.js";
-import { refresh } from "../lib/route.js";
-import { alarm, badge, caption, card, caveats, empty, field, name, prose, select } from "../parts/basics.js";
 import { commandLine } from "../parts/jobs.js";
 import { changed, chosenRule } from "./work-draft.js";
 

@@ -1,8 +1,8 @@
 // The settings that a sweep varies, their values, and how many runs that makes.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { alarm, button, caption, card, prose, select } from "../parts/basics.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { alarm, button, caption, card, prose, select } from "reports/parts/basics.js";
 import { changed, chosenRule, requestOf } from "./work-draft.js";
 import { entry, labelsIn } from "./work-form.js";
 

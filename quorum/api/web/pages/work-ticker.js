@@ -1,9 +1,9 @@
 // Downloads a stock or a coin, and writes a book for it. With models, their news is downloaded too; none is asked yet.
 
+import { h } from "reports/lib/dom.js";
+import { refresh } from "reports/lib/route.js";
+import { button, caption, name, select } from "reports/parts/basics.js";
 import { apiUrl, post } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import { refresh } from "../lib/route.js";
-import { button, caption, name, select } from "../parts/basics.js";
 import { failure, whenEnded } from "../parts/jobs.js";
 import { awaitBase } from "./work-draft.js";
 import { entry, modelsHint, voterLabel } from "./work-form.js";

@@ -1,9 +1,9 @@
 // Takes data files, and imports them into a new archive. What a file does not tell is asked next to its option.
 
+import { h } from "reports/lib/dom.js";
+import { refresh } from "reports/lib/route.js";
+import { button, caption, folded, name } from "reports/parts/basics.js";
 import { apiUrl, send } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import { refresh } from "../lib/route.js";
-import { button, caption, folded, name } from "../parts/basics.js";
 import { failure, whenEnded } from "../parts/jobs.js";
 import { awaitBase } from "./work-draft.js";
 import { entry } from "./work-form.js";

@@ -1,10 +1,10 @@
 // Drafts a book from data, a book or a run, and replays, sweeps, saves or starts it. Each button shows its command line.
 
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, current, go, refresh, url } from "reports/lib/route.js";
+import { button, caption, card, folded, heading, prose, select } from "reports/parts/basics.js";
 import { apiUrl, get, post } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust, current, go, refresh, url } from "../lib/route.js";
-import { button, caption, card, folded, heading, prose, select } from "../parts/basics.js";
 import { canKeep, checkServer, may, server } from "../parts/frame.js";
 import { bookChoices } from "../parts/glance.js";
 import { commandLine, failure, jobList, latestJobs, whenEnded } from "../parts/jobs.js";

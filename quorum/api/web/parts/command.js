@@ -1,12 +1,12 @@
 // The dialog in which an operator gives a command and its reason. It is built once, from what the button stood for
 // when it was pressed, and lives outside the page: no refresh can change the trade that it confirms.
 
+import { h, patch } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { refresh } from "reports/lib/route.js";
+import { alarm, button, caption, field, moneyBadge, name } from "reports/parts/basics.js";
+import { whyUrl } from "reports/parts/events.js";
 import { apiUrl, bookName, bookPath, post } from "../lib/api.js";
-import { h, patch } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { refresh } from "../lib/route.js";
-import { alarm, button, caption, field, moneyBadge, name } from "./basics.js";
-import { whyUrl } from "./events.js";
 import { checkServer, may, moneyOf, server } from "./frame.js";
 
 const COMMANDS = {

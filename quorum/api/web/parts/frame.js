@@ -1,10 +1,10 @@
 // What surrounds every page: the navigation, the user, and the banner that says when figures cannot be trusted.
 
+import { h, patch } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { current, url } from "reports/lib/route.js";
+import { badge, button, name } from "reports/parts/basics.js";
 import { forget, get, isLive, post, results } from "../lib/api.js";
-import { h, patch } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { current, url } from "../lib/route.js";
-import { badge, button, name } from "./basics.js";
 
 const PATIENCE_MS = 8000;
 export const BACKTEST = { money: "backtest", money_text: "backtest" };

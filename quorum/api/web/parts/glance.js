@@ -1,12 +1,12 @@
 // A book at a glance: its status, its figures, what is wrong with it, and the buttons that stop it.
 
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { current, url } from "reports/lib/route.js";
+import { alarm, badge, gain, gauge, name, prose, select, tile, tiles } from "reports/parts/basics.js";
+import { whyLink } from "reports/parts/events.js";
 import { bookName, folderOf, isLive, results } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { current, url } from "../lib/route.js";
-import { alarm, badge, gain, gauge, name, prose, select, tile, tiles } from "./basics.js";
 import { commandButton } from "./command.js";
-import { whyLink } from "./events.js";
 import { moneyOf } from "./frame.js";
 
 const TONES = { running: "good", paused: "warn", retired: "plain", "market closed": "plain" };

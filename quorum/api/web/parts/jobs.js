@@ -1,9 +1,9 @@
 // The server's jobs: their progress, their commands and output, and the button that cancels one.
 
+import { announce, h } from "reports/lib/dom.js";
+import { refresh, url } from "reports/lib/route.js";
+import { alarm, badge, button, caption, caveats, folded, name, prose, table } from "reports/parts/basics.js";
 import { apiUrl, get, send } from "../lib/api.js";
-import { announce, h } from "../lib/dom.js";
-import { refresh, url } from "../lib/route.js";
-import { alarm, badge, button, caption, caveats, folded, name, prose, table } from "./basics.js";
 
 const POLL_MS = 250;
 const LABELS = {

@@ -1,12 +1,12 @@
 // Any number of runs side by side: their curves on one chart, their metrics, and the settings that differ.
 
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { url } from "reports/lib/route.js";
+import { card, caveats, folded, legend, name, table } from "reports/parts/basics.js";
+import { chart } from "reports/parts/chart.js";
 import { bookName, get } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
 import { labelsOf, valueLabel } from "../lib/labels.js";
-import { url } from "../lib/route.js";
-import { card, caveats, folded, legend, name, table } from "./basics.js";
-import { chart } from "./chart.js";
 import { server } from "./frame.js";
 
 const HEADLINE = ["total_return_pct", "pessimistic_return_pct", "max_drawdown_pct", "sharpe", "sharpe_standard_error", "trades"];

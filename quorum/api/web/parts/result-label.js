@@ -1,11 +1,11 @@
 // The dialogs that name, annotate and delete runs and studies. Each is built once and lives outside the page, so no
 // refresh can change what it acts on.
 
+import { announce, h, patch } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, current, leaveFor, refresh } from "reports/lib/route.js";
+import { alarm, button, caption, field, name, prose } from "reports/parts/basics.js";
 import { apiUrl, bookName, folderName, send } from "../lib/api.js";
-import { announce, h, patch } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust, current, leaveFor, refresh } from "../lib/route.js";
-import { alarm, button, caption, field, name, prose } from "./basics.js";
 import { canKeep, checkServer } from "./frame.js";
 import { runsIn } from "./overlay.js";
 

@@ -1,8 +1,8 @@
 // <time-chart> draws series over time with lightweight-charts, in the colours of the theme.
 
-import { h, patch, visible } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import * as charts from "../vendor/lightweight-charts/charts.js";
+import { h, patch, visible } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import * as charts from "reports/vendor/lightweight-charts/charts.js";
 
 /** Return a day such as "Mar 5". Intl would load its calendars and time zones first, on every page. */
 const dayOf = (seconds) => new Date(seconds * 1e3).toUTCString().replace(/^\w+, 0?(\d+) (\w+).*/, "$2 $1");

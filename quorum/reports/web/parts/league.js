@@ -1,12 +1,12 @@
 // The league, on the Models page and in a report. quorum/reports/pages/league.py formats its cells, for the terminal
 // too, so this file only lays them out.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust, current, go } from "../lib/route.js";
-import { badge, button, caption, card, empty, gain, name, prose, select, side, swatch } from "./basics.js";
-import { chart, indexAt, points } from "./chart.js";
-import { dataTable } from "./table.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, current, go } from "reports/lib/route.js";
+import { badge, button, caption, card, empty, gain, name, prose, select, side, swatch } from "reports/parts/basics.js";
+import { chart, indexAt, points } from "reports/parts/chart.js";
+import { dataTable } from "reports/parts/table.js";
 
 const DAY_S = 86400;
 const MODEL_COLOURS = 8;

@@ -1,14 +1,14 @@
 // Runs report.html: the parts of a run's pages, drawn from data in the file. quorum/reports/pages/run_report.py writes both.
 
-import { h, patch } from "./lib/dom.js";
-import { current, startRouting } from "./lib/route.js";
-import { labelCells, prose } from "./parts/basics.js";
-import { calibrationCard } from "./parts/calibration.js";
-import { embeddedChart } from "./parts/embedded-chart.js";
-import { callsCard, chosenRow, leagueCard } from "./parts/league.js";
-import { bookOf, resultCards, resultOverview } from "./parts/results.js";
-import { chosenOf, instrumentsTable, readTrades, tradeCard, tradesTable } from "./parts/trades.js";
-import { tradingChart, viewOf } from "./parts/trading-chart.js";
+import { h, patch } from "reports/lib/dom.js";
+import { current, startRouting } from "reports/lib/route.js";
+import { labelCells, prose } from "reports/parts/basics.js";
+import { calibrationCard } from "reports/parts/calibration.js";
+import { embeddedChart } from "reports/parts/embedded-chart.js";
+import { callsCard, chosenRow, leagueCard } from "reports/parts/league.js";
+import { bookOf, resultCards, resultOverview } from "reports/parts/results.js";
+import { chosenOf, instrumentsTable, readTrades, tradeCard, tradesTable } from "reports/parts/trades.js";
+import { tradingChart, viewOf } from "reports/parts/trading-chart.js";
 
 const run = JSON.parse(document.getElementById("data").textContent);
 const [{ bar_s, view: period }] = run.charts;

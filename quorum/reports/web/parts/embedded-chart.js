@@ -1,7 +1,7 @@
 // Does for a report what the server does for a page: merges the candles in the file into those of one view.
 
-import * as format from "../lib/format.js";
-import { indexAt } from "./chart.js";
+import * as format from "reports/lib/format.js";
+import { indexAt } from "reports/parts/chart.js";
 
 const CANDLES = 500;
 const [WEEK_S, FIRST_MONDAY_S] = [604800, 345600];

@@ -2,11 +2,11 @@
 // The URL holds the `instrument`, the view (`from` and `to`, or `span`), the `timeframe`, the layers to `hide`, the
 // `scale` and a `trade`.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust, current, go } from "../lib/route.js";
-import { button, caption, card, empty, prose, select, swatch } from "./basics.js";
-import { chart, indexAt, points } from "./chart.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, current, go } from "reports/lib/route.js";
+import { button, caption, card, empty, prose, select, swatch } from "reports/parts/basics.js";
+import { chart, indexAt, points } from "reports/parts/chart.js";
 
 export const SPANS_S = new Map(Object.entries({ hour: 3600, day: 86400, week: 604800, month: 2592000, year: 31536000 }));
 const MAX_PATHS = 100; // more would cover the candles

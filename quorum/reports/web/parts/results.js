@@ -1,11 +1,11 @@
 // The tear sheet of a completed run, on its page and in its report. quorum/reports/pages/tear_sheet.py computes and
 // formats all of it, for the terminal too, so this file only lays it out.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { badge, caption, card, caveats, folded, legend, name, prose, table, tile, tiles } from "./basics.js";
-import { chart, indexAt, points } from "./chart.js";
-import { LOG_FROM, weightColour, weightsPane } from "./trading-chart.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { badge, caption, card, caveats, folded, legend, name, prose, table, tile, tiles } from "reports/parts/basics.js";
+import { chart, indexAt, points } from "reports/parts/chart.js";
+import { LOG_FROM, weightColour, weightsPane } from "reports/parts/trading-chart.js";
 
 const MONTHS = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(" ");
 const DEEPEST = 0.12; // the monthly return that gets the strongest colour

@@ -1,8 +1,8 @@
 // A heat map, drawn as a table with tinted cells.
 
-import { h, patch } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { caption, table } from "./basics.js";
+import { h, patch } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { caption, table } from "reports/parts/basics.js";
 
 const DEEPEST_PCT = { labelled: 42, dense: 80 }; // figures on a deeper tint would have too little contrast
 const DENSE_HEADINGS = { across: 6, down: 12 };

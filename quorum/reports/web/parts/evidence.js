@@ -1,9 +1,9 @@
 // What an event holds beyond its one sentence: reductions, votes, reasoning, prompts and texts.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { caption, facts, folded, name, quote, side, table } from "./basics.js";
-import { whyLink } from "./events.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { caption, facts, folded, name, quote, side, table } from "reports/parts/basics.js";
+import { whyLink } from "reports/parts/events.js";
 
 const HEADLINES = 3;
 

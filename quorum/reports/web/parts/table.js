@@ -1,9 +1,9 @@
 // A table that sorts, searches, turns pages and exports. Its state is in the URL, so a link shows the same rows.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust, current } from "../lib/route.js";
-import { button, caption, empty, field } from "./basics.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, current } from "reports/lib/route.js";
+import { button, caption, empty, field } from "reports/parts/basics.js";
 
 const collator = new Intl.Collator("en", { numeric: true });
 

@@ -1,7 +1,7 @@
 // A waterfall chart, drawn as a table with a bar in each row.
 
-import { h } from "../lib/dom.js";
-import { table } from "./basics.js";
+import { h } from "reports/lib/dom.js";
+import { table } from "reports/parts/basics.js";
 
 /**
  * Build the table. A row is `{ cells, change, level }`, and its bar leads from `level - change` to `level`.

@@ -1,12 +1,12 @@
 // The round trips of a book, on its page and in its report: all as a table, one with its reasons, and their sums.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { adjust, current, go } from "../lib/route.js";
-import { button, caption, card, empty, facts, folded, gain, name, part, prose, select, side, time } from "./basics.js";
-import { whyLink } from "./events.js";
-import { evidence, shownIn, vote } from "./evidence.js";
-import { dataTable, tableState } from "./table.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { adjust, current, go } from "reports/lib/route.js";
+import { button, caption, card, empty, facts, folded, gain, name, part, prose, select, side, time } from "reports/parts/basics.js";
+import { whyLink } from "reports/parts/events.js";
+import { evidence, shownIn, vote } from "reports/parts/evidence.js";
+import { dataTable, tableState } from "reports/parts/table.js";
 
 const BARS_AROUND = 40;
 const MAX_FILLS = 10;

@@ -1,9 +1,9 @@
 // Line charts whose legend hides and shows lines: returns over time, and values over a setting or a count.
 
-import { h, patch } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { button, caption, folded, swatch, table } from "./basics.js";
-import { chart, indexAt, points } from "./chart.js";
+import { h, patch } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { button, caption, folded, swatch, table } from "reports/parts/basics.js";
+import { chart, indexAt, points } from "reports/parts/chart.js";
 
 const DAY_S = 86400;
 const MAX_TICKS = 8;

@@ -1,11 +1,11 @@
 // Runs the offline pages of sweeps, experiments, arenas, gaps and trainings. It draws the charts that
 // quorum/reports/pages/figures.py describes, and sorts the page's table.
 
-import { h } from "./lib/dom.js";
-import { labelCells } from "./parts/basics.js";
-import { heatMap } from "./parts/heat-map.js";
-import { lineChart, returnsChart } from "./parts/line-charts.js";
-import { waterfall } from "./parts/waterfall.js";
+import { h } from "reports/lib/dom.js";
+import { labelCells } from "reports/parts/basics.js";
+import { heatMap } from "reports/parts/heat-map.js";
+import { lineChart, returnsChart } from "reports/parts/line-charts.js";
+import { waterfall } from "reports/parts/waterfall.js";
 
 const DRAW = { HeatMap: heatMap, LineChart: lineChart, ReturnsChart: returnsChart, Waterfall: waterfall };
 

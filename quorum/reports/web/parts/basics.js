@@ -1,7 +1,7 @@
 // The small pieces that all pages are made of.
 
-import { h, memo } from "../lib/dom.js";
-import * as format from "../lib/format.js";
+import { h, memo } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
 
 /** Mark text from outside, so that a right-to-left name cannot reorder the figures next to it. */
 export const name = (text) => h("bdi", text);

@@ -1,8 +1,8 @@
 // Whether a row of the league is right as often as it says.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { caption, card, empty, folded, table } from "./basics.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { caption, card, empty, folded, table } from "reports/parts/basics.js";
 
 export function calibrationCard(row, calibration, ...filters) {
   const content = calibration ? calibrationChart(calibration) : empty("No call has been scored.");

@@ -1,9 +1,9 @@
 // Lists of events, and the links that open their causes.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
-import { urlWith } from "../lib/route.js";
-import { prose, time } from "./basics.js";
+import { h } from "reports/lib/dom.js";
+import * as format from "reports/lib/format.js";
+import { urlWith } from "reports/lib/route.js";
+import { prose, time } from "reports/parts/basics.js";
 
 const TROUBLE = /Rejected|Tripped|Flagged|Kill|Paused|Declined|(Processing|Rule|Verdict)Failed/;
 

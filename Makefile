@@ -5,7 +5,8 @@ SHELL := /bin/sh
 PY := .venv/bin/python
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 WORKERS ?= $(CORES)
-PYTEST = $(PY) -m pytest -q -p no:schemathesis $(if $(filter-out 0,$(WORKERS)),-n $(WORKERS) --dist loadfile --no-loadscope-reorder)
+PYTEST = $(PY) $(PYTEST_OPTIONS)
+PYTEST_OPTIONS = -m pytest -q -p no:schemathesis $(if $(filter-out 0,$(WORKERS)),-n $(WORKERS) --dist loadfile --no-loadscope-reorder)
 TIER = QUORUM_TIER=$${QUORUM_TIER:-standard}
 SLOWEST = --durations=25
 
@@ -75,6 +76,15 @@ test-servers: .venv/.ready #: Run the tests with Kafka, a browser, PostgreSQL an
 nightly: .venv/.ready #: Run everything at full size, with long simulations and fuzzing
 	@QUORUM_TIER=nightly $(MAKE) --no-print-directory --jobs=1 --keep-going \
 	    lint docs crosscheck sdks versions lowest local-model test-standard test-servers
+
+.PHONY: coverage
+coverage: .venv/.ready #: Measure the branch coverage of the tests that need no server, by folder and in build/coverage
+	@rm -rf build/coverage && mkdir -p build/coverage
+	-@QUORUM_TIER=quick $(PY) -m coverage run $(PYTEST_OPTIONS)
+	-@$(TIER) $(PY) -m coverage run $(PYTEST_OPTIONS) --servers=without
+	@$(PY) -m coverage combine --quiet && $(PY) -m coverage html --quiet --directory build/coverage/html
+	@for folder in agents connectors replay schemas streams $$(find quorum/* -maxdepth 0 -type d ! -name '_*'); do \
+	    printf '%-18s %s %%\n' $$folder $$($(PY) -m coverage report --format=total --include="$$folder/*"); done
 
 .PHONY: lint
 lint: .venv/.ready ## Check style, format, layers and types

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 from quorum.agents.goals.missed import MISSED
+from quorum.replay.warm_up import Past
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.accounting import PositionChanged
@@ -117,7 +118,9 @@ class Evidence:
         folder = month.folder
         self.market.write_archive(folder / "archive")
         period = "--archive", folder / "archive", "--from", f"{utc(self.market.grid[0].closes - NS_PER_S):%FT%T}"
-        with patch.dict(os.environ, month.environment):
+        # A new live book has no lead-in, so neither has the backtest that it is compared with.
+        starts_flat = patch("quorum.replay.run.Past", lambda *given, **_: Past(*given, leads_in=False))
+        with patch.dict(os.environ, month.environment), starts_flat:
             self._results = {
                 "backtest": quorum("replay", folder / "book.yaml", *period, "--out", folder / "backtest"),
                 "export": quorum("books", "export", NAME, "--out", folder / "live"),

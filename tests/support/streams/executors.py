@@ -333,6 +333,11 @@ class LeavesNothing(Honest):
         super().publish_fill(order, quantity, price, Decimal(0))
 
 
+class LeavesTooMuch(Honest):
+    def publish_fill(self, order: OrderRequested, quantity: Decimal, price: Decimal, leaves: Decimal) -> None:
+        super().publish_fill(order, quantity, price, 2 * leaves)
+
+
 class FillsHalf(Honest):
     def trade(self, order: OrderRequested, price: Decimal, offered: Decimal) -> None:
         if order.reduce_only or not self.filled[order.id]:
@@ -530,7 +535,8 @@ BROKEN: dict[type[Honest], set[str]] = {
     FillsUnaccepted: {"acceptance"},
     CountsWhatComesTwice: {"life", "quantity", "closing"},
     CancelsWhatIsFilled: {"life"},
-    LeavesNothing: {"quantity"},
+    LeavesNothing: {"life"},
+    LeavesTooMuch: {"quantity"},
     FillsHalf: {"end", "cancel", "restart"},
     DeafToCancels: {"cancel", "protection", "restart"},
     CancelsAtWill: {"unasked", "closing"},

@@ -163,7 +163,7 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	    --constraints requirements/runtime.lock --output-file tests/crosscheck/requirements.lock
 	@$(COMPILE) pyproject.toml --group build --constraints requirements/dev.lock \
 	    --output-file requirements/core.lock
-	@printf '%s\n' $(NEED_PANDAS) $(LGPL) finnhub-python ib-async | $(COMPILE) pyproject.toml --extra live \
+	@printf '%s\n' $(NEED_PANDAS) $(LGPL) ib-async | $(COMPILE) pyproject.toml --extra live \
 	    --group build --excludes - --constraints requirements/dev.lock --output-file requirements/paper.lock
 	@printf '%s\n' $(NEED_PANDAS) $(LGPL) ib-async mcp | $(COMPILE) pyproject.toml --extra models --extra local \
 	    --group local-model --excludes - --constraints requirements/dev.lock --output-file tests/local/requirements.lock

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 DISTRIBUTION = "quorum-trading"
 _MODULES = {
-    "live": "aiohttp alpaca apprise ccxt feedparser finnhub ib_async prometheus_client requests telegram tenacity"
+    "live": "aiohttp alpaca apprise ccxt feedparser ib_async prometheus_client requests telegram tenacity"
     " watchfiles yfinance",
     "models": "anthropic genai_prices httpx2 mcp openai pydantic_ai",
     "kafka": "aiokafka authlib aws_msk_iam_sasl_signer confluent_kafka faust mode psycopg",

@@ -13,7 +13,6 @@ from datetime import date, datetime, timedelta
 from http import HTTPStatus
 from typing import Annotated, Any, ClassVar, NamedTuple, Protocol
 
-import finnhub
 import requests
 from msgspec import Meta, Struct
 from msgspec.structs import replace
@@ -169,6 +168,7 @@ class Finnhub:
     """News of North American companies. It is requested by whole days, and has no pages."""
 
     KEYS: ClassVar[tuple[str, ...]] = ("FINNHUB_API_KEY",)
+    URL = "https://api.finnhub.io/api/v1/company-news"
     FULL = 200
     """Number of articles from which a response may have been cut. Finnhub stops at up to 250, and does not say so."""
 
@@ -178,8 +178,6 @@ class Finnhub:
         self._service = PacedSession("Finnhub", 60 / 55, self.KEYS)  # the free plan allows 60 a minute
         self._service.headers["X-Finnhub-Token"] = self._service.keys[0]
         self._symbol = exchange_symbol(subject.symbol)
-        self._client = finnhub.Client("")
-        self._client._session = self._service  # noqa: SLF001 - its own session puts the key into every address
 
     def fetch(self, since_ns: int, until_ns: int) -> FetchedEvents[NewsPublished]:
         """Return the articles that became known from `since_ns` to before `until_ns`."""
@@ -212,11 +210,8 @@ class Finnhub:
             yield from self._answers(middle + timedelta(1), last)
 
     def _articles(self, first: date, last: date) -> list[_FinnhubArticle]:
-        try:
-            answer = self._client.company_news(self._symbol, str(first), str(last))
-        except finnhub.FinnhubRequestException as error:
-            raise self._service.unexpected(error.message) from None
-        return self._service.checked(answer, list[_FinnhubArticle])
+        query = {"symbol": self._symbol, "from": str(first), "to": str(last)}
+        return self._service.read(self.URL, list[_FinnhubArticle], **query)
 
 
 def _finnhub_days(since_ns: int, until_ns: int) -> tuple[date, date]:

@@ -136,4 +136,4 @@ def test_the_docker_image_contains_every_package() -> None:
 def test_the_docker_image_has_the_library_of_every_feed() -> None:
     lock = (ROOT / "requirements/runtime.lock").read_text("utf-8")
     locked = set(re.findall(r"^([a-z0-9-]+)==", lock, re.MULTILINE))
-    assert {"ccxt", "feedparser", "finnhub-python", "ib-async", "yfinance"} <= locked
+    assert {"ccxt", "feedparser", "ib-async", "yfinance"} <= locked

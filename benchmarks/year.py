@@ -187,7 +187,7 @@ def week(folder: Path, days: float) -> None:
     print(f"SQLite: {entries:,} entries, {size / entries:.0f} bytes each")
     with store.owned(), patch.object(archiver, "REMEMBERED_IDS", 0):
         list(archiver.EmbeddedArchiver(log, lambda: end + MONTH_NS).steps())
-    if not (manifest := store.newest_manifest()):
+    if not (manifest := store.archived.newest_manifest()):
         sys.exit("that is less than one segment; play at least 0.6 days")
     archived = store.event(store.page({JOURNAL: manifest.last})[0]).seq - 1
     print(f"Parquet: {archived:,} entries, {size_mb(store.folder / 'lake') * 1e6 / archived:.0f} bytes each")

@@ -18,6 +18,7 @@ from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import Store
 from quorum.lake.format.chain_elements import File, SegmentManifest, digest_of, read_link
 from quorum.lake.format.chains import Partition
+from quorum.lake.format.embedded import MANIFESTS, PartManifest, StoredEvent, manifest_name
 from quorum.lake.format.kafka_record import KafkaRecord, unpacked
 from quorum.lake.format.layout import read_file, values_of
 from quorum.lake.format.records import BATCH_ROWS, records_in, segments_of
@@ -33,7 +34,7 @@ from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.topics import CONTROL, DEAD_LETTERS, FILLS, JOURNAL, PAPER_FILLS, PROGRESS, TOPIC_OF
 from quorum.streams.event_log import BookLog
 from quorum.streams.ops.input_check import as_sent
-from quorum.streams.transports.embedded import parts
+from quorum.streams.transports.embedded.store import record_of
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, Place, SequencerCheckpoint, read_frame
 from quorum.streams.transports.raw_records import RawRecord
@@ -234,11 +235,11 @@ class EmbeddedLake(LakeLog):
         stored = {each.key for each in store.list("") if each.key.endswith(".parquet")}  # before their manifests
         self._manifests = list(self._chain())
         files = {file.name: file for manifest in self._manifests for file in manifest.files}
-        following = f"/{self._manifests[-1].next if self._manifests else 1:020d}"
+        following = self._manifests[-1].next if self._manifests else 1
         for name in sorted(stored - files.keys()):
-            if following not in name:
+            if f"/{following:020d}" not in name:
                 self._fail(f"the manifest of {name} is missing")
-            self.unfinished = f"the newest files, because {parts.MANIFESTS}{following}.json is missing or on its way"
+            self.unfinished = f"the newest files, because {manifest_name(following)} is missing or on its way"
         for done, file in enumerate(files.values(), 1):
             self._read(file)
             on_progress(CHECKING, done, len(files))
@@ -258,14 +259,14 @@ class EmbeddedLake(LakeLog):
 
     def inputs(self) -> Iterator[RawRecord]:
         for manifest, topic in product(self._manifests, ADDRESSED):
-            yield from map(parts.record_of, self._rows_in(manifest, topic))
+            yield from map(record_of, self._rows_in(manifest, topic))
 
     def newest_progress(self) -> None:
         """Return None, because a SQLite log never archives the desk's progress reports."""
 
-    def _rows_in(self, manifest: parts.PartManifest, topic: str) -> list[parts.StoredEvent]:
+    def _rows_in(self, manifest: PartManifest, topic: str) -> list[StoredEvent]:
         """Return a topic's rows in a segment, in order."""
-        rows: list[parts.StoredEvent] = []
+        rows: list[StoredEvent] = []
         for file in manifest.files:
             if file.name.startswith(f"{topic}/"):
                 table = read_file(self._store, file.name, self._read(file), ("offset", "written_at", "event"))
@@ -273,20 +274,20 @@ class EmbeddedLake(LakeLog):
                 if has_nulls or table.schema.types != [pa.int64(), pa.int64(), pa.binary()]:
                     self._fail(f"{file.name} was not written by Quorum")
                 columns = zip(*map(values_of, table.columns), strict=True)
-                rows += (parts.StoredEvent(offset, topic, at, value) for offset, at, value in columns)
+                rows += (StoredEvent(offset, topic, at, value) for offset, at, value in columns)
         return sorted(rows)
 
-    def _chain(self) -> Iterator[parts.PartManifest]:
+    def _chain(self) -> Iterator[PartManifest]:
         first = 1
         previous = ""
         previous_key = ""
-        for key in [each.key for each in self._store.list(f"{parts.MANIFESTS}/") if each.key.endswith(".json")]:
+        for key in [each.key for each in self._store.list(f"{MANIFESTS}/") if each.key.endswith(".json")]:
             data = self._store.get(key) or b""
             try:
-                manifest = read_link(self._store, key, data, parts.PartManifest)
+                manifest = read_link(self._store, key, data, PartManifest)
             except StoreError as error:
                 self._fail(error)
-            if key != (expected := f"{parts.MANIFESTS}/{first:020d}.json"):
+            if key != (expected := manifest_name(first)):
                 self._fail(f"{expected} is missing")
             if (manifest.v, manifest.first, manifest.book, encode(manifest)) != (1, first, self.book, data):
                 self._fail(f"{key} was changed")
@@ -297,12 +298,12 @@ class EmbeddedLake(LakeLog):
             previous_key = key
             yield manifest
 
-    def _check_newest(self, manifest: parts.PartManifest) -> None:
+    def _check_newest(self, manifest: PartManifest) -> None:
         """No later manifest has its digest, so compare it with its files."""
         found = {x: values_of(read_file(self._store, x.name, self._read(x), ["offset"])[0]) for x in manifest.files}
         last = max((x for positions in found.values() for x in positions if isinstance(x, int)), default=0)
         if last + 1 != manifest.next or any(file.rows != len(positions) for file, positions in found.items()):
-            self._fail(f"{parts.MANIFESTS}/{manifest.first:020d}.json was changed")
+            self._fail(f"{manifest_name(manifest.first)} was changed")
 
     def _read(self, file: File) -> bytes | None:
         data = self._store.get(file.name)
@@ -343,9 +344,9 @@ def open_lake(where: str, book: str, on_progress: OnProgress) -> LakeLog:
 
 def _embedded_logs(store: Store, depth: int) -> Iterator[tuple[str, Store]]:
     """Yield the book and the place of each embedded log, which archives to LAKE/BOOK/ID."""
-    if manifests := [each.key for each in store.level(f"{parts.MANIFESTS}/")[1] if each.key.endswith(".json")]:
-        yield read_link(store, manifests[0], store.get(manifests[0]) or b"", parts.PartManifest).book, store
+    if manifests := [each.key for each in store.level(f"{MANIFESTS}/")[1] if each.key.endswith(".json")]:
+        yield read_link(store, manifests[0], store.get(manifests[0]) or b"", PartManifest).book, store
     elif depth:
         for folder in store.level("")[0]:
-            if folder not in ("raw", JOURNAL, parts.MANIFESTS):
+            if folder not in ("raw", JOURNAL, MANIFESTS):
                 yield from _embedded_logs(open_store(f"{store.where.rstrip('/')}/{folder}"), depth - 1)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from logging import getLogger
 
 from quorum.display.output import printable
+from quorum.lake.format.embedded import StoredEvent
 from quorum.schemas.base import NS_PER_DAY, derived_event
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.operations import AlertRaised
@@ -19,7 +20,6 @@ from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import JOURNAL, SNAPSHOTS
 from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
 from quorum.streams.transports.embedded.log import EmbeddedLog, EmbeddedWatcher
-from quorum.streams.transports.embedded.parts import StoredEvent
 from quorum.streams.transports.embedded.segment_writer import write_in_child
 from quorum.streams.transports.embedded.store import INPUTS
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS
@@ -44,7 +44,8 @@ class EmbeddedArchiver(WorkerPart):
         """`lake` is an absolute path or `s3://BUCKET/PREFIX`. Without it, new files stay in the book's folder."""
         self._log = event_log
         self._store = event_log.store
-        self._lake = event_log.store.lake
+        self._archived = event_log.store.archived
+        self._lake = self._archived.lake
         self._clock = clock
         self._place = lake and f"{lake.rstrip('/')}/{event_log.book}/{self._store.lake_id}"
         self._is_tidy = False
@@ -73,11 +74,11 @@ class EmbeddedArchiver(WorkerPart):
         Raises LogError, StoreError or OSError.
         """
         if not self._is_tidy:
-            yield from self._store.prune()  # first, because it makes room
+            yield from self._archived.prune()  # first, because it makes room
         while self._write_segment():
             self._is_tidy = False
-            yield from self._store.prune()
-        if not self._is_tidy and self._store.newest_manifest():
+            yield from self._archived.prune()
+        if not self._is_tidy and self._archived.newest_manifest():
             EmbeddedWatcher.save(self._store)  # an upgrade may have made the last one useless
             yield from self._upload()
         self._is_tidy = True
@@ -98,16 +99,16 @@ class EmbeddedArchiver(WorkerPart):
         if not (needed := self._needed_from()):
             return False
 
-        previous = self._store.newest_manifest()
+        previous = self._archived.newest_manifest()
         first = previous.last + 1 if previous else 1
         if not self._end or self._end.position < first:
-            self._end = self._store.row_after_bytes(first, SEGMENT_BYTES)
+            self._end = self._archived.row_after_bytes(first, SEGMENT_BYTES)
         end = self._end
         if not end or end.written_at > self._clock() - RECENT_NS or end.position >= needed:
             return False
 
         EmbeddedWatcher.save(self._store)  # while its rows are still at hand
-        self._store.add_segment(write_in_child(self._store, first, end.position))
+        self._archived.add_segment(write_in_child(self._store, first, end.position))
         return True
 
     def _upload(self) -> Iterator[None]:
@@ -115,12 +116,12 @@ class EmbeddedArchiver(WorkerPart):
         if not self._place:
             return
         local = {each.key for each in self._lake.local.list("")}
-        for file in self._store.files():
+        for file in self._archived.files():
             if file.place != self._place:
                 self._lake.write(file.name, self._lake.read(file), self._place)
                 moved = file._replace(place=self._place)
                 self._lake.read(moved)  # checks the uploaded copy against its digest
-                self._store.relocate(moved)
+                self._archived.relocate(moved)
                 yield
             if file.name in local:
                 self._lake.local.delete(file.name)

@@ -9,8 +9,9 @@ from pathlib import Path
 from quorum.files.atomic_writes import atomic_write, sync
 from quorum.files.locks import lock_file
 from quorum.schemas.errors import LogError, QuorumError
-from quorum.streams.transports.embedded.parts import Lake, PartFile
-from quorum.streams.transports.embedded.store import FILE, LOCK, SqliteStore
+from quorum.streams.transports.embedded.database import FILE
+from quorum.streams.transports.embedded.parquet_tier import Lake, PartFile
+from quorum.streams.transports.embedded.store import LOCK, SqliteStore
 
 MARK = "backup-of"
 """File that names the log of which a folder is a backup."""
@@ -33,7 +34,7 @@ def back_up(store: SqliteStore, out: Path) -> None:
             mark.truncate(0)
             mark.write(source)
             with atomic_write(out / FILE) as copy:
-                store.copy_to(copy)
+                store.database.copy_to(copy)
                 _complete(store, copy)
                 sync(copy)
             sync(out)
@@ -49,7 +50,7 @@ def _complete(store: SqliteStore, copy: Path) -> None:
         if connection.execute("SELECT 1 FROM facts WHERE name = 'archived'").fetchall():
             for file in map(PartFile._make, connection.execute("SELECT * FROM parts")):
                 if not lake.has(file):
-                    lake.write(file.name, store.content_of(file))
+                    lake.write(file.name, store.archived.content_of(file))
             connection.execute("UPDATE parts SET place = ''")
         connection.execute("INSERT OR REPLACE INTO facts VALUES ('lake_id', '')")
         connection.execute("PRAGMA journal_mode = WAL")

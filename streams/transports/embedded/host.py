@@ -20,6 +20,7 @@ from operator import attrgetter
 from typing import cast
 
 from quorum.agents.state.snapshot import NEVER
+from quorum.lake.format.embedded import StoredEvent
 from quorum.replay.code_version import Software, this_software
 from quorum.runtime.thread_priority import urgent
 from quorum.schemas.base import NS_PER_S, Event
@@ -30,10 +31,10 @@ from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS,
 from quorum.streams.pace import TICK_NS
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
+from quorum.streams.transports.embedded.database import PAGE
 from quorum.streams.transports.embedded.inbox import InputQueue
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from quorum.streams.transports.embedded.parts import StoredEvent, record_of
-from quorum.streams.transports.embedded.store import INPUTS, PAGE, POLL_S, Cursor
+from quorum.streams.transports.embedded.store import INPUTS, POLL_S, Cursor, record_of
 from quorum.streams.transports.raw_records import RawRecord, own_record, read_recalled, refusal
 from quorum.streams.workers.desk.bookhost import BookHost
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook

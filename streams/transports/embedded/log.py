@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Self
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.files.user_folders import books_folder
+from quorum.lake.format.embedded import StoredEvent
 from quorum.projection.timeline.spilled_events import Shelf
 from quorum.runs.log import DERIVED_TOPICS
 from quorum.runtime.thread_priority import give_way
@@ -37,9 +38,9 @@ from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, OrderTopic, TimelineFollower
 from quorum.streams.ops.overview import NEWEST, Watcher
 from quorum.streams.transports.embedded.cache import CACHE, Cache
+from quorum.streams.transports.embedded.database import PAGE
 from quorum.streams.transports.embedded.inbox import InputQueue
-from quorum.streams.transports.embedded.parts import StoredEvent, record_of
-from quorum.streams.transports.embedded.store import PAGE, Cursor, SqliteStore, stream_of
+from quorum.streams.transports.embedded.store import Cursor, SqliteStore, record_of, stream_of
 from quorum.streams.transports.raw_records import RawRecord, read_head
 from quorum.streams.workers.sequencer.intake import ADDRESSED, PUBLIC
 
@@ -241,7 +242,7 @@ class EmbeddedWatcher(Watcher):
         self._store = store
 
     def __enter__(self) -> Self:
-        may_continue = self._store.newest_manifest() and set(WATCHED).issuperset(self._newest)
+        may_continue = self._store.archived.newest_manifest() and set(WATCHED).issuperset(self._newest)
         if may_continue and (saved := Cache(self._store, "overview").load()):
             self.overview, self._cursor.after = saved
         self._read()

@@ -14,9 +14,10 @@ from pathlib import Path
 import msgspec
 
 from quorum.lake.format.chain_elements import File, digest_of, file_of
+from quorum.lake.format.embedded import MANIFESTS, PartManifest, StoredEvent, manifest_name, parquet_of, rows_of
 from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import LogError, QuorumError
-from quorum.streams.transports.embedded.parts import MANIFESTS, PartFile, PartManifest, StoredEvent, parquet_of, rows_of
+from quorum.streams.transports.embedded.parquet_tier import PartFile
 from quorum.streams.transports.embedded.store import SqliteStore
 
 
@@ -32,10 +33,10 @@ def write_in_child(store: SqliteStore, first: int, last: int) -> list[PartFile]:
 def write_segment(store: SqliteStore, first: int, last: int) -> list[PartFile]:
     """Write the rows between two positions and their manifest, durably. Raises LogError, StoreError or OSError."""
     groups: dict[tuple[str, str], list[StoredEvent]] = defaultdict(list)
-    for row, stream in store.rows_between(first, last):
+    for row, stream in store.archived.rows_between(first, last):
         groups[row.topic, stream].append(row)
 
-    previous = store.newest_manifest()  # after the rows, of which a successor may have deleted some
+    previous = store.archived.newest_manifest()  # after the rows, of which a successor may have deleted some
     if previous and previous.last >= first:
         raise LogError(f"{store.folder}: the events from {first:,} on have already been archived")
 
@@ -44,8 +45,8 @@ def write_segment(store: SqliteStore, first: int, last: int) -> list[PartFile]:
     data = encode(
         PartManifest(book=store.folder.name, first=first, next=last + 1, files=[*files.values()], previous=digest)
     )
-    name = f"{MANIFESTS}/{first:020d}.json"
-    store.lake.write(name, data)
+    name = manifest_name(first)
+    store.archived.lake.write(name, data)
     return [*files, PartFile(name, digest_of(data), MANIFESTS, "", first, last)]
 
 
@@ -58,9 +59,9 @@ def _write_file(
         data = parquet_of(rows)
     except UNREADABLE:
         raise LogError(f"{store.folder}: an event for {name} is damaged; restore a backup") from None
-    store.lake.write(name, data)
+    store.archived.lake.write(name, data)
     file = PartFile(name, digest_of(data), topic, stream, first, rows[-1].position)
-    if rows_of(store.lake.read(file), topic) != rows:
+    if rows_of(store.archived.lake.read(file), topic) != rows:
         raise LogError(f"{store.folder}: {name} does not give back its events; please report this")
     return file, file_of(name, data, len(rows))
 

@@ -7,12 +7,12 @@ from contextlib import suppress
 from functools import partial
 from typing import cast
 
+from quorum.lake.format.embedded import StoredEvent
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import JOURNAL, STRATEGY_STATES, TARGETS
 from quorum.streams.transports.embedded.log import MAX_SKEW_NS, EmbeddedLog
-from quorum.streams.transports.embedded.parts import StoredEvent
 from quorum.streams.transports.embedded.store import SqliteStore
 from quorum.streams.workers.strategy.attached import AttachedStrategies
 from quorum.streams.workers.strategy.worker import HostedBook, JournalBatch

@@ -15,10 +15,10 @@ from msgspec.structs import replace
 from quorum.connectors.store.protocol import FolderStore
 from quorum.lake.format.chains import partitions_of, read_partition
 from quorum.lake.format.compact import compact
+from quorum.lake.format.embedded import StoredEvent, parquet_of
 from quorum.lake.format.records import records_in
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.codec import decode, encode
-from quorum.streams.transports.embedded.parts import StoredEvent, parquet_of
 from tests.support.lake.lakes import START_NS, fill, frame, kafka_record, tick
 
 ROOT = Path(__file__).parents[3]

@@ -134,8 +134,8 @@ def _wrappers(machine: Machine) -> dict[str, Callable[..., object]]:
         machine.require_alive()
         return real(*arguments, **named)
 
-    def connect(real: Any, store: object) -> sqlite3.Connection:
-        connection: sqlite3.Connection = real(store)
+    def connect(real: Any, database: object) -> sqlite3.Connection:
+        connection: sqlite3.Connection = real(database)
         connection.execute("PRAGMA synchronous = OFF")
         return connection
 
@@ -143,7 +143,7 @@ def _wrappers(machine: Machine) -> dict[str, Callable[..., object]]:
         "quorum.streams.workers.sequencer.entries.JournalNumbering._append_backlog": backlog,
         "quorum.streams.workers.feeds.feed_host.FeedHost._silence": silence,
         "quorum.streams.transports.embedded.store.SqliteStore.append": append,
-        "quorum.streams.transports.embedded.store.SqliteStore._connect": connect,
+        "quorum.streams.transports.embedded.database.Database._connect": connect,
     }
 
 

@@ -17,6 +17,7 @@ import pytest
 
 from quorum.connectors.store.protocol import FolderStore
 from quorum.connectors.store.s3 import S3Store
+from quorum.lake.format.embedded import StoredEvent
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import decode_own
 from quorum.schemas.errors import LogError, StoreError
@@ -27,13 +28,14 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import FILLS, JOURNAL, ORDERS, TOPICS
 from quorum.streams.ops import live_timelines
 from quorum.streams.ops.live_timelines import TimelineFollower
-from quorum.streams.transports.embedded import archiver, host, log, store, strategy
+from quorum.streams.transports.embedded import archiver, host, log, parquet_tier, store, strategy
 from quorum.streams.transports.embedded.archiver import EmbeddedArchiver
 from quorum.streams.transports.embedded.backup import back_up
+from quorum.streams.transports.embedded.database import FILE, Database
 from quorum.streams.transports.embedded.log import EmbeddedFollower, EmbeddedLog
-from quorum.streams.transports.embedded.parts import Lake, StoredEvent
+from quorum.streams.transports.embedded.parquet_tier import Lake, ParquetTier
 from quorum.streams.transports.embedded.segment_writer import write_in_child, write_segment
-from quorum.streams.transports.embedded.store import FILE, SqliteStore
+from quorum.streams.transports.embedded.store import SqliteStore
 from tests.support.agents.builders import BTC
 from tests.support.cli.commands import quorum
 from tests.support.embedded.rig import BOOK, Rig, running
@@ -48,7 +50,8 @@ SMALL: dict[object, dict[str, object]] = {
     },
     host: {"REMEMBERED_IDS": 20},
     strategy: {"MAX_SKEW_NS": NS_PER_S},
-    store: {"OVERLAP_ROWS": 2, "PAGE": 17, "PRUNED_ROWS": 40},
+    store: {"PAGE": 17},
+    parquet_tier: {"OVERLAP_ROWS": 2, "PAGE": 17, "PRUNED_ROWS": 40},
     log: {"PAGE": 17, "MIN_WINDOW": 10, "SAVE_EVERY_NS": 5 * NS_PER_S},
     live_timelines: {"RECENT_ORDERS": 3},
 }
@@ -103,14 +106,14 @@ def test_every_way_of_reading_gives_the_same_rows_afterwards(rig: Rig) -> None:
 def test_a_reader_misses_nothing_when_rows_leave_just_before_its_query(rig: Rig) -> None:
     before = rows(rig.log.store)
     other = SqliteStore(rig.log.store.folder)
-    query = other._query
+    query = other.database.query
     steps = EmbeddedArchiver(rig.log, lambda: rig.now).steps()
 
     def late(sql: str, *values: object) -> list[Any]:
         next(steps, None)
         return query(sql, *values)
 
-    with patch.object(other, "_query", late):
+    with patch.object(other.database, "query", late):
         assert rows(other) == before
 
 
@@ -131,7 +134,7 @@ def test_a_failure_at_any_write_loses_nothing_and_the_next_start_finishes(rig: R
 
     def failing(call: Callable[..., object]) -> Callable[..., object]:
         def wrapper(*given: Any) -> object:
-            if (call.__name__ != "_query" or not given[1].startswith("SELECT")) and next(writes) == step:
+            if (call.__name__ != "query" or not given[1].startswith("SELECT")) and next(writes) == step:
                 raise OSError(errno.ENOSPC, "No space left on device")
             return call(*given)
 
@@ -147,9 +150,8 @@ def test_a_failure_at_any_write_loses_nothing_and_the_next_start_finishes(rig: R
         with patch.object(archiver, "SEGMENT_BYTES", 60_000), closing(own.store):
             with (
                 patch.multiple(FolderStore, put=failing(FolderStore.put), delete=failing(FolderStore.delete)),
-                patch.multiple(
-                    SqliteStore, add_segment=failing(SqliteStore.add_segment), _query=failing(SqliteStore._query)
-                ),
+                patch.object(ParquetTier, "add_segment", failing(ParquetTier.add_segment)),
+                patch.object(Database, "query", failing(Database.query)),
                 suppress(OSError),
                 own.store.owned(),
             ):
@@ -157,7 +159,7 @@ def test_a_failure_at_any_write_loses_nothing_and_the_next_start_finishes(rig: R
             assert rows(own.store) == before
             with own.store.owned():
                 archive(rig, lake, own)
-            assert not [*own.store.lake.local.list("")]
+            assert not [*own.store.archived.lake.local.list("")]
         results.append((in_sqlite(own.store), {x.parts[-2:]: x.read_bytes() for x in lake.rglob("*.*")}))
         if next(writes) <= step:
             break
@@ -186,7 +188,7 @@ def test_parts_wait_on_the_disk_while_s3_is_down(rig: Rig, s3_lake: str, tmp_pat
     assert sum("S3 is down" in each.text for each in rig.events(AlertRaised)) == 1
     before = rows(rig.log.store)
     archive(rig, s3_lake)
-    assert not [*rig.log.store.lake.local.list("")]
+    assert not [*rig.log.store.archived.lake.local.list("")]
     assert rows(rig.log.store) == before
     rig.audit(tmp_path / "run")
 
@@ -233,18 +235,18 @@ def test_a_start_reads_no_part_and_shows_what_a_reader_of_everything_does(rig: R
 
 
 def test_a_book_continues_from_a_backup_that_was_made_while_it_traded(rig: Rig, tmp_path: Path) -> None:
-    def copy_and_go_on(source: SqliteStore, path: Path) -> None:
+    def copy_and_go_on(source: Database, path: Path) -> None:
         copy_to(source, path)
         rig.trade(60)
         archive(rig, tmp_path / "far")  # takes away the files that the copy lists
 
     out = tmp_path / "backup"
-    copy_to = SqliteStore.copy_to
+    copy_to = Database.copy_to
     assert quorum("books", "backup", BOOK.name, "--out", out).code == 0
     archive(rig)
     before = rows(rig.log.store)
     decided = rig.host.trading.desk.processed()
-    with patch.object(SqliteStore, "copy_to", copy_and_go_on):
+    with patch.object(Database, "copy_to", copy_and_go_on):
         assert quorum("books", "backup", BOOK.name, "--out", out).code == 0
     rig.log.store.close()
     rmtree(rig.log.where)

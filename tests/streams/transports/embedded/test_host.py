@@ -30,7 +30,8 @@ from quorum.schemas.events.operations import ProcessingFailed, RecordRefused
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS
 from quorum.streams.transports.embedded import host
-from quorum.streams.transports.embedded.store import FILE, AlreadyRunningError, SqliteStore
+from quorum.streams.transports.embedded.database import FILE
+from quorum.streams.transports.embedded.store import AlreadyRunningError, SqliteStore
 from quorum.streams.workers.desk import bookhost
 from quorum.streams.workers.paper.account import PaperBook
 from tests.support.agents.builders import at, make_book

@@ -16,10 +16,10 @@ from unittest.mock import patch
 
 import pytest
 
+from quorum.lake.format.embedded import StoredEvent
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.topics import TOPICS
 from quorum.streams.transports.embedded.log import EmbeddedLog
-from quorum.streams.transports.embedded.parts import StoredEvent
 from tests.support.embedded.rig import BOOK, Rig, running
 
 SHIM = """
@@ -77,7 +77,7 @@ def trade_through_power_cuts(scratch: Path, pragma: str) -> None:
     hook = ctypes.c_void_p.in_dll(ctypes.CDLL(None), "on_sync")
     hook.value = ctypes.cast(callback, ctypes.c_void_p).value
     with patch("quorum.streams.transports.embedded.store.CHECKPOINT_COMMITS", 4), running() as rig:
-        rig.log.store._query(pragma)
+        rig.log.store.database.query(pragma)
         before: list[list[StoredEvent]] = [[], rows_of(rig.log)[:1], rows_of(rig.log)]
         while not rig.position:
             rig.tick()

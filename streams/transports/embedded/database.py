@@ -1,0 +1,155 @@
+"""The SQLite file of one book: its tables, and the connections to it.
+
+A commit is on the disk before it returns. The table `events` has the rows in the order of writing, and `facts` has a
+few values about the log.
+"""
+
+from __future__ import annotations
+
+import secrets
+import sqlite3
+import threading
+import weakref
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+from quorum.files.user_folders import BOOK_LOG
+from quorum.schemas.errors import LogError
+
+FILE = BOOK_LOG
+FORMAT = 1
+FORMAT_WITH_PARTS = 2
+"""Format versions of the SQLite file, before and after any rows have been archived to Parquet.
+
+The second makes older software, which cannot read the archive, refuse the file.
+"""
+PAGE = 2_000
+"""Rows per query. No reader keeps a transaction open, because that would let the write-ahead log grow."""
+BUSY_S = 10.0
+_CACHED_STATEMENTS = 40
+LAST_POSITION = 1 << 62
+_SCHEMA = """
+BEGIN;
+CREATE TABLE events (
+    position INTEGER PRIMARY KEY AUTOINCREMENT,
+    topic TEXT NOT NULL,
+    written_at INTEGER NOT NULL,
+    value BLOB NOT NULL,
+    stream TEXT,
+    slot TEXT
+);
+CREATE INDEX by_topic ON events (topic);
+CREATE INDEX by_stream ON events (stream) WHERE stream NOT NULL;
+CREATE UNIQUE INDEX by_slot ON events (slot) WHERE slot NOT NULL;
+CREATE TABLE facts (name TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID;
+INSERT INTO facts VALUES ('id', '{id}'), ('inputs_read', 0);
+PRAGMA user_version = {format};
+COMMIT;
+PRAGMA journal_mode = WAL;
+"""
+SELECT = "SELECT position, topic, written_at, value FROM events"
+
+
+class Database:
+    """Runs SQL on a book's file. Any thread may use it. Its methods raise LogError if SQLite fails."""
+
+    def __init__(self, folder: Path) -> None:
+        """Nothing is opened or created yet."""
+        self.folder = folder
+        self.path = folder / FILE
+        self._idle: list[sqlite3.Connection] = []
+        self._writing = threading.Lock()
+        weakref.finalize(self, _close, self._idle)
+
+    def query(self, sql: str, *values: object) -> list[Any]:
+        """Run one statement, and return its rows."""
+        with self._connection() as connection:
+            return connection.execute(sql, values).fetchall()
+
+    def change(self, sql: str, *values: object) -> None:
+        """Run one statement that writes, after this process's other writers."""
+        with self._writing:
+            self.query(sql, *values)
+
+    @contextmanager
+    def writing(self) -> Iterator[sqlite3.Connection]:
+        """Lend a connection, while this process's other writers wait."""
+        with self._writing, self._connection() as connection:
+            yield connection
+
+    def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
+        """Return a named piece of metadata about the log, or None if it is not set.
+
+        Every log has `id` and `inputs_read`. A log with archived rows has `archived`, and a backup has `lake_id`.
+        `is_running` stays true after a crash, and `command` continues the book.
+        """
+        return next((value for (value,) in self.query("SELECT value FROM facts WHERE name = ?", name)), None)
+
+    def copy_to(self, path: Path) -> None:
+        """Write the file as of its last commit to a new one. No writer waits for that. Raises sqlite3.Error."""
+        with closing(self._connect()) as connection:
+            connection.execute("VACUUM INTO ?", [str(path.absolute())])
+
+    def close(self) -> None:
+        """Close the connections that are not in use. A later call opens new ones."""
+        _close(self._idle)
+
+    def create(self) -> None:
+        """Create the SQLite file. It is built under another name, so that no crash leaves half of one."""
+        part = self.path.with_suffix(".part")
+        for leftover in (*self.folder.glob(f"{part.name}*"), *self.folder.glob(f"{FILE}-*")):
+            leftover.unlink()
+        with self._translated():
+            connection = sqlite3.connect(part, isolation_level=None)
+            try:
+                connection.executescript(_SCHEMA.format(id=secrets.token_hex(8), format=FORMAT))
+            finally:
+                connection.close()
+        part.replace(self.path)  # the first commit creates the write-ahead log, and so syncs the folder
+
+    @contextmanager
+    def _translated(self) -> Iterator[None]:
+        """Turn a SQLite error within the block into a LogError that says what to do."""
+        try:
+            yield
+        except sqlite3.Error as error:
+            is_damaged = type(error) is sqlite3.DatabaseError
+            advice = "restore it from a backup" if is_damaged else "check the disk's free space and the permissions"
+            raise LogError(f"{self.path}: {error}; {advice}") from None
+
+    @contextmanager
+    def _connection(self) -> Iterator[sqlite3.Connection]:
+        """Lend a connection. One that has failed is closed, which also rolls back its transaction."""
+        with self._translated():
+            try:
+                connection = self._idle.pop()
+            except IndexError:
+                connection = self._connect()
+            try:
+                yield connection
+            except BaseException:
+                connection.close()
+                raise
+            self._idle.append(connection)
+
+    def _connect(self) -> sqlite3.Connection:
+        """Open a connection whose commits are durable. Raises LogError if the file has an unknown format."""
+        uri = f"{self.path.absolute().as_uri()}?mode=rw"
+        connection = sqlite3.connect(
+            uri, BUSY_S, isolation_level=None, check_same_thread=False, cached_statements=_CACHED_STATEMENTS, uri=True
+        )
+        try:
+            connection.executescript("PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA cache_size = -512;")
+            if connection.execute("PRAGMA user_version").fetchone()[0] not in (FORMAT, FORMAT_WITH_PARTS):
+                raise LogError(f"{self.path}: not a log of this version of Quorum; use the version that wrote it")  # noqa: TRY301
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+
+def _close(connections: list[sqlite3.Connection]) -> None:
+    while connections:
+        connections.pop().close()

@@ -3,24 +3,18 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
 from datetime import date
 from pathlib import Path
 from time import time_ns
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 import typer
 
-from quorum.cli.live_connection import cluster, is_kafka_chosen
+from quorum.cli.live_connection import cluster
 from quorum.cli.options import pairs, refuse_options
-from quorum.cli.printing import fail, interruptible, print_table, say, tell
+from quorum.cli.printing import fail, interruptible, say
 from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import QuorumError, StoreError
-
-if TYPE_CHECKING:
-    from quorum.connectors.store.protocol import Store
-    from quorum.lake.format.chains import Partition
-    from quorum.streams.transports.kafka.settings import Kafka
 
 NOT_SHOWN = (
     "This cannot detect that the newest segments were removed together with their head: save the heads elsewhere "
@@ -86,32 +80,9 @@ def status(lake: Lake, topics: Topics = None) -> None:
 
     Example: quorum ops lake status s3://bucket/lake --topic journal
     """
-    from quorum.connectors.store.opening import open_store
-    from quorum.lake.format.chains import partitions_of, read_partition
+    from quorum.cli.ops.lake_status import print_status
 
-    store = open_store(lake)
-    places = partitions_of(store, topics or [])
-    chains = [(topic, read_partition(store, topic, partition)) for topic, partition in places]
-    rows = (_row(topic, [chain for of, chain in chains if of == topic]) for topic in dict(places))
-    print_table(("topic", "partitions", "segments", "records", "files", "bytes", "offsets", "from", "to"), rows)
-    if is_kafka_chosen():
-        _compare_with_kafka(store, [chain for _, chain in chains])
-    else:
-        tell("This does not show whether archiving goes on; set QUORUM_KAFKA_BOOTSTRAP to compare with Kafka.")
-
-
-def _compare_with_kafka(store: Store, chains: Sequence[Partition]) -> None:
-    from quorum.display.formats import moment
-    from quorum.lake.archiving.backlog import backlogs
-
-    found = backlogs(cluster(), store, chains)
-    if not found:
-        say("Kafka has nothing newer in these topics.")
-    if waiting := [(each.since, each.name) for each in found if not each.obstacle]:
-        since, name = min(waiting)
-        say(f"Partitions with records to archive: {len(waiting):,}. The oldest, in {name}, is of {moment(since)} UTC.")
-    if stuck := [f"{each.name} cannot be archived here: {each.obstacle}" for each in found if each.obstacle]:
-        fail(*stuck, "keep this lake, and see docs/runbook.md#lost-topic")
+    print_status(lake, topics or [])
 
 
 @commands.command("compact")
@@ -256,59 +227,13 @@ def restore(
 
     Example: quorum ops lake restore --topic fills
     """
-    from msgspec import structs
-
     from quorum.schemas.topics import FILLS
 
     if lake is None and topics != [FILLS]:
         raise QuorumError("name the lake; only `--topic fills` can be restored without one")
-    kafka = cluster()
-    if namespace is not None:
-        kafka = structs.replace(kafka, namespace=namespace)
-    if lake is not None:
-        _restore_topics(kafka, lake, topics or [])
-    if (not topics or FILLS in topics) and not _complete_fills(kafka) and lake is None:
-        raise QuorumError("nothing was restored: no running book uses Quorum's venue executor; name a lake")
-    say("Anything newer in these topics stays lost, and can make audits fail; see docs/runbook.md#lost-topic.")
+    from quorum.cli.ops.lake_restore import restore_cluster
 
-
-def _restore_topics(kafka: Kafka, lake: str, topics: Sequence[str]) -> None:
-    from quorum.connectors.store.opening import open_store
-    from quorum.display.console import counted_progress
-    from quorum.display.formats import moment
-    from quorum.lake.restoring.restore import restore as write
-    from quorum.schemas.topics import JOURNAL
-    from quorum.streams.transports.kafka.reading import newest_position
-
-    with interruptible("repeat the command to resume"), counted_progress("restoring") as progress:
-        done = write(kafka, open_store(lake), topics, progress)
-    for topic in dict.fromkeys(each.topic for each in done):
-        parts = [each for each in done if each.topic == topic]
-        records = sum(each.records for each in parts)
-        there = sum(each.there for each in parts)
-        before = f" in addition to {there:,} already there" if there else ""
-        until = f", up to {moment(at)} UTC" if (at := max(each.ends_at for each in parts)) else ""
-        say(f"{kafka.name(topic)}: {records:,} records in {len(parts)} partitions{before}{until}")
-        if retimed := sum(each.retimed for each in parts):
-            say(f"  {retimed:,} of them had no producer timestamp and got new ones")
-    for each in (each for each in done if each.topic == JOURNAL):
-        for book, seq in sorted(newest_position(kafka, each.partition).seqs.items()):
-            say(f"book {book} is restored up to journal record {seq:,}, at {moment(each.ends_at)} UTC")
-
-
-def _complete_fills(kafka: Kafka) -> bool:
-    """Complete `fills` from the journal, and return whether any book is concerned."""
-    from quorum.display.console import counted_progress
-    from quorum.lake.restoring.fills import complete_fills
-
-    advice = "resume with `quorum ops lake restore --topic fills`, without the lake"
-    with interruptible(advice), counted_progress("completing fills") as progress:
-        done = complete_fills(kafka, progress)
-    for book, records, _ in (each for each in done if not each.refusal):
-        say(f"{book}: {records:,} records of `fills` taken from the journal; run `quorum venue check --reconcile`")
-    if refused := [f"{each.book}: `fills` was not completed, because {each.refusal}" for each in done if each.refusal]:
-        fail(*refused, 'leave the stops at the venue; see "A real book has lost records" in docs/runbook.md#lost-topic')
-    return bool(done)
+    restore_cluster(lake, topics or [], namespace)
 
 
 @commands.command("postgres")
@@ -375,15 +300,3 @@ def _day(text: str) -> date:
         return date.fromisoformat(text)
     except ValueError:
         raise StoreError(f"{text!r} is not a date; write 2024-01-31") from None
-
-
-def _row(topic: str, chains: Sequence[Partition]) -> tuple[str, ...]:
-    from quorum.display.formats import moment
-
-    manifests = [link.manifest for chain in chains for link in chain.links]
-    files = [file for chain in chains for file, _ in chain.files.values()]
-    times = [at for each in manifests for at in (each.observed_from, each.observed_to) if at]
-    records = sum(each.rows for each in manifests)
-    offsets = sum(each.next - each.first for each in manifests)
-    counts = len(chains), len(manifests), records, len(files), sum(file.bytes for file in files), offsets
-    return topic, *(f"{count:,}" for count in counts), *(moment(end(times)) if times else "-" for end in (min, max))

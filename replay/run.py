@@ -30,8 +30,10 @@ from quorum.replay.pace import WallPacer
 from quorum.replay.provenance import this_provenance
 from quorum.replay.settings import BacktestOptions, Progress, Reached
 from quorum.replay.warm_up import Past
-from quorum.reports.measures import caveats, no_trade
+from quorum.reports.measures import no_trade
 from quorum.reports.measures.caveat import RefusedRunError, refuse_unconfirmed
+from quorum.reports.measures.caveats.settings import of_fractions, of_intervals, of_text_keys
+from quorum.reports.measures.caveats.voters import of_web_search
 from quorum.reports.measures.own_time import signal_facts
 from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.measures.tally import Tally
@@ -89,10 +91,10 @@ class RunningReplay:
             from quorum.connectors.documents import undocumented  # noqa: PLC0415 - most books have none
 
             found += undocumented(self.book)
-        found += map(str, caveats.of_web_search(self.book))
-        found += caveats.of_text_keys(self.book, self._source)
+        found += map(str, of_web_search(self.book))
+        found += of_text_keys(self.book, self._source)
         found += of_other_servers(self.book, self._asked) if self._asked else ()
-        return [*found, *self._overruled, *caveats.of_fractions(self.book), *caveats.of_intervals(self.book)]
+        return [*found, *self._overruled, *of_fractions(self.book), *of_intervals(self.book)]
 
     def stop(self) -> None:
         """End the run before the next event. The results so far are kept and marked as partial."""

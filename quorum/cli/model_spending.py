@@ -72,7 +72,7 @@ def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *
     from quorum.archive.reader.archive import open_archive
     from quorum.replay.cassette.find_questions import ArchiveSpan, estimate
     from quorum.replay.progress import replay_progress
-    from quorum.reports.measures.caveats import of_cutoffs
+    from quorum.reports.measures.caveats.voters import of_cutoffs
 
     book = books[0]
     span = ArchiveSpan(sources.archive, sources.start_ns, sources.end_ns)

@@ -14,7 +14,7 @@ from quorum.market.calendar import calendar_of
 from quorum.market.frame import BAR
 from quorum.replay.exchange.market_rules import day_offset_ns
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.reports.measures.caveats import of_exchange
+from quorum.reports.measures.caveats.fills import of_exchange
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.codec import decode

@@ -15,8 +15,8 @@ from quorum.books.files import build_book
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions as RunSettings
 from quorum.replay.settings import Sources
+from quorum.reports.measures.halts import Stop
 from quorum.reports.measures.sweep_outcomes import SettingsWatch, SweepOutcome, ranked, without_effect
-from quorum.reports.measures.trading_watch import Stop
 from quorum.reports.pages.results import Summary
 from quorum.research.experiments.sweep import book_with, settings_of
 from quorum.schemas.book.exits import ExitSettings

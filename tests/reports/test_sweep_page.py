@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from quorum.reports.measures.halts import Stop
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
-from quorum.reports.measures.trading_watch import Stop
 from quorum.reports.pages.choice import NO_RESULT
 from quorum.reports.pages.figures import HeatMap, LineChart
 from quorum.reports.pages.sweep import sweep_charts

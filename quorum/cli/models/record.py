@@ -49,7 +49,8 @@ def record(
     from quorum.replay.cassette.recorded import RecordedVerdicts
     from quorum.replay.progress import asking_progress, replay_progress
     from quorum.replay.settings import Sources
-    from quorum.reports.measures.caveats import of_text_keys, of_versions, of_web_search
+    from quorum.reports.measures.caveats.settings import of_text_keys
+    from quorum.reports.measures.caveats.voters import of_versions, of_web_search
 
     read = load_book(book, overrides, archive)
     if not asked_outside(read):

@@ -16,6 +16,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.display.choices import one_of
+from quorum.display.formats import day
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, QuorumError
 
@@ -65,6 +66,14 @@ class Remedy(msgspec.Struct, frozen=True, omit_defaults=True):
         if self.setting.startswith(_OF_INSTRUMENT):
             return f'`"{name}": {value}` in its dict in `instruments=`'
         return f'`{section}={{"{name}": {value}}}`'
+
+
+def first_values(instrument: str, at: int) -> dict[str, str]:
+    """Return the values of a finding that says where something happened first.
+
+    Midnight belongs to the day that it ends.
+    """
+    return {"instrument": instrument, "day": day(at - 1)}
 
 
 class Caveat(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from quorum.display import formats
-from quorum.reports.measures.caveat import Caveat, Remedy
+from quorum.reports.measures.caveat import Caveat, Remedy, first_values
 from quorum.reports.measures.trading_watch import TradingWatch
 
 MANY_TIMES = 5
@@ -45,6 +44,5 @@ def of_volume(watch: TradingWatch, facts: Mapping[str, Any]) -> Iterator[Caveat]
             " would move the price",
             _IN_PARTS,
             count=outsized,
-            instrument=name,
-            day=formats.day(at - 1),
+            **first_values(name, at),
         )

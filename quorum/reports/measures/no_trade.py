@@ -32,8 +32,8 @@ def why_untraded(
             f"none of {orders:,} orders was filled; no bar had the volume for one lot within venue.max_volume_pct, the"
             " market was suspended or locked, or the data ended first"
         ), ""
-    if watch.refused:
-        return watch.refusals(), _remedy(limit for _, limit in watch.refused)
+    if watch.halts.refused:
+        return watch.halts.refusals(), _remedy(limit for _, limit in watch.halts.refused)
     return _why_unasked(book, questions, end - start)
 
 

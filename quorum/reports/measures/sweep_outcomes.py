@@ -12,8 +12,8 @@ import numpy as np
 from quorum.projection.handlers import handlers_of
 from quorum.reports.league.samples import Sample
 from quorum.reports.measures.caveat import Caveat
+from quorum.reports.measures.halts import Stop
 from quorum.reports.measures.pessimistic import pessimistic_caveat
-from quorum.reports.measures.trading_watch import Stop
 from quorum.runs.trial_log import LoggedTrial
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book

@@ -22,8 +22,9 @@ from quorum.market.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_
 from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.caveat import Caveat, Remedy
 from quorum.reports.measures.curves import total_return
+from quorum.reports.measures.position_history import PositionHistory
 from quorum.reports.measures.price_jumps import Jump, SampledPrices
-from quorum.reports.measures.trading_watch import PositionHistory, TradingWatch
+from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.corporate_actions import CorporateActionApplied

@@ -19,7 +19,7 @@ from quorum.archive.parquet import read_parquet
 from quorum.files.untrusted_paths import check_plain
 from quorum.market.frame import Floats, Ints
 from quorum.reports.luck.significance import Significance, judge
-from quorum.reports.measures.caveats import of_intervals
+from quorum.reports.measures.caveats.settings import of_intervals
 from quorum.reports.measures.own_time import days_of_curve
 from quorum.reports.measures.sweep_outcomes import SweepOutcome, ranked
 from quorum.reports.measures.trading_days import TradingDays, returns_per_year

@@ -11,13 +11,18 @@ from quorum.display.formats import iso, parse_iso
 from quorum.market.frame import Floats
 from quorum.reports.league.entrants import Entrant, entrants_of
 from quorum.reports.league.table import League, league_of
-from quorum.reports.measures import assumptions, caveats
+from quorum.reports.measures import assumptions
 from quorum.reports.measures.caveat import Caveat, Reader, marked
 from quorum.reports.measures.caveat_order import most_important
+from quorum.reports.measures.caveats.data import cold_start, of_lake, of_missed_rebalances, of_series
+from quorum.reports.measures.caveats.fills import of_exchange
+from quorum.reports.measures.caveats.trading import debt_caveats, final_debt, of_trading
+from quorum.reports.measures.caveats.voters import decided_by, of_cutoffs, of_failures, of_held_texts
 from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks, Priced, curve_of
 from quorum.reports.measures.exposure import PositionChanges
+from quorum.reports.measures.halts import Stop
 from quorum.reports.measures.large_fills import of_volume
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, PESSIMISTIC, measure
 from quorum.reports.measures.open_trades import OpenTrades
@@ -31,11 +36,13 @@ from quorum.reports.measures.pessimistic import (
 )
 from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.stored_caveats import as_record, frame_caveats
+from quorum.reports.measures.surprises import of_columns, of_percents
 from quorum.reports.measures.tally import Tally
 from quorum.reports.measures.trades import Bookings, Fill, RoundTripBuilder
 from quorum.reports.measures.trading_days import TradingDays
-from quorum.reports.measures.trading_watch import ActionsOfRun, Derivatives, Stop, TradingWatch
+from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.measures.unmodeled import assumed_payments, unmodeled
+from quorum.reports.measures.venue_actions import ActionsOfRun, Derivatives, corporate_actions, derivatives
 from quorum.runs.log import JOURNAL, LogMode, NoLog
 from quorum.runs.rundir import Prices, RunDir
 from quorum.runs.trial_log import LoggedTrial, trial_of
@@ -190,7 +197,7 @@ def read_results(
     prices = own.prices(book, prices)
     start = int(marks.times[0])
     end = int(marks.times[-1])
-    stopped_at = watch.stopped_at(start, end)
+    stopped_at = watch.halts.stopped_at(start, end)
     held = buy_and_hold(marks.times, total_return(prices, watch.actions), book, float(marks.equity[0]))
     days = TradingDays.of(book, prices)
     curve = curve_of(book, days, marks.times, marks.equity, held, stopped_at)
@@ -201,7 +208,7 @@ def read_results(
     traded_to = int(curve.times[-1])
     exposure = tally.exposure.mean(curve.times, curve.values, prices)
     activity = trading.activity(marks.equity[marks.times <= traded_to], exposure, orders, start, traded_to)
-    debts = caveats.debt_caveats(marks, days, book.currency)
+    debts = debt_caveats(marks, days, book.currency)
     fall = deepest_drawdown(curve.times, curve.values)
     still_open = OpenTrades.of(book, trading, prices, activity.nets)
     of_log = (*debts, *still_open.caveats, *trading.slippage.caveats())
@@ -234,7 +241,7 @@ def unlogged(
     orders = log.counts[OrderRequested]
     own = _own_time(book, watch, prices, facts)
     span = (max(log.started_at or 0, Priced.of(prices).first, own.start), end)
-    fields = _ended(book, watch, prices, span, equity, orders, None, facts, caveats.final_debt(equity, book.currency))
+    fields = _ended(book, watch, prices, span, equity, orders, None, facts, final_debt(equity, book.currency))
     return Unlogged(**fields, log="none", orders=orders, fills=log.counts[OrderFilled])
 
 
@@ -274,20 +281,20 @@ def _ended(
         *guessed_bars_caveat(book, equity, facts),
         *pessimistic_caveat(100 * (equity / float(book.cash) - 1), pessimistic_pct),
         *(frame_caveats(facts) or ()),
-        *caveats.of_percents(book, watch),
+        *of_percents(book, watch.surprises),
         *first_caveats,
-        *caveats.of_columns(facts.get("doubted_columns", ())),
-        *caveats.of_trading(book, watch, orders, questions, span),
+        *of_columns(facts.get("doubted_columns", ())),
+        *of_trading(book, watch, orders, questions, span),
         *unmodeled(book, watch, prices, noted, has_texts=has_texts),
         *assumptions.caveats(book, facts.get("unused", {})),
-        *caveats.of_failures(book, questions, models, facts),
-        *caveats.of_cutoffs(book, facts.get("coverage") or (), start),
-        *caveats.of_held_texts(votes.texts if votes else None),
-        *caveats.cold_start(book, start, facts),
-        *caveats.of_lake(facts),
-        *caveats.of_series(book, facts.get("ended_series", {})),
-        *caveats.of_missed_rebalances(facts.get("missed_series", {})),
-        *caveats.of_exchange(facts),
+        *of_failures(book, questions, models, facts),
+        *of_cutoffs(book, facts.get("coverage") or (), start),
+        *of_held_texts(votes.texts if votes else None),
+        *cold_start(book, start, facts),
+        *of_lake(facts),
+        *of_series(book, facts.get("ended_series", {})),
+        *of_missed_rebalances(facts.get("missed_series", {})),
+        *of_exchange(facts),
         *of_volume(watch, facts),
     )
     notes: Iterable[Caveat] = (
@@ -317,14 +324,14 @@ def _ended(
         "start_equity": float(book.cash),
         "end_equity": equity,
         "pessimistic_return_pct": pessimistic_pct,
-        "decided_by": caveats.decided_by(book, questions),
+        "decided_by": decided_by(book, questions),
         "caveats": tuple(each.sentence(reader) for each in (*first, *others)),
         "caveat_records": (*first, *others),
         "notes": tuple(each.sentence(reader) for each in notes),
-        "stopped": watch.stop(start, end),
+        "stopped": watch.halts.stop(start, end),
         "overnight": watch.overnight or msgspec.UNSET,
-        "corporate_actions": watch.corporate_actions(),
-        "derivatives": watch.derivatives(book),
+        "corporate_actions": corporate_actions(watch),
+        "derivatives": derivatives(book, watch),
         "run": {name: fact for name, fact in facts.items() if name not in ("interrupted", "log_sha256", "timing")},
         "timing": facts.get("timing", {}),
     }

@@ -31,7 +31,7 @@ from quorum.replay.difference.changes import WhatIfChange, changed_book
 from quorum.replay.difference.rerun import Rerun, RerunInputs, check_reproduced, same_sources
 from quorum.replay.process_pool import DIED, run_in_order
 from quorum.replay.settings import Sources
-from quorum.reports.measures.trading_watch import TradingWatch
+from quorum.reports.measures.halts import Halts
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.voter_earnings import ChangedOrder, Filled
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
@@ -81,7 +81,7 @@ class CoalitionRerun(Rerun):
         self._silent = silent
         self.bills_usd: dict[tuple[str, int], Decimal] = defaultdict(Decimal)
         self.equity: dict[int, Decimal] = {}
-        self.watch = TradingWatch()
+        self.halts = Halts()
         self.start = self.end = 0
         """Times of the first and the last market data."""
         self._placed: dict[str, tuple[str | int, int, str]] = {}
@@ -125,12 +125,12 @@ class CoalitionRerun(Rerun):
 
     def journal(self, event: Event) -> None:
         super().journal(event)
-        self.watch.apply(event)
+        self.halts.apply(event)
         if type(event) is VerdictGiven or type(event) is VerdictFailed:
             self._answer = event
 
     def derived(self, event: Event) -> None:
-        self.watch.apply(event)
+        self.halts.apply(event)
         if type(event) is EquityMarked:
             self.equity[_day(event.observed_at)] = event.equity
         elif type(event) is OrderRequested:
@@ -182,7 +182,7 @@ def play(inputs: RerunInputs, silent: Collection[str]) -> CoalitionResult:
         fills=rerun.fills,
         bills_usd=rerun.bills_usd,
         unanswered=rerun.unanswered,
-        stopped_early=rerun.watch.stopped_at(start, end) is not None,
+        stopped_early=rerun.halts.stopped_at(start, end) is not None,
     )
 
 

@@ -18,7 +18,7 @@ from quorum.market.frame import Floats
 from quorum.reports.luck import significance
 from quorum.reports.luck.significance import Significance
 from quorum.reports.measures.caveat import Caveat, Remedy
-from quorum.reports.measures.caveats import of_intervals
+from quorum.reports.measures.caveats.settings import of_intervals
 from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome, sweep_caveat_records
 from quorum.reports.measures.trading_days import returns_per_year
 from quorum.reports.pages.choice import Choice, Chosen, hindsight_caveats

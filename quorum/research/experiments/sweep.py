@@ -31,7 +31,7 @@ from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.settings import Progress, Reached, Sources
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.caveat import marked
-from quorum.reports.measures.caveats import of_columns, of_fallback, of_percents, of_trained, of_web_search
+from quorum.reports.measures.caveats.voters import of_fallback, of_trained, of_web_search
 from quorum.reports.measures.curves import buy_and_hold, total_return
 from quorum.reports.measures.equity_marks import Marking, curve_of
 from quorum.reports.measures.large_fills import of_volume
@@ -39,11 +39,12 @@ from quorum.reports.measures.metrics import CURVE_METRICS, measure
 from quorum.reports.measures.own_time import OwnTime
 from quorum.reports.measures.pessimistic import pessimistic_return_pct
 from quorum.reports.measures.price_samples import PriceSampler
-from quorum.reports.measures.surprises import of_settings
+from quorum.reports.measures.surprises import of_columns, of_percents, of_settings
 from quorum.reports.measures.sweep_outcomes import Setting, SettingsWatch, SweepOutcome
 from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.measures.unmodeled import has_clear_jump, unmodeled
+from quorum.reports.measures.venue_actions import unfunded
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.screen import Screen
 from quorum.runs.rundir import Prices
@@ -217,10 +218,10 @@ class SharedData:
         changes = [event for event in log.accounts if type(event) is PositionChanged]
         closed_at, ends_open = log.round_trips()
         caveats = (
-            *of_percents(book, watch),
+            *of_percents(book, watch.surprises),
             *of_columns(run.doubted_columns()),
             *unmodeled(book, watch, prices, self._noted, has_texts=self._has_texts),
-            *watch.unfunded(book, end).values(),
+            *unfunded(book, watch, end),
             *of_volume(watch, run.exchange.lacking_data),
             *watch.surprises.caveats(book),
             *of_trained(book, start),
@@ -228,7 +229,7 @@ class SharedData:
             *of_web_search(book),
         )
         return replace(
-            days.outcome(book, own, equity, log.counts[OrderFilled], watch.stopped_at(start, end)),
+            days.outcome(book, own, equity, log.counts[OrderFilled], watch.halts.stopped_at(start, end)),
             setting=setting,
             orders=log.counts[OrderRequested],
             breakers=log.counts[BreakerTripped],
@@ -236,7 +237,7 @@ class SharedData:
             trades=len(closed_at),
             ends_open=ends_open,
             pessimistic_return_pct=pessimistic_return_pct(book, float(equity[-1]), run.exchange.doubt),
-            stopped=watch.stop(start, end),
+            stopped=watch.halts.stop(start, end),
             unused=log.settings.unused(book),
             caveats=tuple(marked(book, caveats)),
             warmed=run.warmed,

@@ -10,7 +10,7 @@ import numpy as np
 from quorum.agents.goals.sizer import largest_size
 from quorum.market.frame import EVERY_INSTRUMENT, Floats, Ints, Published
 from quorum.reports.measures.caveat import Caveat
-from quorum.reports.measures.caveats import of_leverage
+from quorum.reports.measures.surprises import of_leverage
 from quorum.research.frames.bars import ImportedBars
 from quorum.research.frames.cells import Cells, Names
 from quorum.research.frames.foresight import Foresight

@@ -28,7 +28,7 @@ from quorum.ledger.position import sign
 from quorum.market.frame import Floats, Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.settings import Sources
-from quorum.reports.measures.trading_watch import TradingWatch
+from quorum.reports.measures.halts import Halts
 from quorum.runs.log import NoLog
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -193,7 +193,7 @@ class Episode(Backtest):
         self._last = last
         self._decision_ns = decision_ns
         self._observer = Observer(self.desk)
-        self._trading = TradingWatch()
+        self._halts = Halts()
         self._wanted = 0.0
         self._equity = book.cash
         self._rejected = ""
@@ -245,10 +245,10 @@ class Episode(Backtest):
             return "the book has lost all its capital"
         (instrument,) = self.desk.listed
         is_flat = not instrument.position.quantity and not instrument.orders.working
-        return self._trading.why_halted if is_flat and self.now > self._last_command_at else ""
+        return self._halts.why_halted if is_flat and self.now > self._last_command_at else ""
 
     def _follow(self, event: Event) -> None:
         self._observer.apply(event)
-        self._trading.apply(event)
+        self._halts.apply(event)
         if type(event) is TradeRejected or type(event) is OrderRejected:
             self._rejected = event.reason

@@ -10,8 +10,8 @@ import numpy as np
 from quorum.agents.risk.cash import FULLY_INVESTED
 from quorum.display.formats import iso
 from quorum.market.frame import Floats, Ints
+from quorum.reports.measures.halts import IDLE_SHARE, Stop
 from quorum.reports.measures.large_fills import MANY_TIMES, RARE_SHARE
-from quorum.reports.measures.trading_watch import IDLE_SHARE, Stop
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.research.screening.debts import Debts
 from quorum.research.screening.market import ScreenedBars
@@ -88,7 +88,7 @@ class ScreenResult(NamedTuple):
     """When the strategy had warmed up or gave its first signal; 0 if it never did."""
 
     def stop(self, start: int, end: int) -> tuple[Stop | None, int | None]:
-        """Return whether refusals stopped the book before `end`, and from when it was flat, as `TradingWatch` does."""
+        """Return whether refusals stopped the book before `end`, and from when it was flat, as `Halts` does."""
         is_idle = end - self.last_fill_at > max(self.longest_pause, IDLE_SHARE * (end - start))
         if self.ends_open or not (self.last_fill_at and self.refused_from and is_idle):
             return None, None

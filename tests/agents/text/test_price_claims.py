@@ -9,7 +9,7 @@ import pytest
 from quorum.agents.ingestion.text_window import tone
 from quorum.agents.text.price_claims import price_claim
 from quorum.archive.calendars import with_calendars
-from quorum.reports.measures.caveats import of_held_texts
+from quorum.reports.measures.caveats.voters import of_held_texts
 from quorum.reports.measures.decisions import TextRecord
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.control import TextAccepted

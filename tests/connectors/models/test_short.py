@@ -14,7 +14,7 @@ from quorum.books.files import build_book, read_settings
 from quorum.books.prompt_file import prompt_of
 from quorum.connectors.models.own.function import FunctionVoter
 from quorum.connectors.models.own.short_prompt import FORM, chances_of, opinion_of, short_prompt, shown
-from quorum.reports.measures.caveats import of_trading
+from quorum.reports.measures.caveats.trading import of_trading
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.weights import Trained

@@ -23,8 +23,8 @@ from quorum.reports.measures.caveat import Caveat, marked, refusals_for_python, 
 from quorum.research.alternatives import build_alternative, read_choosing, read_vary
 from quorum.research.books import BookLike, Location, changed_settings, keyword_hints
 from quorum.research.comparison import Sweep
+from quorum.research.experiments.combinations import settings_of
 from quorum.research.experiments.matrix_schema import RankBy
-from quorum.research.experiments.sweep import settings_of
 from quorum.research.experiments.sweep_runner import TABLE, Sweeper, local_pool
 from quorum.research.run import Run
 from quorum.research.scratch import kept_beside, scratch_folder

@@ -17,7 +17,7 @@ from quorum.display.formats import iso
 from quorum.replay.difference.rerun import same_sources
 from quorum.replay.settings import Sources
 from quorum.reports.pages.compare import Finished
-from quorum.research.experiments.sweep import SharedData
+from quorum.research.experiments.shared_data import SharedData
 from quorum.runs.replay_inputs import Replayed
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code

@@ -15,7 +15,7 @@ from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.choice import NO_RESULT
 from quorum.reports.pages.sweep import MAX_LABELLED, STOPPED
 from quorum.reports.pages.sweep_page import write_sweep_page
-from quorum.research.experiments.sweep import settings_of
+from quorum.research.experiments.combinations import settings_of
 from quorum.research.gap.chain import Gap, GapCause, GapLink
 from quorum.research.gap.page import write_gap
 from quorum.schemas.book.parse import Scalar

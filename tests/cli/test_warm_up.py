@@ -12,7 +12,7 @@ from quorum.books.files import load_book
 from quorum.display.formats import parse_iso
 from quorum.replay.settings import Sources
 from quorum.reports.measures.trading_days import returns_per_year
-from quorum.research.experiments.sweep import SharedData
+from quorum.research.experiments.shared_data import SharedData
 from tests.support.cli.commands import quorum
 from tests.support.cli.markets import dates, import_bars, import_text, summary_of, write_book
 

@@ -16,7 +16,7 @@ import pytest
 from quorum.books.files import load_book
 from quorum.display.formats import moment
 from quorum.replay.settings import Sources
-from quorum.research.experiments.sweep import SharedData
+from quorum.research.experiments.shared_data import SharedData
 from quorum.runs.rundir import RunDir
 from quorum.runs.time_span import parse_time
 from quorum.schemas.events.accounting import PositionChanged

@@ -21,11 +21,11 @@ from quorum.replay.difference.whatif import replay_changed
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.compare import Finished
-from quorum.research.experiments.sweep import book_with
 from quorum.runs.rundir import RunDir
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
 from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.research.sweeps import book_with
 
 pytestmark = pytest.mark.slow
 

@@ -18,7 +18,7 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions, Sources
-from quorum.research.experiments.sweep import book_with, settings_of
+from quorum.research.experiments.combinations import settings_of
 from quorum.runs.log import log_sha256_of
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, ModelSettings
@@ -35,7 +35,7 @@ from tests.support.replay.market import Market, book_of
 from tests.support.replay.memorylog import MemoryLog
 from tests.support.replay.questions import MODELS, asking, quiet
 from tests.support.replay.recording import edit, of_kind, record, replayed, with_gaps
-from tests.support.research.sweeps import sweep
+from tests.support.research.sweeps import book_with, sweep
 from tests.support.tiers import sized
 
 MODES: tuple[Mode, ...] = ("consensus", "override", "advisory")

@@ -20,7 +20,8 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.settings import Sources
 from quorum.reports.measures.answer_coverage import AnswerCoverage
 from quorum.reports.pages.results import Summary
-from quorum.research.experiments.sweep import SharedData, book_with, settings_of
+from quorum.research.experiments.combinations import settings_of
+from quorum.research.experiments.shared_data import SharedData
 from quorum.runs.cassette import read_cassette
 from quorum.runs.rundir import RunDir
 from quorum.schemas.book.voters import BudgetSettings, Caps
@@ -35,7 +36,7 @@ from quorum.schemas.events.verdicts import (
 )
 from tests.support.connectors.models.stubmodel import StubModel, stub_model
 from tests.support.replay.cassettes import MODELS, bars, book, model, record, replay
-from tests.support.research.sweeps import ask_for_sweep
+from tests.support.research.sweeps import ask_for_sweep, book_with
 
 pytestmark = pytest.mark.slow
 

@@ -24,7 +24,7 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions, Sources
 from quorum.reports.pages.results import Summary, Unlogged
-from quorum.research.experiments.sweep import SharedData
+from quorum.research.experiments.shared_data import SharedData
 from quorum.runs.log import FileLog, LogMode
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN

@@ -18,12 +18,12 @@ from quorum.replay.settings import Sources
 from quorum.reports.measures.halts import Stop
 from quorum.reports.measures.sweep_outcomes import SettingsWatch, SweepOutcome, ranked, without_effect
 from quorum.reports.pages.results import Summary
-from quorum.research.experiments.sweep import book_with, settings_of
+from quorum.research.experiments.combinations import settings_of
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.decisions import TradeApproved
 from tests.support.replay.fake_run import book_of
-from tests.support.research.sweeps import sweep
+from tests.support.research.sweeps import book_with, sweep
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SOURCES = Sources(archive=EXAMPLES / "archive", end_ns=1_704_240_000_000_000_000)

@@ -17,13 +17,13 @@ from quorum.replay.settings import BacktestOptions
 from quorum.reports.cent_rounding import in_cents
 from quorum.reports.pages.attribution import attribute
 from quorum.reports.pages.results import read_results
-from quorum.research.experiments.sweep import book_with
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.events.execution import OrderRequested
 from tests.support.cli.commands import EXAMPLES, quorum, refusal
 from tests.support.cli.markets import dates, import_bars, summary_of, write_book
 from tests.support.replay.fake_run import START, FakeRun, book_of
+from tests.support.research.sweeps import book_with
 
 BTC = "BTC/USD@test"
 HOUR = 60 * NS_PER_MIN

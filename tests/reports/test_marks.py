@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from quorum.agents.desk import Desk
 from quorum.reports.measures.equity_marks import Marks
 from quorum.reports.measures.price_samples import PriceSampler
-from quorum.research.experiments.sweep import SweepLog
+from quorum.research.experiments.sweep_log import SweepLog
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled

@@ -14,7 +14,7 @@ from quorum.reports.pages.figures import HeatMap, LineChart
 from quorum.reports.pages.sweep import sweep_charts
 from quorum.reports.pages.sweep_page import MAX_ROWS, write_sweep_page
 from quorum.research.charts import sweep_chart
-from quorum.research.experiments.sweep import settings_of
+from quorum.research.experiments.combinations import settings_of
 from quorum.schemas.book.parse import Scalar
 from tests.support.replay.fake_run import book_of
 

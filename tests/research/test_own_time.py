@@ -15,7 +15,7 @@ from quorum import columns
 from quorum.indicators import sma
 from quorum.replay import run as replaying
 from quorum.replay.settings import Sources
-from quorum.research.experiments.sweep import SharedData
+from quorum.research.experiments.shared_data import SharedData
 from tests.support.cli.commands import quorum
 from tests.support.research.frames import FREE
 

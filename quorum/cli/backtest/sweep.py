@@ -85,7 +85,8 @@ def sweep(
         from quorum.cli.model_spending import confirm_recording, needs_consent
         from quorum.replay.settings import Sources
         from quorum.reports.measures.caveat import with_allowed
-        from quorum.research.experiments.sweep import asking_books, settings_of
+        from quorum.research.experiments.combinations import settings_of
+        from quorum.research.experiments.sweep_questions import asking_books
         from quorum.research.experiments.sweep_runner import PAGE, Sweeper, local_pool
         from quorum.runs.study import BACKTESTS, STUDY_FILES, UNFINISHED, newest_study
 

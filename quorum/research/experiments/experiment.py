@@ -26,7 +26,8 @@ from quorum.research.experiments.model_answers import questions
 from quorum.research.experiments.plan import Configuration, ExperimentPlan, Window, drawn
 from quorum.research.experiments.runner import PROVED_BEST, Runner
 from quorum.research.experiments.scoring import CombinedScore, ranked, score, winner
-from quorum.research.experiments.sweep import archive_settings, asks
+from quorum.research.experiments.shared_data import archive_settings
+from quorum.research.experiments.sweep_questions import asks
 from quorum.research.experiments.worker import failure
 from quorum.runs.trial_log import record_trials
 from quorum.schemas.book.book import Book

@@ -23,7 +23,8 @@ from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.progress import asking_progress
 from quorum.research.experiments.result_store import ResultStore
-from quorum.research.experiments.sweep import archive_settings, question_settings
+from quorum.research.experiments.shared_data import archive_settings
+from quorum.research.experiments.sweep_questions import question_settings
 from quorum.runs.cassette import read_entries
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.voters import BudgetSettings

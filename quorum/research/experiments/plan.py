@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from quorum.archive.reader.files import Place
 from quorum.reports.measures.sweep_outcomes import Setting
+from quorum.research.experiments.combinations import Build
 from quorum.research.experiments.matrix_schema import Matrix
-from quorum.research.experiments.sweep import Build
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.book.strategy import LARGEST_PARAMETER

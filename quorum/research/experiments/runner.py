@@ -27,7 +27,8 @@ from quorum.reports.measures.sweep_outcomes import SCREENING_TOLERANCE, SweepOut
 from quorum.research.experiments import worker
 from quorum.research.experiments.plan import Configuration, ExperimentPlan, PlannedRun, drawn
 from quorum.research.experiments.result_store import ResultStore
-from quorum.research.experiments.sweep import archive_settings, asks
+from quorum.research.experiments.shared_data import archive_settings
+from quorum.research.experiments.sweep_questions import asks
 from quorum.research.experiments.worker import BacktestJob, cassette_history, code_digest, data_digest, failure
 from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
 from quorum.schemas.book.book import Book

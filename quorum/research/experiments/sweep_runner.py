@@ -26,6 +26,7 @@ from quorum.reports.pages.sweep import outcome_columns
 from quorum.reports.pages.sweep_page import write_sweep_page
 from quorum.reports.pages.tables import write_csv
 from quorum.research.experiments import worker
+from quorum.research.experiments.combinations import Build
 from quorum.research.experiments.experiment import count_rows
 from quorum.research.experiments.folds import folds_of
 from quorum.research.experiments.matrix_schema import Matrix
@@ -34,7 +35,8 @@ from quorum.research.experiments.outputs import Experiment, conduct
 from quorum.research.experiments.plan import BookFile, ExperimentPlan, PlannedRun, Window
 from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import PROVED_BEST, Advance, Runner, progress
-from quorum.research.experiments.sweep import Build, archive_settings, ask_models, with_setting_named
+from quorum.research.experiments.shared_data import archive_settings
+from quorum.research.experiments.sweep_questions import ask_models
 from quorum.runs.atomic_folder import NewFolder
 from quorum.runs.study import STUDY_FILES, UNFINISHED, Study, StudyRow, ending_of, publish_study
 from quorum.runs.swept_books import SweptBooks, SweptRow
@@ -102,8 +104,11 @@ class Sweeper:
 
         self.books: list[Book] = []
         for row, setting in zip(self._rows, settings, strict=True):
-            with with_setting_named(setting):
+            try:
                 self.books.append(self._plan.book(row.candidate))
+            except BookError as error:
+                values = ", ".join(f"{place} {value}" for place, value in setting.items())
+                raise BookError(f"{error} (with {values})") from None
         shared = archive_settings(self.books[0])
         if any(archive_settings(book) != shared for book in self.books):
             raise BookError(

@@ -7,7 +7,7 @@ from quorum.reports.league.entrants import entrants_of
 from quorum.reports.league.samples import Sample
 from quorum.reports.league.table import shown
 from quorum.reports.measures.sweep_outcomes import VoteWatch
-from quorum.research.experiments.sweep import SweepLog
+from quorum.research.experiments.sweep_log import SweepLog
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import ConsensusReached

@@ -23,7 +23,7 @@ from quorum.replay.process_pool import Result
 from quorum.replay.provenance import library_versions
 from quorum.replay.settings import Sources
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
-from quorum.research.experiments.sweep import SharedData, archive_settings
+from quorum.research.experiments.shared_data import SharedData, archive_settings
 from quorum.research.experiments.vote_log import VoteLog
 from quorum.research.screening.allow_list import NeedsEngineError
 from quorum.runs.cassette import SUFFIX

@@ -30,7 +30,7 @@ from quorum.files.strict_yaml import parse_yaml
 from quorum.market.calendar import SUNDAY, weekday_of
 from quorum.market.frame import Frame
 from quorum.reports.measures.caveat import Caveat
-from quorum.research.experiments.sweep import archive_settings
+from quorum.research.experiments.shared_data import archive_settings
 from quorum.research.frames.tables import Labels
 from quorum.research.scratch import scratch_folder
 from quorum.schemas.base import NS_PER_DAY

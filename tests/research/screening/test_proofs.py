@@ -20,7 +20,8 @@ from quorum.replay.synthetic.random_bars import bars_table, walk
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages.choice import read_choice
 from quorum.research.experiments import runner, sweep_runner
-from quorum.research.experiments.sweep import SharedData, settings_of
+from quorum.research.experiments.combinations import settings_of
+from quorum.research.experiments.shared_data import SharedData
 from quorum.research.screening.account import TradingTerms
 from quorum.research.screening.allow_list import NeedsEngineError, check_allowed
 from quorum.runs.study import UNFINISHED, Study

@@ -14,7 +14,7 @@ from quorum.books.files import build_book
 from quorum.market.frame import Frame
 from quorum.replay.settings import Sources
 from quorum.research.books import changed_settings
-from quorum.research.experiments.sweep import SharedData
+from quorum.research.experiments.shared_data import SharedData
 from quorum.research.frames.archive import FrameArchive
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.corporate_actions import CorporateActionTaken

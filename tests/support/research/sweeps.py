@@ -9,9 +9,15 @@ from typing import Any
 
 from quorum.replay.settings import Sources
 from quorum.reports.measures.sweep_outcomes import Setting, SweepOutcome
-from quorum.research.experiments.sweep import Build, ask_models
+from quorum.research.experiments.combinations import Build
+from quorum.research.experiments.sweep_questions import ask_models
 from quorum.research.experiments.sweep_runner import Sweeper, local_pool
-from quorum.schemas.book.parse import parse_book
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.parse import parse_book, with_values
+
+
+def book_with(data: dict[str, Any], setting: Setting) -> Book:
+    return parse_book(with_values(data, setting))
 
 
 def sweep(

@@ -13,11 +13,11 @@ from quorum.connectors.voters import VOTERS, Answer, Opinion
 from quorum.replay.run import RunningReplay
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.compare import Finished
-from quorum.research.experiments.sweep import book_with
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.events.verdicts import Action, VerdictRequested
 from tests.support.pinned import pinned
 from tests.support.replay.archives import BTC, DAY, archive
+from tests.support.research.sweeps import book_with
 
 _random = Random(5)
 MOVES = [0, *(_random.choice((-1, 1)) * _random.randint(1, 9) for _ in range(32))]

@@ -1,0 +1,57 @@
+"""The log of a sweep's backtest. It keeps in memory only what the outcome is computed from."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+
+from quorum.ledger.position import OpenTrade
+from quorum.reports.measures.equity_marks import Marking
+from quorum.reports.measures.sweep_outcomes import SettingsWatch
+from quorum.reports.measures.trading_watch import TradingWatch
+from quorum.schemas.base import Event
+from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.schemas.events.control import ClockTicked
+
+
+class SweepLog:
+    """A log that keeps equity marks, tracks when trading stops, and counts other events."""
+
+    def __init__(self) -> None:
+        """Create an empty log."""
+        self.accounts: list[EquityMarked | PositionChanged] = []
+        """Equity marks and changes of positions, in order."""
+        self.counts = Counter[type[Event]]()
+        self.first_clock = 0
+        self.marking = Marking()
+        self.watch = TradingWatch()
+        self.settings = SettingsWatch()
+
+    def journal(self, event: Event) -> None:
+        """Count an input event of the backtest. Clock events are not counted; only the time of the first is kept."""
+        if type(event) is not ClockTicked:
+            self._count(event)
+        elif not self.first_clock:
+            self.first_clock = event.observed_at
+
+    def derived(self, event: Event) -> None:
+        """Keep equity marks and positions, and count all derived events but the marks."""
+        if type(event) is EquityMarked or type(event) is PositionChanged:
+            self.accounts.append(event)
+        if type(event) is EquityMarked:
+            self.marking.on_equity_marked(event)
+        elif type(event) is PositionChanged:
+            self.marking.on_position_changed(event)
+        if type(event) is not EquityMarked:
+            self._count(event)
+
+    def round_trips(self) -> tuple[list[int], bool]:
+        """Return when each round trip ended, in ns, and whether one is still open."""
+        trips: dict[str, OpenTrade] = defaultdict(OpenTrade)
+        changes = (event for event in self.accounts if type(event) is PositionChanged)
+        closed_at = [each.observed_at for each in changes if trips[each.instrument].book(each) is not None]
+        return closed_at, any(trip.side for trip in trips.values())
+
+    def _count(self, event: Event) -> None:
+        self.counts[type(event)] += 1
+        self.watch.apply(event)
+        self.settings.apply(event)

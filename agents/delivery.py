@@ -105,7 +105,7 @@ def follow_booking(desk: Desk, event: Booking) -> None:
         return
     instrument = desk.instruments[event.key]
     before = instrument.position.quantity
-    desk.priced_seq = desk.seq
+    desk.priced_seq = desk.seq  # equity changes during this record, so it must not be cached
 
     if isinstance(event, OrderFilled):
         order = instrument.orders.find(event.order)

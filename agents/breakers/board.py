@@ -45,7 +45,7 @@ def measure(desk: Desk, name: str, value: float, instrument: InstrumentState | N
 
     scope = instrument or desk.breakers
     if is_open(desk, name, instrument):
-        scope.restrictions[name] = replace(scope.restrictions[name], last_breach=(_until(desk, name), float(value)))
+        scope.restrictions[name] = replace(scope.restrictions[name], last_breach=(_resets_at(desk, name), float(value)))
     else:
         scope.breaches[name] = max(float(value), scope.breaches.get(name, 0.0))
         _mark_dirty(desk, instrument)
@@ -81,7 +81,7 @@ def trip_breached(desk: Desk, instrument: InstrumentState | None = None) -> None
         trip(desk, name, breaches.pop(name), instrument)
 
 
-def _until(desk: Desk, name: str) -> int:
+def _resets_at(desk: Desk, name: str) -> int:
     """Return when a breaker that trips now resets by itself, in ns, or `NEVER`."""
     settings = desk.book.breakers
     ends = {"cooldown": desk.now + settings.cooldown_min * NS_PER_MIN, "day_end": desk.day_end()}
@@ -93,7 +93,7 @@ def trip(desk: Desk, name: str, value: float, instrument: InstrumentState | None
     is_new = not is_open(desk, name, instrument)
     if is_new and name in (instrument or desk.breakers).restrictions:  # it is in force with an earlier response
         reset(desk, name, instrument, "operator")
-    tripped = _open(desk, name, instrument, _until(desk, name), value)
+    tripped = _trip(desk, name, instrument, _resets_at(desk, name), value)
     if not is_new:
         return
 
@@ -114,7 +114,7 @@ def halt(desk: Desk, key: str, problem: str) -> None:
     """
     desk.alert("critical", f"{key}: {problem}; nothing is opened until an operator resumes the book", key, "invariant")
     if "invariant" not in desk.breakers.restrictions:
-        _open(desk, "invariant", None, NEVER)
+        _trip(desk, "invariant", None, NEVER)
 
 
 def block(desk: Desk, name: str, reason: str = "", until: int = NEVER) -> None:
@@ -124,7 +124,7 @@ def block(desk: Desk, name: str, reason: str = "", until: int = NEVER) -> None:
     """
     before = desk.breakers.restrictions.get(name)
     until = max(until, before.until if before else 0)
-    _open(desk, name, None, until, reason=as_name(reason) if reason else "")
+    _trip(desk, name, None, until, reason=as_name(reason) if reason else "")
 
 
 def impose(desk: Desk, name: str, response: BreakerResponse) -> None:
@@ -148,7 +148,7 @@ def lift_all(desk: Desk) -> None:
     desk.breakers.suspended.clear()
 
 
-def _open(
+def _trip(
     desk: Desk, name: str, instrument: InstrumentState | None, until: int, value: float = 0.0, reason: str = ""
 ) -> BreakerTripped:
     """Put a breaker's restriction in force until a time in ns, and emit `BreakerTripped`."""
@@ -199,10 +199,10 @@ def reset_expired(desk: Desk, instrument: InstrumentState | None = None) -> None
         # A breach during the cooldown extends it, unless the limit has since been raised or turned off.
         extended_until, value = restriction.last_breach
         if extended_until > desk.now and value > (settings.limit(name) or inf):
-            _open(desk, name, instrument, extended_until, value)
+            _trip(desk, name, instrument, extended_until, value)
         elif restriction.response == "close" and _is_closing(desk, instrument):
             until = desk.now + settings.cooldown_min * NS_PER_MIN
-            _open(desk, name, instrument, until, reason="a position is still closing")
+            _trip(desk, name, instrument, until, reason="a position is still closing")
         else:
             reset(desk, name, instrument, "new_day" if settings.reset(name) == "day_end" else "cooldown")
 
@@ -234,7 +234,7 @@ def reopen(desk: Desk, instrument: InstrumentState) -> None:
         extended_until, _ = restriction.last_breach
         until = max(restriction.until, extended_until)
         if until > desk.now:
-            _open(desk, name, instrument, until, reason="it was open when the instrument was removed")
+            _trip(desk, name, instrument, until, reason="it was open when the instrument was removed")
 
 
 def _mark_dirty(desk: Desk, instrument: InstrumentState | None) -> str:

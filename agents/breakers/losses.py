@@ -12,7 +12,7 @@ import numpy as np
 
 from quorum.agents import agenda, valuation
 from quorum.agents.breakers.board import is_open, trip
-from quorum.agents.breakers.windows import SLOTS, covers, fall_pct, highest, remember
+from quorum.agents.breakers.windows import SLOTS, fall_pct, has_as_high, highest, remember
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.instrument import InstrumentState
@@ -38,8 +38,8 @@ def follow_price(desk: Desk, instrument: InstrumentState, before: float) -> None
     # That step is not enough if the price is an exchange rate, or if a fill was valued at its own price.
     priced_at, multiple = instrument.markup
     if instrument.index in desk.rates.converted_by or multiple != 1.0:
-        instrument.markup = Markup(priced_at, _multiple(instrument))
-        _estimate(desk)
+        instrument.markup = Markup(priced_at, _price_multiple(instrument))
+        _estimate_equity(desk)
 
     if state.equity < state.floor:
         agenda.decide_at(desk, desk.now)
@@ -78,11 +78,11 @@ def follow_fill(instrument: InstrumentState, fill: OrderFilled) -> None:
     held = instrument.held(SIGN[fill.side])
     if held and fill.occurred_at > market.priced_at and market.price > 0.0:
         new_share = min(float(fill.quantity / held), 1.0)
-        multiple = new_share * float(fill.price) / market.price + (1 - new_share) * _multiple(instrument)
+        multiple = new_share * float(fill.price) / market.price + (1 - new_share) * _price_multiple(instrument)
         instrument.markup = Markup(market.priced_at, multiple)
 
 
-def _multiple(instrument: InstrumentState) -> float:
+def _price_multiple(instrument: InstrumentState) -> float:
     """Return the multiple of the last price at which a position is valued. It is 1 unless a fill is newer."""
     priced_at, multiple = instrument.markup
     return multiple if priced_at == instrument.market.priced_at else 1.0
@@ -95,7 +95,7 @@ def before_time_passes(desk: Desk, until: int) -> None:
     """
     state = desk.breakers
     if 0 < state.day_end < until and desk.is_punctual:
-        _estimate(desk)
+        _estimate_equity(desk)
         state.day_start = state.equity
         state.day_end = desk.day_end(until - 1)
         set_floor(desk)
@@ -115,7 +115,7 @@ def note_peak(desk: Desk, until: int) -> None:
     peaks = state.recent_peaks
     has_window = desk.book.breakers.max_rolling_loss_pct
     slot = until // SLOT_NS
-    if state.equity <= state.peak and (not has_window or covers(peaks, slot, state.equity)):
+    if state.equity <= state.peak and (not has_window or has_as_high(peaks, slot, state.equity)):
         return
 
     peak_before = state.peak
@@ -133,8 +133,8 @@ def note_peak(desk: Desk, until: int) -> None:
 def check_equity(desk: Desk) -> None:
     """Trip the loss breakers whose limits are exceeded. Then, if the trading day has ended, restart the daily loss."""
     state = desk.breakers
-    _estimate(desk)
-    for name, mark, limit in _watched(desk):
+    _estimate_equity(desk)
+    for name, mark, limit in _armed_breakers(desk):
         loss_pct = fall_pct(state.equity, mark)
         if loss_pct > limit:
             trip(desk, name, loss_pct)
@@ -151,7 +151,7 @@ def check_equity(desk: Desk) -> None:
 
 def start_afresh(desk: Desk) -> None:
     """Reset the baselines of drawdown, daily loss and rolling loss to the current equity."""
-    _estimate(desk)
+    _estimate_equity(desk)
     desk.breakers.peak = desk.breakers.equity
     desk.breakers.day_start = desk.breakers.equity
     desk.breakers.recent_peaks.clear()
@@ -159,7 +159,7 @@ def start_afresh(desk: Desk) -> None:
 
 def set_floor(desk: Desk) -> None:
     """Store the equity level below which the first of the loss breakers would trip, in `desk.breakers.floor`."""
-    floors = [mark * (1.0 - limit / 100.0) for _, mark, limit in _watched(desk) if mark > 0.0]
+    floors = [mark * (1.0 - limit / 100.0) for _, mark, limit in _armed_breakers(desk) if mark > 0.0]
     desk.breakers.floor = max(floors, default=-inf)
 
 
@@ -169,7 +169,7 @@ def loss_pct_of(desk: Desk, name: str) -> float:
     return max(fall_pct(state.equity, state.peak if name == "drawdown" else state.day_start), 0.0)
 
 
-def _watched(desk: Desk) -> list[tuple[str, float, float]]:
+def _armed_breakers(desk: Desk) -> list[tuple[str, float, float]]:
     """Return the breakers that may trip, each with the equity that it measures from and its limit.
 
     The loss on a day's last bar halts the next day. That day has its own loss, although the breaker is open.
@@ -190,7 +190,7 @@ def _watched(desk: Desk) -> list[tuple[str, float, float]]:
     ]
 
 
-def _estimate(desk: Desk) -> None:
+def _estimate_equity(desk: Desk) -> None:
     """Add up equity anew, in floats, and note how it changes with each price."""
     prices = valuation.pair_prices(desk)
     equity = float(desk.accounts.cash)
@@ -204,7 +204,7 @@ def _estimate(desk: Desk) -> None:
         if instrument.index in desk.rates.foreign:
             units *= float(desk.rates.at(instrument.index, prices))
         desk.breakers.units[name] = units
-        equity += units * instrument.market.price * _multiple(instrument)
+        equity += units * instrument.market.price * _price_multiple(instrument)
     desk.breakers.equity = equity
 
 
@@ -213,7 +213,7 @@ def adapt(desk: Desk, before: Book) -> None:
 
     A deposit or withdrawal leaves each loss the same in percent. A newly enabled limit starts from the current equity.
     """
-    _estimate(desk)
+    _estimate_equity(desk)
     state = desk.breakers
     equity_before = state.equity - float(desk.book.cash - before.cash)
     factor = state.equity / equity_before if equity_before > 0.0 else 1.0

@@ -23,7 +23,7 @@ def remember(peaks: Peaks, slot: int, value: float) -> None:
         peaks.append((slot, value))
 
 
-def covers(peaks: Peaks, slot: int, value: float) -> bool:
+def has_as_high(peaks: Peaks, slot: int, value: float) -> bool:
     """Return whether adding a value would leave a rolling maximum unchanged, because its time slot has one as high."""
     return bool(peaks) and peaks[-1][0] == slot and peaks[-1][1] >= value
 

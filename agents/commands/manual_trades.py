@@ -38,15 +38,18 @@ from quorum.schemas.events.control import TradeConfirmed, TradeDeclined, TradeRe
 def request(desk: Desk, event: TradeRequested) -> None:
     """Start the manual trade that an operator has requested, or report why it is refused."""
     instrument = desk.instruments.get(event.instrument)
-    if (objection := _forbidden(desk, event) or _objection(desk, instrument, event)) or instrument is None:
+    if (objection := _why_forbidden(desk, event) or _objection(desk, instrument, event)) or instrument is None:
         desk.refuse(f"nothing was traded for {event.operator}: {objection}")
         return
-    if event.target == "flat" and (before := desk.predecessors.get(instrument.name)):
-        instrument = before if before.trade and before.trade.rolled else instrument  # the position is on its way here
-    _try_out(desk, instrument, event, None)
+
+    # While a future is being rolled into this contract, the position to close is still in the earlier one.
+    earlier = desk.predecessors.get(instrument.name)
+    if event.target == "flat" and earlier and earlier.trade and earlier.trade.rolled:
+        instrument = earlier
+    _start_if_allowed(desk, instrument, event, consent=None)
 
 
-def _forbidden(desk: Desk, event: TradeRequested) -> str:
+def _why_forbidden(desk: Desk, event: TradeRequested) -> str:
     """Return why the book's settings do not allow a manual trade, or an empty string if they do."""
     if desk.book.execution.route:
         return "manual trades cannot be routed; to close a routed position, kill the book"
@@ -112,7 +115,9 @@ def _entry_objection(desk: Desk, instrument: InstrumentState, event: TradeReques
     return ""
 
 
-def _try_out(desk: Desk, instrument: InstrumentState, event: TradeRequested, consent: PendingApproval | None) -> None:
+def _start_if_allowed(
+    desk: Desk, instrument: InstrumentState, event: TradeRequested, consent: PendingApproval | None
+) -> None:
     """Try a request as the goal, and put the old goal back unless it may go ahead now.
 
     `consent` is a person's confirmation of the request, if it has been given.
@@ -160,7 +165,7 @@ def _may_exit(
     else:
         proposal = decisions.propose_exit(desk, instrument, OrderTerms("exit", -side), needs_confirmation=must_ask).id
     if quantity:
-        _ask(desk, instrument, event, SizedLeg(-side, 0.0), quantity, proposal)
+        _ask_person(desk, instrument, event, SizedLeg(-side, 0.0), quantity, proposal)
     else:
         decisions.log_rejection(desk, instrument, proposal, Denial("already flat"), event.id, ZERO)
     return False
@@ -189,11 +194,11 @@ def _may_enter(desk: Desk, instrument: InstrumentState, event: TradeRequested, c
         return True
 
     proposal = decisions.propose(desk, instrument, entry, needs_confirmation=True)
-    _ask(desk, instrument, event, leg, cut.quantity, proposal)
+    _ask_person(desk, instrument, event, leg, cut.quantity, proposal)
     return False
 
 
-def _ask(
+def _ask_person(
     desk: Desk, instrument: InstrumentState, event: TradeRequested, leg: SizedLeg, quantity: Decimal, proposal: str
 ) -> None:
     """Ask a person to confirm a manual trade, unless another one in this instrument is already waiting."""
@@ -246,7 +251,7 @@ def _follow_answer(
         approvals.refuse(desk, instrument, pending, Denial("the position has changed since"))
     else:
         approvals.confirm(instrument, pending)
-        _try_out(desk, instrument, request, pending)
+        _start_if_allowed(desk, instrument, request, pending)
 
 
 def _has_position_changed(instrument: InstrumentState, pending: PendingApproval) -> bool:

@@ -129,7 +129,7 @@ def publish(desk: Desk, reading: Reading) -> None:
     if is_shown and (reading.key == MARKET or reading.key in desk.instruments):
         known = desk.voting.readings
         place = f"{reading.key}/{reading.name}"
-        known[place] = _needed([*known.get(place, ()), reading])
+        known[place] = _last_revisions([*known.get(place, ()), reading])
 
 
 def record_number(desk: Desk, event: SeriesPublished | FundingSettled) -> None:
@@ -152,7 +152,7 @@ def latest(desk: Desk, instrument: InstrumentState, name: str) -> list[Reading]:
     known = desk.voting.readings
     archived = readings_in(desk.series, name, instrument.index, key, desk.now)
     found = [*archived, *known.get(f"{MARKET}/{name}", ()), *known.get(f"{key}/{name}", ())]
-    return found and _needed(found)
+    return found and _last_revisions(found)
 
 
 def readings_in(series: Mapping[str, Published], name: str, index: int, key: str, now: int) -> list[Reading]:
@@ -169,7 +169,7 @@ def readings_in(series: Mapping[str, Published], name: str, index: int, key: str
     about = rows.occurred_at[relevant]
     recent = relevant[about >= about.max(initial=0) - reach_ns(name)]
 
-    return _needed(
+    return _last_revisions(
         Reading(
             key=key if instruments[i] == index else MARKET,
             name=name,
@@ -181,7 +181,7 @@ def readings_in(series: Mapping[str, Published], name: str, index: int, key: str
     )
 
 
-def _needed(readings: Iterable[Reading]) -> list[Reading]:
+def _last_revisions(readings: Iterable[Reading]) -> list[Reading]:
     """Return the last revision of each number that is within `reach_ns` of the latest, oldest first."""
     revised = [*{each.about: each for each in sorted(readings, key=_newness)}.values()]
     return [each for each in revised if revised[-1].about - each.about <= reach_ns(each.name)]

@@ -48,7 +48,7 @@ def search(desk: Desk, draft: QuestionAsked) -> None:
     state = desk.voting.documents
     now = desk.now
     until = now + (draft.deadline_at - now) // 3
-    queries = {part.instrument: _situation(desk, part) for part in draft.prompt if type(part) is PricePart}
+    queries = {part.instrument: _market_in_words(desk, part) for part in draft.prompt if type(part) is PricePart}
     draft = replace(draft, id=draft.question, occurred_at=now, observed_at=now)  # valid enough for a snapshot
     state.open[draft.question] = DocumentSearch(draft, until, dict.fromkeys(queries))
     state.due = min(state.due, until)
@@ -57,7 +57,7 @@ def search(desk: Desk, draft: QuestionAsked) -> None:
         desk.emit(PassagesRequested, key, desk.cause, question=draft.question, query=query, deadline_at=until)
 
 
-def _situation(desk: Desk, price: PricePart) -> str:
+def _market_in_words(desk: Desk, price: PricePart) -> str:
     """Describe an instrument's market in words, followed by its newest texts. Embeddings make little of numbers."""
     regime = regime_of(desk.instruments[price.instrument].market)
     move = price.return_since_ask * price.close
@@ -94,7 +94,7 @@ def record_passages(desk: Desk, event: PassagesRetrieved) -> None:
     for each in event.passages[: settings.passages]:
         is_listed = not sources or each.source.casefold() in sources
         was_known = each.observed_at <= waiting.draft.observed_at
-        if was_known and is_listed and (vetted := _vetted(each)):
+        if was_known and is_listed and (vetted := _vetted_passage(each)):
             passed.append(vetted)
         else:
             _alert(desk, f"{each.cites} is not known yet, of an unlisted source, or an injection")
@@ -103,11 +103,11 @@ def record_passages(desk: Desk, event: PassagesRetrieved) -> None:
     if event.failure:
         _alert(desk, event.failure)
     if None not in waiting.found.values():
-        _release(desk, event.question)
+        _ask_with_passages(desk, event.question)
 
 
 @lru_cache(1024)
-def _vetted(passage: Passage) -> Passage | None:
+def _vetted_passage(passage: Passage) -> Passage | None:
     """Return a passage with its text cleaned and cut, or None if it looks like a prompt injection."""
     if is_injection(f"{passage.source}: {passage.title}") or is_injection(passage.text):
         return None
@@ -125,10 +125,10 @@ def release_overdue(desk: Desk) -> None:
     """Send questions to the models without document passages if their document search has timed out."""
     for question in [key for key, each in desk.voting.documents.open.items() if each.until <= desk.now]:
         _alert(desk, "the search was too slow; check the gateway, or raise analysts.deadline_s")
-        _release(desk, question)
+        _ask_with_passages(desk, question)
 
 
-def _release(desk: Desk, question: str) -> None:
+def _ask_with_passages(desk: Desk, question: str) -> None:
     """End a question's wait, and ask it with the passages that were found, each after its instrument's price."""
     state = desk.voting.documents
     waiting = state.open.pop(question)

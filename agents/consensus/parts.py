@@ -42,7 +42,7 @@ _SIDES = {1: "long", -1: "short", 0: "flat"}
 def parts_of(desk: Desk, instrument: InstrumentState) -> tuple[PricePart, *tuple[PromptPart, ...]]:
     """Return the sections of a prompt about one instrument, with the price first and the news last."""
     stories, left_out = stories_of(desk, instrument)
-    price = replace(_price(desk, instrument), texts_left_out=left_out)
+    price = replace(_price_part(desk, instrument), texts_left_out=left_out)
     others = [*_for_slots(desk, instrument, price), *stories]
     return price, *others
 
@@ -55,7 +55,7 @@ def _last_event(instrument: InstrumentState) -> tuple[str, int]:
     return id or row_id(instrument.name, kind, int(values[5]), number), observed_at
 
 
-def _price(desk: Desk, instrument: InstrumentState) -> PricePart:
+def _price_part(desk: Desk, instrument: InstrumentState) -> PricePart:
     """Build the section with an instrument's price, its built-in indicators and the tone of its news."""
     market = instrument.market
     cites, seen_at = _last_event(instrument)
@@ -85,7 +85,7 @@ def _price(desk: Desk, instrument: InstrumentState) -> PricePart:
 def _for_slots(desk: Desk, instrument: InstrumentState, price: PricePart) -> Iterator[PromptPart]:
     """Yield the sections that fill the placeholders of the book's prompt, apart from the price and the news."""
     chart = desk.derived(PromptCharts)
-    if terms := _terms(desk, instrument, chart.slots):
+    if terms := _terms_fields(desk, instrument, chart.slots):
         yield TermsPart(cites=price.cites, observed_at=price.observed_at, **terms)
 
     for source in chart.sources:
@@ -97,15 +97,15 @@ def _for_slots(desk: Desk, instrument: InstrumentState, price: PricePart) -> Ite
     if "market" in chart.slots and (returns := returns_of(desk, instrument, price)):
         yield returns
     if desk.series or desk.voting.readings:
-        yield from _figures(desk, instrument)
+        yield from _figure_parts(desk, instrument)
     if "account" in chart.slots:
-        yield _account(desk, instrument.trading, price)
+        yield _account_part(desk, instrument.trading, price)
     if "votes" in chart.slots:
         for model in desk.book.asked:
             yield from desk.voting.questions.votes.get(f"{model} {price.instrument}", ())
 
 
-def _terms(desk: Desk, instrument: InstrumentState, slots: frozenset[str]) -> dict[str, Any]:
+def _terms_fields(desk: Desk, instrument: InstrumentState, slots: frozenset[str]) -> dict[str, Any]:
     """Return the fields of a `TermsPart` that the prompt's placeholders need, such as the time, horizon and costs."""
     book = desk.book
     features = desk.book.features
@@ -216,7 +216,7 @@ def _published(desk: Desk, source: SlotSource, instrument: InstrumentState) -> V
     return ValuePart(slot=source.slot, **_cited(found[-1])) if found else None
 
 
-def _figures(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePart]:
+def _figure_parts(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePart]:
     """Yield each known figure. Of several series for the same one, the most recent counts."""
     known: dict[tuple[str, Period], list[Reading]] = {}
     for name, figure in desk.derived(PromptCharts).figures.items():
@@ -239,7 +239,7 @@ def _figures(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePart]:
             yield FigurePart(label="next earnings", period="date", **_cited(announced))
 
 
-def _account(desk: Desk, instrument: InstrumentState, price: PricePart) -> AccountPart:
+def _account_part(desk: Desk, instrument: InstrumentState, price: PricePart) -> AccountPart:
     """Build the section with the book's equity and cash, and its position in an instrument."""
     position = instrument.position
     equity = float(valuation.equity(desk))

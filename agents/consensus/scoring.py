@@ -61,10 +61,10 @@ def follow(predictions: Predictions, span: Span, clock: Clock) -> bool:
 
     settle(predictions)
     calls = [call for call in predictions.open if not call.is_over]
-    _start([call for call in calls if call.awaits], span, clock)
+    _start_calls([call for call in calls if call.awaits], span, clock)
     for call in calls:
         if not (call.awaits or call.is_superseded):
-            _advance(call, span)
+            _advance_call(call, span)
 
     running = [call for call in calls if not call.is_over]
     midnight = (span.began_at // NS_PER_DAY + 1) * NS_PER_DAY
@@ -73,7 +73,7 @@ def follow(predictions: Predictions, span: Span, clock: Clock) -> bool:
     return len(running) < len(calls)
 
 
-def _start(waiting: Sequence[Prediction], span: Span, clock: Clock) -> None:
+def _start_calls(waiting: Sequence[Prediction], span: Span, clock: Clock) -> None:
     """Start the calls that could be traded at a span's open. No return is measured from zero or below."""
     if span.open <= 0.0:
         return
@@ -89,7 +89,7 @@ def _start(waiting: Sequence[Prediction], span: Span, clock: Clock) -> None:
         call.low = span.open
 
 
-def _advance(call: Prediction, span: Span) -> None:
+def _advance_call(call: Prediction, span: Span) -> None:
     """Follow a call that has started, and end it once its horizon is complete."""
     if span.ended_at < call.started_at:  # it was delivered late
         return

@@ -36,7 +36,7 @@ def begin_if_answered(desk: Desk, question_id: str) -> Sequence[Result]:
     """End the first round of voting on a question once every model has answered, and start a second if it is needed."""
     question = desk.voting.consensus.open.get(question_id)
     is_over = question and question.round == "first" and all(question.votes.values())
-    return _begin(desk, question_id) if is_over else ()
+    return _ask_again_or_count(desk, question_id) if is_over else ()
 
 
 def begin_overdue(desk: Desk) -> Sequence[Result]:
@@ -45,10 +45,10 @@ def begin_overdue(desk: Desk) -> Sequence[Result]:
     Return the results of the votes that this decides.
     """
     over = [key for key, asked in desk.voting.first_rounds.asked.items() if asked.deadline_at <= desk.now]
-    return [result for key in over for result in _begin(desk, key)]
+    return [result for key in over for result in _ask_again_or_count(desk, key)]
 
 
-def _begin(desk: Desk, question_id: str) -> Sequence[Result]:
+def _ask_again_or_count(desk: Desk, question_id: str) -> Sequence[Result]:
     """Ask again, or count the first round if a second could change nothing."""
     state = desk.voting.first_rounds
     first = state.asked.pop(question_id)
@@ -62,7 +62,7 @@ def _begin(desk: Desk, question_id: str) -> Sequence[Result]:
     if not (again and tally.is_disputed(desk, question, taken, again)):
         return tally.end_first_round(desk, question_id, ())
 
-    prompt = (*first.prompt, *(_opinion(book, vote, question.verdicts[vote.model]) for vote in taken))
+    prompt = (*first.prompt, *(_shared_opinion(book, vote, question.verdicts[vote.model]) for vote in taken))
     draft = replace(
         first,
         models=again,
@@ -80,7 +80,7 @@ def _begin(desk: Desk, question_id: str) -> Sequence[Result]:
     return tally.end_first_round(desk, question_id, again)
 
 
-def _opinion(book: Book, vote: Vote, verdict: VerdictGiven) -> OpinionPart:
+def _shared_opinion(book: Book, vote: Vote, verdict: VerdictGiven) -> OpinionPart:
     """Return an answer as others see it. Its reasons are left out if they look like an injection, or lift the mask."""
     voter = book.models[vote.model]
     is_unmasked = book.analysts.mask and not voter.reads_prompt

@@ -65,16 +65,18 @@ def _source(slot: Slot, instruments: tuple[str, ...], bar_s: int) -> SlotSource 
         count, timeframe, name, *_ = *slot.format.split(","), "", ""  # the timeframe and the instrument are optional
         index = place_of(name, instruments) if name else None
         if timeframe == LONGER:
-            longer = [each for each in (*_LONGER_S, MONTH_S) if each >= _LONGER_BY * bar_s and _fits(each, bar_s)]
+            longer = [
+                each for each in (*_LONGER_S, MONTH_S) if each >= _LONGER_BY * bar_s and _can_be_built(each, bar_s)
+            ]
             return SlotSource(str(slot), index, longer[0], int(count)) if longer else None
         source = SlotSource(str(slot), index, seconds_of(timeframe) if timeframe else bar_s, int(count))
 
-    if not _fits(source.bar_s, bar_s):
+    if not _can_be_built(source.bar_s, bar_s):
         raise ValueError(f"bars of {source.bar_s} s cannot be built from the book's of {bar_s} s; lower features.bar_s")
     return source
 
 
-def _fits(every_s: int, bar_s: int) -> bool:
+def _can_be_built(every_s: int, bar_s: int) -> bool:
     """Return whether candles of `every_s` seconds can be built from bars of `bar_s`. Months are built from days."""
     divided_s = every_s if every_s % MONTH_S else DAY_S
     return every_s == bar_s or divided_s % bar_s == 0
@@ -94,7 +96,7 @@ def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> SlotSour
             index = place_of(detail, instruments)
         else:
             bar_s = detail
-    if _chooses(series):
+    if _chooses_its_data(series):
         raise ValueError(
             "`.every` and `.of` must come last in a prompt; use one slot for each timeframe and instrument"
         )
@@ -117,9 +119,11 @@ def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> SlotSour
     return SlotSource(text, index, bar_s, candles, series)
 
 
-def _chooses(value: object) -> bool:
+def _chooses_its_data(value: object) -> bool:
     """Return whether a series, or one of its inputs, chooses a timeframe or an instrument."""
-    return isinstance(value, Series) and (value.definition in ("every", "of") or any(map(_chooses, value.arguments)))
+    return isinstance(value, Series) and (
+        value.definition in ("every", "of") or any(map(_chooses_its_data, value.arguments))
+    )
 
 
 def value_on(indicator: Series, candles: Floats, bar_s: int) -> float | None:

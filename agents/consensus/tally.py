@@ -23,7 +23,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals.votes import expected_weights
 from quorum.agents.policy.suggested_levels import plausible
 from quorum.agents.rollout.stages import panel_of
-from quorum.agents.state.accuracy import EQUAL, WHOLE, weights_of
+from quorum.agents.state.accuracy import EQUAL, INT_ZERO, weights_of
 from quorum.agents.state.consensus import OpenQuestion, next_deadline, takes_side, voting_setup
 from quorum.ledger.corporate_actions import with_levels
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -317,7 +317,7 @@ def _are_enough(desk: Desk, votes: Sequence[Vote]) -> bool:
         return len(votes) >= needed
 
     # The votes must weigh more than `needed` - 1/2 equal ones. Doubling both sides keeps that in integers.
-    weight = sum([vote.weight or 0 for vote in votes], WHOLE)
+    weight = sum([vote.weight or 0 for vote in votes], INT_ZERO)
     return len(votes) >= min(2, needed) and 2 * weight > (2 * needed - 1) * EQUAL
 
 
@@ -380,7 +380,7 @@ def _reached(
         instrument=question.instrument,
         question=question_id,
         action=action,
-        confidence=fsum(weighted) / sum(weights, WHOLE),
+        confidence=fsum(weighted) / sum(weights, INT_ZERO),
         agree=len(agreeing),
         of=len(question.votes),
         votes=_all_votes(question, NOT_NEEDED),

@@ -24,7 +24,7 @@ def feasible(weights: Weights, shortable: Mapping[str, bool]) -> dict[str, float
     """
     known = {key: weight for key, weight in sorted(weights.items()) if key in shortable}
     kept = {key: weight for key, weight in known.items() if weight > 0.0 or (weight and shortable[key])}
-    gross = max(_gross(kept), 1.0)
+    gross = max(_gross_weight(kept), 1.0)
     return {key: weight / gross for key, weight in kept.items()}
 
 
@@ -33,13 +33,13 @@ def agreed(present: Weights, answers: Sequence[Weights], agree: int) -> dict[str
 
     `agree` must be more than half of the number of answers, and at most that number.
     """
-    wanted = {key: _moved(now, [each.get(key, 0.0) for each in answers], agree) for key, now in present.items()}
-    max_gross = min(_moved(_gross(present), list(map(_gross, answers)), agree), _ALL)
+    wanted = {key: _agreed_weight(now, [each.get(key, 0.0) for each in answers], agree) for key, now in present.items()}
+    max_gross = min(_agreed_weight(_gross_weight(present), list(map(_gross_weight, answers)), agree), _ALL)
 
     # The reductions are made in full. The increases share the headroom that is left.
     reduced = {key: without_increase(now, wanted[key]) for key, now in present.items()}
-    headroom = max(max_gross - _gross(reduced), 0.0)
-    needed = _gross(wanted) - _gross(reduced)
+    headroom = max(max_gross - _gross_weight(reduced), 0.0)
+    needed = _gross_weight(wanted) - _gross_weight(reduced)
     if needed <= headroom:
         return wanted
 
@@ -47,11 +47,11 @@ def agreed(present: Weights, answers: Sequence[Weights], agree: int) -> dict[str
     return {key: weight + (wanted[key] - weight) * (headroom / needed) for key, weight in reduced.items()}
 
 
-def _moved(now: float, weights: Sequence[float], agree: int) -> float:
+def _agreed_weight(now: float, weights: Sequence[float], agree: int) -> float:
     """Return the weight `now`, raised or lowered as far as at least `agree` of the voters' `weights` go."""
     ranked = sorted(weights)
     return min(max(now, ranked[-agree]), ranked[agree - 1])
 
 
-def _gross(weights: Weights) -> float:
+def _gross_weight(weights: Weights) -> float:
     return fsum(map(abs, weights.values()))

@@ -85,7 +85,12 @@ def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
     if instrument.releases:  # an operator's write-off is the way out, so it waits for no quote
         is_ready = not (instrument.live and instrument.is_reachable)
     else:
-        is_ready = _is_at_rest(state, instrument) and (not is_split or _has_made_split(state, instrument, action))
+        is_ready = _is_at_rest(state, instrument)
+        if is_ready and is_split:
+            # The venue has made the split once its bid is nearer to the new price than to the old one, or has moved.
+            bid = _bid_since(state, instrument, action)
+            instrument.first_bid = instrument.first_bid or bid
+            is_ready = bid is not None and (bid != instrument.first_bid or _is_new_price(bid, action))
     if instrument.is_listed and (instrument.position or instrument.orders) and not is_ready:
         return
 
@@ -124,21 +129,16 @@ def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
     instrument.doubt()
 
 
-def _has_made_split(state: ExecutorState, instrument: TradedInstrument, split: CorporateActionApplied) -> bool:
-    """Return whether the bid is nearer to the new price than to the old one, or has moved since the split.
+def _bid_since(state: ExecutorState, instrument: TradedInstrument, split: CorporateActionApplied) -> Decimal | None:
+    """Return the bid that may show whether the venue has made a split, or None if there is none yet.
 
     A broker has until the open to make a split. Before that, its old shares may still be quoted, and their price moves.
     """
     is_closed = instrument.calendar is not None and instrument.calendar.opens_at(state.now) > state.now
     has_old_shares = instrument.position and instrument.held == instrument.other + instrument.position
-    if is_closed and has_old_shares:
-        return False
-
-    if instrument.quote is None or instrument.quoted_at <= split.observed_at:
-        return False
-    bid = instrument.quote.bid
-    instrument.first_bid = instrument.first_bid or bid
-    return bid != instrument.first_bid or _is_new_price(bid, split)
+    if (is_closed and has_old_shares) or instrument.quote is None or instrument.quoted_at <= split.observed_at:
+        return None
+    return instrument.quote.bid
 
 
 def _is_new_price(price: Decimal, split: CorporateActionApplied) -> bool:

@@ -12,7 +12,7 @@ from decimal import Decimal
 from quorum.agents.executor import auctions, buying_power
 from quorum.agents.executor.log import accept, end
 from quorum.agents.executor.messages import Find, ReadHoldings, ReadOrders, ReadQuote
-from quorum.agents.executor.protection import KEPT, covers, stops_wait_for_add
+from quorum.agents.executor.protection import KEPT_SHARE, protectors, stops_wait_for_add
 from quorum.agents.executor.state import (
     BALANCE_TOLERANCE,
     MAX_FAILURES,
@@ -42,7 +42,7 @@ from quorum.schemas.events.execution import (
     role_name,
 )
 
-MARGIN = Decimal("1.002")
+PRICE_MARGIN = Decimal("1.002")
 """A market entry is sized to stay within its notional if the price rises by this factor."""
 AUCTION_MARGIN = Decimal("1.01")
 """The same for an entry in an auction, which is a quarter of an hour away."""
@@ -95,7 +95,7 @@ def _why_withdrawn(state: ExecutorState, instrument: TradedInstrument, order: Re
     """Return why an entry must leave the venue, or an empty string."""
     if state.now < instrument.unreadable_until:  # its fill might go unnoticed
         return UNREADABLE
-    if state.is_stopping and _stops(instrument, order):
+    if state.is_stopping and _stops_of(instrument, order):
         return "the executor was stopped, and a fill would have had no stop"
 
     blocking = in_the_way(instrument, stops_wait=stops_wait_for_add(state, instrument))
@@ -112,7 +112,7 @@ def exposed(instrument: TradedInstrument) -> list[Placed]:
     return [
         placed
         for placed in instrument.live.values()
-        if placed.order.role == "entry" and _stops(instrument, placed.order)
+        if placed.order.role == "entry" and _stops_of(instrument, placed.order)
     ]
 
 
@@ -125,7 +125,7 @@ def in_the_way(instrument: TradedInstrument, *, stops_wait: bool = False) -> lis
         return []
 
     # These closing orders need to be at the venue now.
-    protective = (cover.order for cover in covers(instrument))
+    protective = (protector.order for protector in protectors(instrument))
     due = [order for order in protective if (order.role == "stop" and not stops_wait) or order.is_triggered]
     for order in instrument.orders.values():
         is_due_exit = order.is_market_exit or (order.is_limit_exit and order.passed_at)
@@ -151,7 +151,7 @@ def tasks(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueC
     # A stop entry is due only while the price is beyond its trigger.
     order = next((each for each in waiting if each.passed_at or not each.request.is_stop_entry), None)
     if order and not _must_wait(state, instrument, order):
-        yield from _send(state, instrument, order)
+        yield from _next_call(state, instrument, order)
 
 
 def lookups(state: ExecutorState) -> Iterator[VenueCall]:
@@ -175,7 +175,7 @@ def lookups(state: ExecutorState) -> Iterator[VenueCall]:
             yield VenueCall(Rank.POLL, Find(placed.placement), max(placed.found_at, placed.changed_at) + every_ns)
 
 
-def _send(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> Iterator[VenueCall]:
+def _next_call(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> Iterator[VenueCall]:
     """Yield the next step for an entry: a quote or the buying power that it needs, or its placement."""
     # The limit on the day's loss needs a recent price for every open position.
     positions = {key: each for key, each in state.instruments.items() if each.position}
@@ -189,19 +189,21 @@ def _send(state: ExecutorState, instrument: TradedInstrument, order: RequestedOr
     price = instrument.price(order.request.side, state.now)
     if price is None:
         yield VenueCall(Rank.ENTER, ReadQuote(instrument.market.instrument), order.arrival)
-    elif buying_power.must_be_read(state, order.request.side, order.left * _unit(instrument, order, price, MARGIN)):
+    elif buying_power.must_be_read(
+        state, order.request.side, order.left * _unit_notional(instrument, order, price, PRICE_MARGIN)
+    ):
         yield VenueCall(Rank.ENTER, ReadHoldings(), order.arrival)
     else:
-        yield from _send_at(state, instrument, order, price)
+        yield from _placement_at(state, instrument, order, price)
 
 
-def _unit(instrument: TradedInstrument, order: RequestedOrder, price: Decimal, margin: Decimal) -> Decimal:
+def _unit_notional(instrument: TradedInstrument, order: RequestedOrder, price: Decimal, margin: Decimal) -> Decimal:
     """Return the highest notional that one unit of an entry is expected to have."""
     worst = order.request.limit_price or price * margin
     return (worst if order.request.side == "buy" else max(worst, price)) * instrument.market.multiplier
 
 
-def _send_at(
+def _placement_at(
     state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder, price: Decimal
 ) -> Iterator[VenueCall]:
     """Yield an entry's placement. End it if the price or the position rules it out, unless its time has yet to come."""
@@ -209,7 +211,7 @@ def _send_at(
     auction = request.auction if state.now < request.place_from else None
 
     # The entry is cut to what the cash and its `max_notional` allow.
-    unit = _unit(instrument, order, price, AUCTION_MARGIN if auction else MARGIN)
+    unit = _unit_notional(instrument, order, price, AUCTION_MARGIN if auction else PRICE_MARGIN)
     ordered = total(placed.left for placed in instrument.live.values() if placed.order.role == "entry")
     held = abs(instrument.position) + ordered
     cash = min(_spendable(state, instrument, order.left, unit), _max_cost(instrument, order))
@@ -221,14 +223,16 @@ def _send_at(
     # An entry that does not fit its auction is not ended. It gets another chance as an ordinary order.
     if auction:
         passed_level = _passed_level(state, instrument, order, price)
-        obstacle = passed_level or _breach(state, instrument, order, quantity, unit, held)
+        obstacle = passed_level or _broken_limit(state, instrument, order, quantity, unit, held)
         order.skips_auction = quantity <= ZERO or order.lacks_power or bool(obstacle)
         if not order.skips_auction:
             limit = request.limit_price or _auction_limit(state, instrument, order, quantity, price, held)
             draft = PlannedOrder(order, "limit" if limit else "market", quantity, limit, time_in_force=auction)
             yield VenueCall(Rank.ENTER, [draft], order.arrival)
     elif request.is_stop_entry and instrument.position * SIGN[request.side] < ZERO:
-        if not any(cover.order.passed_at or cover.order.is_triggered for cover in covers(instrument)):  # those go first
+        if not any(
+            protector.order.passed_at or protector.order.is_triggered for protector in protectors(instrument)
+        ):  # those go first
             end(state, order, OrderCanceled, OPPOSED)
     elif _passed_level(state, instrument, order, price):
         end(state, order, OrderCanceled, PASSED)
@@ -236,16 +240,16 @@ def _send_at(
         end(state, order, OrderCanceled, NO_ROOM)
     elif not (order.lacks_power and buying_power.will_grow(state)):  # otherwise it waits for the buying power
         quantity = floor_to_step(power / unit, instrument.market.lot_size) if order.lacks_power else quantity
-        if not _admit(state, instrument, order, quantity, unit, held):
+        if not _admit_or_end(state, instrument, order, quantity, unit, held):
             return
         if _is_blocked_by_stop(instrument, order):
             _make_way(state, instrument, order, price)
         else:
-            draft = _draft(instrument, order, quantity, price, held, min(cash, power))
+            draft = _planned_order(instrument, order, quantity, price, held, min(cash, power))
             yield VenueCall(Rank.ENTER, [draft], order.arrival)
 
 
-def _admit(
+def _admit_or_end(
     state: ExecutorState,
     instrument: TradedInstrument,
     order: RequestedOrder,
@@ -257,7 +261,7 @@ def _admit(
     if quantity <= ZERO:
         power = to_cent(state.buying_power or ZERO)
         end(state, order, OrderCanceled, f"{DECLINED}the account's buying power is {power}")
-    elif breach := _breach(state, instrument, order, quantity, unit, held):
+    elif breach := _broken_limit(state, instrument, order, quantity, unit, held):
         end(state, order, OrderRejected, breach)
     return not order.is_ended
 
@@ -337,7 +341,7 @@ def _is_too_small(instrument: TradedInstrument, quantity: Decimal, unit: Decimal
     return quantity < instrument.market.min_quantity or quantity * unit < instrument.market.min_notional
 
 
-def _draft(
+def _planned_order(
     instrument: TradedInstrument, order: RequestedOrder, quantity: Decimal, price: Decimal, held: Decimal, cash: Decimal
 ) -> PlannedOrder:
     """Return the order to send to the venue for an entry. `cash` is the most that it may cost."""
@@ -371,7 +375,7 @@ def _with_stop(instrument: TradedInstrument, draft: PlannedOrder, price: Decimal
         return draft
 
     # The newest stop must cover the whole entry, and must not trigger at the entry's own price.
-    if stops := _stops(instrument, entry):
+    if stops := _stops_of(instrument, entry):
         stop = stops[-1]
         tick = instrument.market.tick_size
         level = to_tick(level_of(stop.request, limit, tick) or ZERO, tick)
@@ -431,15 +435,15 @@ def _is_unsellable(instrument: TradedInstrument, entry: RequestedOrder, quantity
     if instrument.market.kind != "spot":
         return False
 
-    kept = floor_to_step(quantity * KEPT, instrument.market.lot_size)
-    for stop in _stops(instrument, entry):
+    kept = floor_to_step(quantity * KEPT_SHARE, instrument.market.lot_size)
+    for stop in _stops_of(instrument, entry):
         trigger = level_of(stop.request, price, instrument.market.tick_size) or price
         if _is_too_small(instrument, kept, trigger):
             return True
     return False
 
 
-def _stops(instrument: TradedInstrument, entry: RequestedOrder) -> list[RequestedOrder]:
+def _stops_of(instrument: TradedInstrument, entry: RequestedOrder) -> list[RequestedOrder]:
     """Return an entry's stop orders that are still wanted, oldest first."""
     orders = instrument.orders.values()
     return [order for order in orders if order.role == "stop" and order.lot == entry.lot and order.is_wanted]
@@ -449,7 +453,7 @@ def _objection(state: ExecutorState, instrument: TradedInstrument, order: Reques
     """Return why an entry is ruled out at any price, or an empty string."""
     request = order.request
     market = instrument.market
-    if ban := state.entry_ban or _ban(state, instrument, order):
+    if ban := state.entry_ban or _venue_ban(state, instrument, order):
         return ban
 
     if request.order_type in ("stop", "take_profit") and not (request.is_stop_entry and request.trigger_price):
@@ -464,7 +468,7 @@ def _objection(state: ExecutorState, instrument: TradedInstrument, order: Reques
     return ""
 
 
-def _ban(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> str:
+def _venue_ban(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> str:
     """Return why the venue or the account's owner leaves no room for an entry, or an empty string."""
     if instrument.market.status != "trading":
         return f"the venue has {instrument.market.status} the instrument"
@@ -481,7 +485,7 @@ def _ban(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrd
     return AGAINST_OWNER if _is_against_owner(instrument, order) else instrument.entry_ban
 
 
-def _breach(
+def _broken_limit(
     state: ExecutorState,
     instrument: TradedInstrument,
     order: RequestedOrder,

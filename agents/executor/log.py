@@ -121,7 +121,7 @@ def end(
         kind = OrderCanceled
     name = order.request.id
     why = {} if kind is OrderExpired else {"reason": as_name(reason)}
-    write(state, kind, f"{name}/end", order.request.instrument, 0, cause=name, order=name, **why)
+    write(state, kind, f"{name}/end", order.request.instrument, cause=name, order=name, **why)
 
 
 def signal(
@@ -138,7 +138,6 @@ def signal(
             PlacementChanged,
             f"{name}/{placed.changes}",
             placed.placement.instrument,
-            0,
             cause=name,
             placement=name,
             status=status,
@@ -244,21 +243,21 @@ def _apply_to_instrument(state: ExecutorState, instrument: TradedInstrument, eve
         case OrderAccepted():
             instrument.has_lost_orders = True
         case OrderCanceled() | OrderRejected() | OrderExpired():
-            _close(state, instrument, event.order)
+            _remove_order(state, instrument, event.order)
         case PlacementStarted():
-            _start(state, instrument, event)
+            _add_placement(state, instrument, event)
         case PlacementChanged():
-            _change(instrument, event)
+            _update_placement(instrument, event)
         case OrderFilled():
-            _fill(state, instrument, event)
+            _book_fill(state, instrument, event)
         case PositionAdjusted():
-            _adjust(state, instrument, event)
+            _book_adjustment(state, instrument, event)
         case OtherHoldingChanged():
             instrument.booked[event.id] = event.occurred_at
             instrument.other += event.quantity
             if event.reason == "trade":  # the owner has traded, so the expected balance no longer holds
                 state.balance = None
-            _follow(instrument, event.cause)
+            _restate_after_action(instrument, event.cause)
         case FundingPaid():
             instrument.booked[event.id] = event.occurred_at
             instrument.funding_until = max(instrument.funding_until, event.occurred_at)
@@ -266,7 +265,7 @@ def _apply_to_instrument(state: ExecutorState, instrument: TradedInstrument, eve
         case DifferenceFound(about="trades", halts=False):
             instrument.may_lack_trades = True
         case AccountReconciled():
-            _agree(state, instrument, event)
+            _apply_agreement(state, instrument, event)
 
     instrument.has_lost_orders &= bool(instrument.position)
     _note_share(instrument, event.occurred_at)
@@ -288,7 +287,7 @@ def margined_cost(state: ExecutorState) -> Decimal:
     return total(instrument.cost for instrument in state.instruments.values() if instrument.market.kind == "perpetual")
 
 
-def _agree(state: ExecutorState, instrument: TradedInstrument, event: AccountReconciled) -> None:
+def _apply_agreement(state: ExecutorState, instrument: TradedInstrument, event: AccountReconciled) -> None:
     """Note that book and venue have agreed, and take the venue's figures as the new reference."""
     at = event.occurred_at
     instrument.opened_at = instrument.opened_at or at
@@ -314,7 +313,7 @@ def _note_share(instrument: TradedInstrument, at: int) -> None:
             instrument.shares.append((at, share))
 
 
-def _close(state: ExecutorState, instrument: TradedInstrument, order_id: str) -> None:
+def _remove_order(state: ExecutorState, instrument: TradedInstrument, order_id: str) -> None:
     """Remove an order that has ended, and its lot if nothing of that is held."""
     if order := instrument.orders.pop(order_id, None):
         order.is_ended = True
@@ -333,7 +332,7 @@ def _close(state: ExecutorState, instrument: TradedInstrument, order_id: str) ->
         del instrument.lots[order_id]
 
 
-def _start(state: ExecutorState, instrument: TradedInstrument, event: PlacementStarted) -> None:
+def _add_placement(state: ExecutorState, instrument: TradedInstrument, event: PlacementStarted) -> None:
     """Add a new placement to those at the venue, and count it towards the day's entries and the buying power."""
     order = instrument.orders.get(event.order) or instrument.ended_stops[event.order]
     stop = instrument.orders.get(event.stop)
@@ -377,7 +376,7 @@ def _start(state: ExecutorState, instrument: TradedInstrument, event: PlacementS
         order.is_triggered = True
 
 
-def _change(instrument: TradedInstrument, event: PlacementChanged) -> None:
+def _update_placement(instrument: TradedInstrument, event: PlacementChanged) -> None:
     """Apply a placement's new status, venue order id or terms."""
     placed = instrument.known(event.placement)
     if placed is None:
@@ -428,7 +427,7 @@ def _count_outcome(instrument: TradedInstrument, placed: Placed, event: Placemen
             other.is_overtaken = other is not placed and not other.is_immediate
 
 
-def _fill(state: ExecutorState, instrument: TradedInstrument, event: OrderFilled) -> None:
+def _book_fill(state: ExecutorState, instrument: TradedInstrument, event: OrderFilled) -> None:
     """Book a fill: update its placement and its order, the position and the balance."""
     if not (event.cause or event.order in instrument.orders or event.order.startswith(EXTERNAL)):
         return  # no executor writes this
@@ -456,13 +455,13 @@ def _fill(state: ExecutorState, instrument: TradedInstrument, event: OrderFilled
         instrument.has_lost_orders = True
 
     # A fee in a third currency is a loss, but does not come out of the balance.
-    _trade(state, instrument, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
+    _change_position(state, instrument, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
     _pay(state, ZERO if event.fee_currency else event.fee, event.fee)
     if not event.leaves_quantity:
-        _close(state, instrument, event.order)
+        _remove_order(state, instrument, event.order)
 
 
-def _adjust(state: ExecutorState, instrument: TradedInstrument, event: PositionAdjusted) -> None:
+def _book_adjustment(state: ExecutorState, instrument: TradedInstrument, event: PositionAdjusted) -> None:
     """Book a change of the position without a trade: a fee in the traded coin, or a write-off."""
     instrument.booked[event.id] = event.occurred_at
     if event.reason != "fee":  # what is written off stays in the account, as the owner's
@@ -475,10 +474,10 @@ def _adjust(state: ExecutorState, instrument: TradedInstrument, event: PositionA
         instrument.leeway = UNLIMITED
 
     order = instrument.orders.get(event.order)
-    _trade(state, instrument, event.quantity, event.price, order.lot if order else event.order)
+    _change_position(state, instrument, event.quantity, event.price, order.lot if order else event.order)
 
 
-def _follow(instrument: TradedInstrument, cause: str) -> None:
+def _restate_after_action(instrument: TradedInstrument, cause: str) -> None:
     """Restate the position, and the orders from before a corporate action. A restart has read the later ones too."""
     if cause not in instrument.actions:
         return
@@ -506,7 +505,9 @@ def _follow(instrument: TradedInstrument, cause: str) -> None:
             order.request, order.filled = restated(order.request, order.filled, action)
 
 
-def _trade(state: ExecutorState, instrument: TradedInstrument, change: Decimal, price: Decimal, own_lot: str) -> None:
+def _change_position(
+    state: ExecutorState, instrument: TradedInstrument, change: Decimal, price: Decimal, own_lot: str
+) -> None:
     """Change the position. What it closes comes out of `own_lot` first, then out of the oldest lots."""
     closed = min(abs(change), abs(instrument.position)) if change * instrument.position < ZERO else ZERO
     opened = abs(change) - closed

@@ -47,7 +47,7 @@ from quorum.schemas.venue import OrderReport
 MAX_SLICES = 3
 """Number of orders at the venue that make up one stop while its entry is filling; one more may follow at its end.
 Binance allows five stop orders per spot market."""
-KEPT = Decimal("0.98")
+KEPT_SHARE = Decimal("0.98")
 """Share of a spot entry that is taken to be left at its stop, after fees and slippage."""
 NOTABLE_DUST = Decimal("0.01")
 """Share of the account's largest order from which dust raises an alert."""
@@ -61,7 +61,7 @@ MIN_GROWTH = Decimal("0.1")
 """A resting stop is taken down only for one that is larger by this share, since nothing protects it in between."""
 
 
-class Cover(NamedTuple):
+class Protector(NamedTuple):
     """A stop or a take-profit, with the quantity that it must close and its trigger price."""
 
     order: RequestedOrder
@@ -69,7 +69,7 @@ class Cover(NamedTuple):
     trigger: Decimal
 
 
-def covers(instrument: TradedInstrument) -> list[Cover]:
+def protectors(instrument: TradedInstrument) -> list[Protector]:
     """Return each stop and take-profit that protects an open quantity.
 
     If an entry has two of a kind, the newer is used.
@@ -77,7 +77,7 @@ def covers(instrument: TradedInstrument) -> list[Cover]:
     wanted = (order for order in instrument.orders.values() if order.role in PROTECTIVE and order.is_wanted)
     latest = {(order.lot, order.role): order for order in wanted}
 
-    found: list[Cover] = []
+    found: list[Protector] = []
     for order in latest.values():
         request = order.request
         lot = instrument.lots.get(order.lot)
@@ -89,11 +89,11 @@ def covers(instrument: TradedInstrument) -> list[Cover]:
             held = order.left
 
         # All stops together, and all take-profits together, may close no more than the position.
-        taken = total(cover.quantity for cover in found if cover.order.role == order.role)
+        taken = total(protector.quantity for protector in found if protector.order.role == order.role)
         quantity = min(held, order.left, instrument.closable(request.side) - taken)
         trigger = level_of(request, lot.first_price if lot else None, instrument.market.tick_size)
         if quantity > ZERO and trigger is not None:
-            found.append(Cover(order, quantity, to_tick(trigger, instrument.market.tick_size)))
+            found.append(Protector(order, quantity, to_tick(trigger, instrument.market.tick_size)))
     return found
 
 
@@ -140,7 +140,7 @@ def obey_halts(state: ExecutorState, instrument: TradedInstrument) -> None:
 
     # After that, each position is closed by triggering its stop, or else its take-profit. One with neither stays open,
     # since no approved order could close it.
-    for order, _, _ in sorted(covers(instrument), key=lambda cover: cover.order.role != "stop"):
+    for order, _, _ in sorted(protectors(instrument), key=lambda protector: protector.order.role != "stop"):
         is_closing = any(other.is_triggered and other.lot == order.lot for other in instrument.orders.values())
         if order.request.observed_at <= state.killed_at and not is_closing:
             instrument.trigger(order)
@@ -164,16 +164,18 @@ def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
     _report_blocker(state, instrument)
     _reject_moves(state, instrument)
 
-    active = covers(instrument)
-    for cover in active:
-        _watch(state, instrument, cover)
+    active = protectors(instrument)
+    for protector in active:
+        _trigger_if_needed(state, instrument, protector)
     for order in _held_limits(state, instrument):
         instrument.watch(order, order.request.limit_price or ZERO, state.now)
     _settle_small_lots(state, instrument, active)
 
     for order in list(instrument.orders.values()):
         if order.role in PROTECTIVE:
-            must_rest_first = any(cover.order is order and _awaits_venue(instrument, cover) for cover in active)
+            must_rest_first = any(
+                protector.order is order and _awaits_venue(instrument, protector) for protector in active
+            )
             if not must_rest_first:
                 accept(state, order)
         elif order.role == "exit" and not instrument.placed(order):
@@ -200,6 +202,7 @@ def _reject_moves(state: ExecutorState, instrument: TradedInstrument) -> None:
 
     The old order then counts again.
     """
+    tries = 2 if instrument.market.has_oco else 1  # after an OCO order, the stop is tried alone
     for order in list(instrument.orders.values()):
         if order.request.replaces and not order.is_accepted and not instrument.placed(order):
             old = instrument.orders.get(order.request.replaces)
@@ -207,7 +210,7 @@ def _reject_moves(state: ExecutorState, instrument: TradedInstrument) -> None:
                 end(state, order, OrderRejected, NOT_RESTING)
             elif _outlasts_position(instrument):
                 end(state, order, OrderRejected, "the venue does not show the position")
-            elif order.failures > instrument.market.has_oco:  # after an OCO order, the stop is tried alone
+            elif order.failures >= tries:
                 end(state, order, OrderRejected, order.last_reason)
 
 
@@ -216,26 +219,28 @@ def _outlasts_position(instrument: TradedInstrument) -> bool:
     return ZERO < abs(instrument.position) <= instrument.shortfall and instrument.takes_unlogged_stops
 
 
-def _awaits_venue(instrument: TradedInstrument, cover: Cover) -> bool:
+def _awaits_venue(instrument: TradedInstrument, protector: Protector) -> bool:
     """Return whether a moved stop must rest before it is accepted, since the desk then gives up the old one."""
-    order = cover.order
+    order = protector.order
     will_rest = (
-        instrument.market.has_stops and not order.is_triggered and _tradable(instrument, cover.quantity, cover.trigger)
+        instrument.market.has_stops
+        and not order.is_triggered
+        and _tradable_part(instrument, protector.quantity, protector.trigger)
     )
     return bool(order.role == "stop" and order.request.replaces and not order.is_accepted and will_rest)
 
 
-def _stands_in(instrument: TradedInstrument, old: RequestedOrder, cover: Cover) -> bool:
+def _stands_in(instrument: TradedInstrument, old: RequestedOrder, protector: Protector) -> bool:
     """Return whether a replaced stop stays at the venue for now. Only with reduce-only may both rest at once."""
-    is_replaced = cover.order.request.replaces == old.request.id and _awaits_venue(instrument, cover)
+    is_replaced = protector.order.request.replaces == old.request.id and _awaits_venue(instrument, protector)
     return is_replaced and (instrument.is_guarded or not instrument.may_close or _is_pinned(instrument))
 
 
-def _watch(state: ExecutorState, instrument: TradedInstrument, cover: Cover) -> None:
+def _trigger_if_needed(state: ExecutorState, instrument: TradedInstrument, protector: Protector) -> None:
     """Trigger a stop or a take-profit if the venue cannot do its job: it is not placed, or its price has passed."""
-    order = cover.order
+    order = protector.order
     if order.is_triggered:
-        if order.role == "stop" and instrument.watch(order, cover.trigger, state.now) and order.unplaced:
+        if order.role == "stop" and instrument.watch(order, protector.trigger, state.now) and order.unplaced:
             order.retry_at = min(order.retry_at, state.now + WATCH_NS)  # it has given way to a stop that cannot help
         return
 
@@ -248,34 +253,36 @@ def _watch(state: ExecutorState, instrument: TradedInstrument, cover: Cover) -> 
     is_due = order.role == "stop" and order.failures >= MAX_FAILURES and not may_hold_less
     if is_due:
         held = abs(instrument.position)
-        part = "the position" if cover.quantity == held else f"{plain(cover.quantity)} of the {plain(held)} held"
+        part = (
+            "the position" if protector.quantity == held else f"{plain(protector.quantity)} of the {plain(held)} held"
+        )
         text = f"{part} is being closed, because its stop could not be placed ({order.last_reason or 'unknown error'})"
         advice = "Check how many stop orders the account may place, and that whatever is still held has a stop."
         report(state, VenueMismatch("stop", instrument.market.instrument, text, advice))
 
     # Once the price has passed, an order that rests at the venue gets some time to fill there.
-    if instrument.watch(order, cover.trigger, state.now):
-        is_due |= not rests(instrument, cover) or instrument.quoted_at - order.passed_at >= POLL_NS
+    if instrument.watch(order, protector.trigger, state.now):
+        is_due |= not rests(instrument, protector) or instrument.quoted_at - order.passed_at >= POLL_NS
     if is_due:
         instrument.trigger(order)
 
 
-def _settle_small_lots(state: ExecutorState, instrument: TradedInstrument, active: list[Cover]) -> None:
+def _settle_small_lots(state: ExecutorState, instrument: TradedInstrument, active: list[Protector]) -> None:
     """Deal with triggered lots that are below the venue's minimum, once no larger lot is left.
 
     A stop may not trade more than its own entry, so closing several lots together takes an exit from the desk.
     """
-    due = [cover.order for cover in active if cover.order.is_triggered]
+    due = [protector.order for protector in active if protector.order.is_triggered]
     if not due or not instrument.is_steady or _is_closing(instrument):
         return
 
     order = due[0]
     held = instrument.closable(order.request.side)
-    lots = {cover.order.lot: cover.quantity for cover in active}.values()
-    if any(_tradable(instrument, quantity) for quantity in (*lots, held - total(lots))):
+    lots = {protector.order.lot: protector.quantity for protector in active}.values()
+    if any(_tradable_part(instrument, quantity) for quantity in (*lots, held - total(lots))):
         return
 
-    if _tradable(instrument, held):
+    if _tradable_part(instrument, held):
         end(state, order, OrderCanceled, TOO_SMALL_ALONE)
     elif _is_dust(instrument, held):
         if not instrument.live:  # an entry may still make the position sellable
@@ -297,7 +304,7 @@ def _settle_exit(state: ExecutorState, instrument: TradedInstrument, order: Requ
     held = instrument.closable(order.request.side)
     is_position_known = instrument.is_steady or not (instrument.position or instrument.is_listed)
     is_position_final = is_position_known and not _awaits_entry(instrument, order)
-    if not is_position_final or _tradable(instrument, min(held, order.left), order.request.limit_price):
+    if not is_position_final or _tradable_part(instrument, min(held, order.left), order.request.limit_price):
         if order.is_limit_exit:
             accept(state, order)
         return
@@ -323,12 +330,14 @@ def _is_closing(instrument: TradedInstrument) -> bool:
 
 def _is_dust(instrument: TradedInstrument, quantity: Decimal) -> bool:
     """Return whether coins are a remainder that cannot be sold. A whole entry below a new minimum is not."""
-    if not (quantity and instrument.market.kind == "spot" and instrument.is_steady) or _tradable(instrument, quantity):
+    if not (quantity and instrument.market.kind == "spot" and instrument.is_steady) or _tradable_part(
+        instrument, quantity
+    ):
         return False
     entries = (
         each for each in instrument.past.values() if each.order.role == "entry" and each.order.lot in instrument.lots
     )
-    return all(quantity < each.placement.quantity * KEPT for each in entries)
+    return all(quantity < each.placement.quantity * KEPT_SHARE for each in entries)
 
 
 def _write_off(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder, quantity: Decimal) -> None:
@@ -342,10 +351,10 @@ def _write_off(state: ExecutorState, instrument: TradedInstrument, order: Reques
 
     name = derived_id(order.request.id, "dust", instrument.write_offs)
     change = {"quantity": plain(-quantity), "price": ZERO, "reason": "dust", "order": order.request.id}
-    write(state, PositionAdjusted, name, instrument.market.instrument, 0, **change)
+    write(state, PositionAdjusted, name, instrument.market.instrument, **change)
 
 
-def _tradable(instrument: TradedInstrument, quantity: Decimal, price: Decimal | None = None) -> Decimal:
+def _tradable_part(instrument: TradedInstrument, quantity: Decimal, price: Decimal | None = None) -> Decimal:
     """Return the part of a quantity that the venue lets one order close. Only spot markets insist on a notional."""
     market = instrument.market
     quantity = floor_to_step(min(quantity, market.max_quantity or quantity), market.lot_size)
@@ -355,16 +364,23 @@ def _tradable(instrument: TradedInstrument, quantity: Decimal, price: Decimal | 
     return ZERO if is_cheap or quantity < market.min_quantity else quantity
 
 
-def rests(instrument: TradedInstrument, cover: Cover) -> bool:
+def rests(instrument: TradedInstrument, protector: Protector) -> bool:
     """Return whether a stop or a take-profit rests at the venue in full, but for a remainder too small to trade."""
-    resting = total(placed.left for placed in instrument.placed(cover.order) if placed.status in ("open", "ending"))
-    return bool(resting) and not _tradable(instrument, max(cover.quantity - resting, ZERO), cover.trigger)
+    resting = total(placed.left for placed in instrument.placed(protector.order) if placed.status in ("open", "ending"))
+    return bool(resting) and not _tradable_part(instrument, max(protector.quantity - resting, ZERO), protector.trigger)
 
 
 def lacks_stop(instrument: TradedInstrument) -> bool:
     """Return whether a position's stop is missing at the venue, although the venue supports stops of that size."""
-    stops = (cover for cover in covers(instrument) if cover.order.role == "stop" and instrument.market.has_stops)
-    return any(_tradable(instrument, cover.quantity, cover.trigger) and not rests(instrument, cover) for cover in stops)
+    stops = (
+        protector
+        for protector in protectors(instrument)
+        if protector.order.role == "stop" and instrument.market.has_stops
+    )
+    return any(
+        _tradable_part(instrument, protector.quantity, protector.trigger) and not rests(instrument, protector)
+        for protector in stops
+    )
 
 
 def _awaits_entry(instrument: TradedInstrument, order: RequestedOrder) -> bool:
@@ -386,8 +402,8 @@ def _awaits_entry(instrument: TradedInstrument, order: RequestedOrder) -> bool:
 
 def tasks(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the venue calls that bring an instrument's stops, take-profits and exits closer to what they should be."""
-    active = covers(instrument)
-    closer, quantity = _closer(state, instrument, active)
+    active = protectors(instrument)
+    closer, quantity = _next_close(state, instrument, active)
     stops = _wanted_stops(state, instrument, active, closer)
 
     # Cancel the closing orders that are no longer wanted, or are too large.
@@ -397,48 +413,48 @@ def tasks(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueC
             # A take-profit rests only as the partner of a stop.
             stop = instrument.live.get(placed.partner) if role == "take_profit" else placed
             if stop is None or not _may_stay(instrument, stop.order, stops):
-                yield VenueCall(Rank.CANCEL, placed, instead=_moved(instrument, placed, stops))
+                yield VenueCall(Rank.CANCEL, placed, instead=_amendment_for(instrument, placed, stops))
         elif role != "entry" and placed.is_steady and placed.left > instrument.closable(placed.placement.side):
             yield VenueCall(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
 
     # Place those that are missing.
     if instrument.may_close:
-        yield from _close(state, instrument, closer, quantity)
-        for cover in stops:
-            if instrument.market.has_stops and cover.order.may_rest:
-                yield from rest(state, instrument, cover, active)
+        yield from _closing_calls(state, instrument, closer, quantity)
+        for protector in stops:
+            if instrument.market.has_stops and protector.order.may_rest:
+                yield from rest(state, instrument, protector, active)
     yield from _rest_limits(state, instrument, active, closer, quantity)
 
     # The price is read more often while the executor has to act on it, because an order does not rest at the venue.
     limits = _held_limits(state, instrument)
     if limits or active:
-        all_rest = not limits and all(rests(instrument, cover) for cover in active)
+        all_rest = not limits and all(rests(instrument, protector) for protector in active)
         every_ns = POLL_NS if all_rest else WATCH_NS
         yield VenueCall(Rank.POLL, ReadQuote(instrument.market.instrument), instrument.quoted_at + every_ns)
 
 
 def _wanted_stops(
-    state: ExecutorState, instrument: TradedInstrument, active: list[Cover], closer: RequestedOrder | None
-) -> list[Cover]:
+    state: ExecutorState, instrument: TradedInstrument, active: list[Protector], closer: RequestedOrder | None
+) -> list[Protector]:
     """Return the stops that should rest at the venue now: those that need not make room for `closer` or an add."""
-    stops = [cover for cover in active if cover.order.role == "stop"]
+    stops = [protector for protector in active if protector.order.role == "stop"]
 
     # No stop makes room for an order that cannot be sent, as when that must wait for a stop that may be lost.
     maybe_lost = (placed for placed in instrument.live.values() if placed.may_be_lost)
     awaited = (placed for placed in maybe_lost if not (instrument.is_guarded or instrument.may_repeat_stop))
     is_blocked = _is_pinned(instrument) or any(_displaces(instrument, closer, placed.order) for placed in awaited)
     if instrument.may_close and not is_blocked:
-        stops = [each for each in stops if not each.order.is_triggered or _tradable(instrument, each.quantity)]
+        stops = [each for each in stops if not each.order.is_triggered or _tradable_part(instrument, each.quantity)]
         stops = [each for each in stops if not _displaces(instrument, closer, each.order)]
 
     return [] if stops_wait_for_add(state, instrument) else stops
 
 
-def _may_stay(instrument: TradedInstrument, stop: RequestedOrder, wanted: list[Cover]) -> bool:
+def _may_stay(instrument: TradedInstrument, stop: RequestedOrder, wanted: list[Protector]) -> bool:
     """Return whether a stop may stay at the venue, as it does if it is wanted or stands in for one that is."""
     if _outlasts_position(instrument):
         return True
-    return any(cover.order is stop or _stands_in(instrument, stop, cover) for cover in wanted)
+    return any(protector.order is stop or _stands_in(instrument, stop, protector) for protector in wanted)
 
 
 def stops_wait_for_add(state: ExecutorState, instrument: TradedInstrument) -> bool:
@@ -451,7 +467,7 @@ def stops_wait_for_add(state: ExecutorState, instrument: TradedInstrument) -> bo
     return any(order.is_wanted and state.now < order.stops_wait_until for order in instrument.orders.values())
 
 
-def _moved(instrument: TradedInstrument, placed: Placed, stops: list[Cover]) -> Amendment | None:
+def _amendment_for(instrument: TradedInstrument, placed: Placed, stops: list[Protector]) -> Amendment | None:
     """Return the terms under which a placement would serve the stop that replaces its own."""
     if not instrument.may_close or instrument.is_guarded:  # with reduce-only, the new stop is placed beside the old one
         return None
@@ -463,7 +479,7 @@ def _moved(instrument: TradedInstrument, placed: Placed, stops: list[Cover]) -> 
     return None
 
 
-def _close(
+def _closing_calls(
     state: ExecutorState, instrument: TradedInstrument, closer: RequestedOrder | None, quantity: Decimal
 ) -> Iterator[VenueCall]:
     """Send a closing order again that may be lost, or send the next one."""
@@ -503,7 +519,9 @@ def _after_fresh_reads(state: ExecutorState, instrument: TradedInstrument, task:
         yield task._replace(what=ReadTrades(key, instrument.trades_until - OVERLAP_NS))
         return
 
-    has_changed = instrument.unbooked or (is_spot and _tradable(instrument, abs(instrument.held - instrument.position)))
+    has_changed = instrument.unbooked or (
+        is_spot and _tradable_part(instrument, abs(instrument.held - instrument.position))
+    )
     if not has_changed:
         yield task
 
@@ -518,20 +536,20 @@ def _closing_draft(state: ExecutorState, order: RequestedOrder, quantity: Decima
 def _rest_limits(
     state: ExecutorState,
     instrument: TradedInstrument,
-    active: list[Cover],
+    active: list[Protector],
     closer: RequestedOrder | None,
     needed: Decimal,
 ) -> Iterator[VenueCall]:
     """Rest limit exits while nothing else needs the position, and take them down when something does."""
     # A stop needs the position. In a one-sided market, an entry that is due cannot be open beside a limit exit either.
-    is_needed = any(cover.order.role == "stop" or cover.order.is_triggered for cover in active)
+    is_needed = any(protector.order.role == "stop" or protector.order.is_triggered for protector in active)
     orders = instrument.orders.values()
     due = (order for order in orders if order.passed_at or instrument.placed(order) or not order.request.is_stop_entry)
     is_needed |= instrument.market.is_one_sided and any(order.role == "entry" for order in due)
 
     for placed in instrument.live.values():
         is_resting = placed.order.is_limit_exit and not placed.is_immediate
-        if is_resting and (is_needed or _free(instrument, placed.placement.side) < needed):
+        if is_resting and (is_needed or _unreserved(instrument, placed.placement.side) < needed):
             yield VenueCall(Rank.CANCEL, placed)
     if is_needed or closer or not instrument.may_close or instrument.market.status != "trading":
         return
@@ -540,20 +558,20 @@ def _rest_limits(
         if order.retry_at > state.now:
             continue
         limit = order.request.limit_price
-        free = max(_free(instrument, order.request.side), ZERO)
-        if quantity := _tradable(instrument, min(order.left, free), limit):
+        free = max(_unreserved(instrument, order.request.side), ZERO)
+        if quantity := _tradable_part(instrument, min(order.left, free), limit):
             yield VenueCall(Rank.ENTER, [PlannedOrder(order, "limit", quantity, limit)], order.arrival)
 
 
-def _closer(
-    state: ExecutorState, instrument: TradedInstrument, active: list[Cover]
+def _next_close(
+    state: ExecutorState, instrument: TradedInstrument, active: list[Protector]
 ) -> tuple[RequestedOrder | None, Decimal]:
     """Return the one order that closes now, and the quantity to send, which is 0 while one is under way."""
     # Only one closing order is under way at a time, unless a triggered stop may overtake those that seem lost.
     if sent := [placed for placed in instrument.live.values() if placed.is_close]:
         for order, quantity, _ in active:
             if order.retry_at <= state.now and _may_overtake(instrument, order, sent):
-                size = _tradable(instrument, quantity)
+                size = _tradable_part(instrument, quantity)
                 if size:
                     return order, size
         return sent[-1].order, ZERO
@@ -562,7 +580,7 @@ def _closer(
 
     # An order that is too small to trade counts only if the position is dust.
     due = _due_closes(state, instrument, active)
-    ready = [(order, _tradable(instrument, size)) for order, size in due if size and order.retry_at <= state.now]
+    ready = [(order, _tradable_part(instrument, size)) for order, size in due if size and order.retry_at <= state.now]
     ready = [
         (order, size) for order, size in ready if size or _is_dust(instrument, instrument.closable(order.request.side))
     ]
@@ -576,10 +594,14 @@ def _closer(
 
 
 def _due_closes(
-    state: ExecutorState, instrument: TradedInstrument, active: list[Cover]
+    state: ExecutorState, instrument: TradedInstrument, active: list[Protector]
 ) -> list[tuple[RequestedOrder, Decimal]]:
     """Return each order that wants to close now, with its quantity: triggered ones, market exits, then limit exits."""
-    due = [(cover.order, _tradable(instrument, cover.quantity)) for cover in active if cover.order.is_triggered]
+    due = [
+        (protector.order, _tradable_part(instrument, protector.quantity))
+        for protector in active
+        if protector.order.is_triggered
+    ]
     for order in instrument.orders.values():
         # Until an exit is due, the stops stay.
         is_due = auctions.is_due(state, instrument, order) and not instrument.placed(order)
@@ -588,7 +610,7 @@ def _due_closes(
     for order in _held_limits(state, instrument):
         if order.passed_at:
             size = min(order.left, instrument.closable(order.request.side))
-            due.append((order, _tradable(instrument, size)))
+            due.append((order, _tradable_part(instrument, size)))
 
     # What an exit in an auction will close is not available to them.
     committed = total(
@@ -645,10 +667,10 @@ def _has_room(instrument: TradedInstrument, closer: RequestedOrder, quantity: De
     protective = (placed for placed in _closing(instrument, side) if placed.order.role in PROTECTIVE)
     displaced = [placed for placed in protective if _displaces(instrument, closer, placed.order)]
     in_the_way = [placed for placed in displaced if _counts(instrument, placed)]
-    if quantity > _free(instrument, side):
+    if quantity > _unreserved(instrument, side):
         in_the_way += [placed for placed in _closing(instrument, side) if placed.order.is_limit_exit]
     if not in_the_way:
-        return quantity <= _free(instrument, side) or _may_overlap(instrument, closer)
+        return quantity <= _unreserved(instrument, side) or _may_overlap(instrument, closer)
 
     # It goes ahead of orders that are lost or cannot be canceled, but only if the venue keeps both from trading.
     spares_no_lot = closer.role == "exit" or instrument.closable(side) - quantity < instrument.market.lot_size
@@ -668,18 +690,20 @@ def _closing(instrument: TradedInstrument, side: Side) -> list[Placed]:
     return [placed for placed in closing if not (placed.order.role == "take_profit" and placed.partner in live)]
 
 
-def _free(instrument: TradedInstrument, side: Side) -> Decimal:
+def _unreserved(instrument: TradedInstrument, side: Side) -> Decimal:
     """Return the quantity that another order may close."""
     taken = total(placed.left for placed in _closing(instrument, side) if _counts(instrument, placed))
     return instrument.closable(side) - taken
 
 
-def rest(state: ExecutorState, instrument: TradedInstrument, cover: Cover, active: list[Cover]) -> Iterator[VenueCall]:
+def rest(
+    state: ExecutorState, instrument: TradedInstrument, protector: Protector, active: list[Protector]
+) -> Iterator[VenueCall]:
     """Yield the venue calls that give a stop its right quantity.
 
     A stop is enlarged by an additional order, a slice, and not replaced, so the part that is protected stays protected.
     """
-    stop = cover.order
+    stop = protector.order
     side = stop.request.side
     slices = [
         each for each in _closing(instrument, side) if each.order.role in PROTECTIVE and each.order.lot == stop.lot
@@ -691,10 +715,10 @@ def rest(state: ExecutorState, instrument: TradedInstrument, cover: Cover, activ
     leaving = [each for each in slices if each.order is not stop and stop.request.replaces and instrument.is_guarded]
     lost = [each for each in slices if each.may_be_lost and each not in leaving and instrument.may_repeat_stop]
     leaving += lost
-    yield from _repairs(state, instrument, cover)
+    yield from _repairs(state, instrument, protector)
     slices = [placed for placed in slices if placed not in leaving]
 
-    lacking = cover.quantity - total(placed.left for placed in slices)  # negative if too much rests
+    lacking = protector.quantity - total(placed.left for placed in slices)  # negative if too much rests
     if lacking >= ZERO:
         lacking = floor_to_step(lacking, instrument.market.lot_size)
         if not lacking:  # a stop in an older, finer lot size stays
@@ -704,10 +728,10 @@ def rest(state: ExecutorState, instrument: TradedInstrument, cover: Cover, activ
     # Add a slice if that is possible. Without the log, a broker's stop is never canceled, so it takes any number.
     max_slices = MAX_SLICES if stop.lot in instrument.orders else MAX_SLICES + 1
     is_full = len(slices) >= max_slices and not (state.cut_off_at and instrument.market.has_fence)
-    if lacking < ZERO or is_full or not _tradable(instrument, lacking, cover.trigger):
-        yield from _resize(instrument, cover, slices, lacking)
-    elif lacking <= _free(instrument, side) + total(placed.left for placed in leaving):
-        drafts = _stop_drafts(instrument, cover, active, lacking)
+    if lacking < ZERO or is_full or not _tradable_part(instrument, lacking, protector.trigger):
+        yield from _resize(instrument, protector, slices, lacking)
+    elif lacking <= _unreserved(instrument, side) + total(placed.left for placed in leaving):
+        drafts = _stop_drafts(instrument, protector, active, lacking)
         due = stop.rest_at if stop.is_triggered else stop.retry_at
         task = VenueCall(Rank.PROTECT, drafts, max(due, _repeat_at(lost), _blocked_until(instrument)))
         if any(placed.status == "open" for placed in leaving):  # the old stop may have filled
@@ -716,29 +740,33 @@ def rest(state: ExecutorState, instrument: TradedInstrument, cover: Cover, activ
             yield task
 
 
-def _resize(instrument: TradedInstrument, cover: Cover, slices: list[Placed], lacking: Decimal) -> Iterator[VenueCall]:
+def _resize(
+    instrument: TradedInstrument, protector: Protector, slices: list[Placed], lacking: Decimal
+) -> Iterator[VenueCall]:
     """Yield the cancel of a stop's smallest slice, so that it can return larger by `lacking`, which may be negative."""
     if not (slices and all(placed.is_steady for placed in slices)):
         return
 
     # A slice that must not be canceled comes last.
     smallest = min(slices, key=lambda placed: (placed.cancel_at == NEVER, placed.left))
-    grown = _tradable(instrument, smallest.left + max(lacking, ZERO), cover.trigger)
+    grown = _tradable_part(instrument, smallest.left + max(lacking, ZERO), protector.trigger)
     if lacking < ZERO or (grown >= smallest.left * (1 + MIN_GROWTH) and not _is_pinned(instrument)):
-        stop = cover.order
-        size = _tradable(instrument, max(smallest.left + lacking, ZERO), cover.trigger)
-        may_amend = size and smallest.order is stop and lacking <= max(_free(instrument, stop.request.side), ZERO)
-        yield VenueCall(Rank.CANCEL, smallest, instead=Amendment(stop, size, cover.trigger) if may_amend else None)
+        stop = protector.order
+        size = _tradable_part(instrument, max(smallest.left + lacking, ZERO), protector.trigger)
+        may_amend = size and smallest.order is stop and lacking <= max(_unreserved(instrument, stop.request.side), ZERO)
+        yield VenueCall(Rank.CANCEL, smallest, instead=Amendment(stop, size, protector.trigger) if may_amend else None)
 
 
-def _stop_drafts(instrument: TradedInstrument, cover: Cover, active: list[Cover], size: Decimal) -> list[PlannedOrder]:
+def _stop_drafts(
+    instrument: TradedInstrument, protector: Protector, active: list[Protector], size: Decimal
+) -> list[PlannedOrder]:
     """Return a new slice of a stop, together with its entry's take-profit if the two can form an OCO order."""
-    stop = cover.order
-    drafts = [PlannedOrder(stop, "stop", size, trigger_price=cover.trigger)]
+    stop = protector.order
+    drafts = [PlannedOrder(stop, "stop", size, trigger_price=protector.trigger)]
     if instrument.market.has_oco and not stop.failures:  # after a failure, the stop is tried alone
         for order, quantity, trigger in active:
             is_partner = order.role == "take_profit" and order.lot == stop.lot
-            if is_partner and not order.is_triggered and quantity >= cover.quantity:
+            if is_partner and not order.is_triggered and quantity >= protector.quantity:
                 drafts.append(PlannedOrder(order, "take_profit", size, trigger_price=trigger))
     return drafts
 
@@ -748,12 +776,12 @@ def _repeat_at(lost: list[Placed]) -> int:
     return lost[-1].changed_at + (len(lost) - 1) * NS_PER_S if len(lost) > 1 else 0
 
 
-def _repairs(state: ExecutorState, instrument: TradedInstrument, cover: Cover) -> Iterator[VenueCall]:
+def _repairs(state: ExecutorState, instrument: TradedInstrument, protector: Protector) -> Iterator[VenueCall]:
     """Send a stop again that may be lost. Cancel one that was attached for another fill price."""
-    for placed in instrument.placed(cover.order):
+    for placed in instrument.placed(protector.order):
         if placed.may_be_lost:
             yield from _resend(state, instrument, placed)
-        elif placed.placement.trigger_price != cover.trigger and placed.placement.parent:
+        elif placed.placement.trigger_price != protector.trigger and placed.placement.parent:
             yield VenueCall(Rank.CANCEL, placed)
 
 

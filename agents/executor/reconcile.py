@@ -26,7 +26,7 @@ from quorum.agents.executor.messages import (
     ReadTrades,
     instrument_of,
 )
-from quorum.agents.executor.protection import covers, lacks_stop
+from quorum.agents.executor.protection import lacks_stop, protectors
 from quorum.agents.executor.reports import is_edited
 from quorum.agents.executor.state import (
     BALANCE_TOLERANCE,
@@ -130,7 +130,7 @@ def _compare(state: ExecutorState, holdings: Holdings) -> None:
     # The balance is compared only if no other difference halts the book.
     is_halted = any(each.halts for each in found)
     balance = None if is_halted else _comparable_balance(state, holdings)
-    drift = None if balance is None else _drift(state, balance)
+    drift = None if balance is None else _balance_drift(state, balance)
 
     # A trade between two reads looks like a difference, so only one that the next round finds again is reported.
     state.differences = {each: state.differences.get(each, 0) + 1 for each in (*found, drift) if each}
@@ -144,7 +144,7 @@ def _compare(state: ExecutorState, holdings: Holdings) -> None:
 
     if not is_halted:
         for instrument in state.instruments.values():
-            _agree(state, instrument, None if drift else balance)
+            _record_agreement(state, instrument, None if drift else balance)
     state.reconciled_at = state.now
     state.inventory = inventory.take(state)
     state.reconcile_at = state.now + _next_round_ns(state)
@@ -157,13 +157,13 @@ def _mismatches(state: ExecutorState, instrument: TradedInstrument, locked: Deci
         return found
 
     works = instrument.is_reachable and instrument.market.status == "trading"  # if not, stuck orders are no surprise
-    found += [replace(each, halts=works or each.kind == "trades") for each in _stuck(state, instrument)]
-    found += _forgotten(instrument)
-    found += _position(state, instrument, locked)
+    found += [replace(each, halts=works or each.kind == "trades") for each in _stuck_orders(state, instrument)]
+    found += _forgotten_orders(instrument)
+    found += _position_mismatch(state, instrument, locked)
 
     # At a split, a broker may change the stops itself.
     if instrument.is_reachable and not instrument.actions and instrument.count != "differs":
-        found += _altered(state, instrument)
+        found += _altered_stops(state, instrument)
     return found
 
 
@@ -183,7 +183,7 @@ def _next_round_ns(state: ExecutorState) -> int:
     return POLL_NS if has_new_difference or is_in_doubt or state.skipped else RECONCILE_NS
 
 
-def _agree(state: ExecutorState, instrument: TradedInstrument, balance: Decimal | None) -> None:
+def _record_agreement(state: ExecutorState, instrument: TradedInstrument, balance: Decimal | None) -> None:
     """Record an agreement every day, and whenever it settles something that a restart must know."""
     key = instrument.market.instrument
     is_new_balance = state.balance is None and balance is not None
@@ -209,7 +209,7 @@ def _has_lost_placement(instrument: TradedInstrument) -> bool:
     return instrument.market.kind != "spot" and any(lost)
 
 
-def _position(state: ExecutorState, instrument: TradedInstrument, locked: Decimal) -> Iterator[VenueMismatch]:
+def _position_mismatch(state: ExecutorState, instrument: TradedInstrument, locked: Decimal) -> Iterator[VenueMismatch]:
     """Yield a difference if the account lacks some of the position, or holds more that may be the book's."""
     if not instrument.opened_at:
         instrument.is_confirmed = True
@@ -301,7 +301,7 @@ def _confirm_shortfall(
         instrument.shortfall = shortfall
 
 
-def _altered(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueMismatch]:
+def _altered_stops(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield the stops that rest with other terms, and have them replaced the second time.
 
     Venues shrink reduce-only orders to the position, so a smaller one counts only if it leaves some of that bare.
@@ -329,13 +329,13 @@ def _altered(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Ven
             yield found
 
 
-def _forgotten(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
+def _forgotten_orders(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield the book's orders that the log lacks. An unlogged stop is recorded once its entry's fill is booked."""
     if instrument.has_lost_orders:
         text = "the log has lost orders of the open position, so its stop and exits may not work"
         yield VenueMismatch("stop", instrument.market.instrument, text, KEEP_STOP)
 
-    replaceable = total(each.quantity for each in covers(instrument) if each.order.role == "stop")
+    replaceable = total(each.quantity for each in protectors(instrument) if each.order.role == "stop")
     waiting = [
         stop for stop in instrument.orders.values() if stop.lot not in instrument.lots and not instrument.is_steady
     ]
@@ -369,7 +369,7 @@ def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iter
     if not (instrument.is_steady or instrument.is_guarded):
         return
 
-    is_killed = any(cover.order.request.observed_at <= state.killed_at for cover in covers(instrument))
+    is_killed = any(protector.order.request.observed_at <= state.killed_at for protector in protectors(instrument))
     is_open = not instrument.calendar or instrument.calendar.opens_at(state.now) <= state.now
     may_go = all(
         instrument.closable(each.side) and _not_in_log(each, CANCEL_IT) in state.lasting
@@ -411,7 +411,7 @@ def _awaited_since(placed: Placed) -> int:
     return max(placed.changed_at, placed.order.request.auction_at if is_deferred else 0)
 
 
-def _stuck(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueMismatch]:
+def _stuck_orders(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield a difference for each order that has made no progress for too long, or that the venue keeps refusing."""
     key = instrument.market.instrument
     long_ago = state.now - instrument.market.in_flight_s * NS_PER_S
@@ -459,7 +459,7 @@ def _comparable_balance(state: ExecutorState, holdings: Holdings) -> Decimal | N
     return None
 
 
-def _drift(state: ExecutorState, balance: Decimal) -> VenueMismatch | None:
+def _balance_drift(state: ExecutorState, balance: Decimal) -> VenueMismatch | None:
     """Return the difference between the venue's balance and the expected one, or None if that is small or explained."""
     if state.balance is None:
         return None

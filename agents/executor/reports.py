@@ -50,9 +50,9 @@ def on_placed(state: ExecutorState, placements: Sequence[Placement], result: lis
         placed = instrument.live[placement.id]
         if isinstance(result, Refusal):
             if result.kind != "duplicate" and not placed.is_repeated:  # the first request may still arrive
-                _refuse(state, instrument, placed, result)
+                _record_refusal(state, instrument, placed, result)
         elif listed := next((each for each in result if each.id == placement.id), None):
-            _see(state, instrument, placed, listed)
+            _apply_report(state, instrument, placed, listed)
 
 
 def on_asked(state: ExecutorState, command: Cancel | Amend) -> None:
@@ -83,17 +83,17 @@ def on_found(state: ExecutorState, placement: Placement, listed: OrderReport | N
 
     # A stop whose answer was not understood counts as refused if its first lookup misses it.
     if listed is None and placed.seems_refused and placed.status == "sent" and not placed.found_at:
-        _fail(state, placed)
+        _count_failure(state, placed)
     placed.found_at = state.asked_at
     placed.found_turn = state.turn
 
-    deadline = _deadline(instrument, placement)
+    deadline = _visible_by(instrument, placement)
     if listed is not None:
-        _see(state, instrument, placed, listed)
+        _apply_report(state, instrument, placed, listed)
     elif state.asked_at <= deadline:
         placed.find_at = min(state.again_at(placed.changed_at), deadline + 1)
     else:
-        _miss(state, instrument, placed)
+        _record_missing(state, instrument, placed)
 
 
 def on_identified(state: ExecutorState, instrument: TradedInstrument, venue_order: str, name: str) -> None:
@@ -109,7 +109,7 @@ def on_identified(state: ExecutorState, instrument: TradedInstrument, venue_orde
         signal(state, placed, "seen_open", venue_order)
 
 
-def _miss(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> None:
+def _record_missing(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> None:
     """Record that the venue does not know a placement, and have the position checked."""
     order = placed.order
     if placed.status == "sent" and order.role == "stop":
@@ -145,7 +145,7 @@ def on_open_orders(state: ExecutorState, instrument: TradedInstrument, listing: 
         by_number = (each for each in unnamed if listed.venue_order in each.venue_orders)
         ours = instrument.known(listed.id) or next(by_number, None)
         if ours and ours.status != "ended":
-            _see(state, instrument, ours, listed)
+            _apply_report(state, instrument, ours, listed)
         elif ours or sealed(state.book, listed.id) == listed.id:
             forgotten.append(listed)
             instrument.client_ids[listed.venue_order] = listed.id
@@ -165,7 +165,7 @@ def on_open_orders(state: ExecutorState, instrument: TradedInstrument, listing: 
         cannot_find = state.backoffs.get((Find, placed.placement.id), CallBackoff()).failures >= MAX_FAILURES
         is_missing_again = 0 < placed.unlisted_at <= state.now - POLL_NS
         if cannot_find and _should_be_listed(state, instrument, placed) and is_missing_again:
-            _miss(state, instrument, placed)
+            _record_missing(state, instrument, placed)
 
 
 def _note_listing(instrument: TradedInstrument, listing: Sequence[OrderReport]) -> None:
@@ -192,7 +192,7 @@ def _note_foreign(instrument: TradedInstrument, unknown: list[OrderReport]) -> N
 def _should_be_listed(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> bool:
     """Return whether a placement is open unless it has ended. Only a lookup settles an entry: it could trade twice."""
     if placed.status == "sent":
-        return placed.order.role != "entry" and state.asked_at > _deadline(instrument, placed.placement)
+        return placed.order.role != "entry" and state.asked_at > _visible_by(instrument, placed.placement)
     return placed.status in ("open", "canceling")
 
 
@@ -204,15 +204,17 @@ def _recount(state: ExecutorState, instrument: TradedInstrument) -> None:
     state.reconcile_at = min(state.reconcile_at, state.now)
 
 
-def _deadline(instrument: TradedInstrument, placement: Placement) -> int:
+def _visible_by(instrument: TradedInstrument, placement: Placement) -> int:
     """Return when a placement is visible at the latest, even if a frozen executor sent it at the last moment."""
     return placement.send_by + instrument.market.in_flight_s * NS_PER_S
 
 
-def _see(state: ExecutorState, instrument: TradedInstrument, placed: Placed, listed: OrderReport) -> None:
+def _apply_report(state: ExecutorState, instrument: TradedInstrument, placed: Placed, listed: OrderReport) -> None:
     """Update a placement from the venue's report of it, and decide when to look it up again."""
     if listed.status == "rejected" and placed.status == "sent" and not listed.filled:
-        _refuse(state, instrument, placed, Refusal(kind="invalid", reason=listed.reason or "rejected by the venue"))
+        _record_refusal(
+            state, instrument, placed, Refusal(kind="invalid", reason=listed.reason or "rejected by the venue")
+        )
         return
 
     _compare_terms(state, instrument, placed, listed)
@@ -253,11 +255,11 @@ def _plan_retry(
         has_missed_its_price = placed.order.is_limit_exit and placed.is_immediate
         may_be_flat = placed.order.role == "stop" and instrument.lost_closers
         if has_missed_its_price or may_be_flat:  # neither is a failure
-            _defer(placed, state.now + WATCH_NS)
+            _delay_retry(placed, state.now + WATCH_NS)
         elif is_young and state.now >= instrument.adopted_at + POLL_NS:  # or it has made room for an unlogged stop
-            _fail(state, placed)
+            _count_failure(state, placed)
     elif placed.status == "canceling" and placed.is_close and placed.order.is_limit_exit:  # it has lapsed
-        _defer(placed, state.now + POLL_NS)
+        _delay_retry(placed, state.now + POLL_NS)
 
 
 def _report_inactive(state: ExecutorState, order: RequestedOrder) -> None:
@@ -313,7 +315,7 @@ def is_edited(instrument: TradedInstrument, placed: Placed, listed: OrderReport)
     return has_moved and listed.quantity == placed.placement.quantity and not may_be_dividend
 
 
-def _refuse(state: ExecutorState, instrument: TradedInstrument, placed: Placed, refusal: Refusal) -> None:
+def _record_refusal(state: ExecutorState, instrument: TradedInstrument, placed: Placed, refusal: Refusal) -> None:
     """Record that the venue has refused a placement, and decide whether and when its order is tried again."""
     order = placed.order
     signal(state, placed, "refusal", reason=refusal.reason)
@@ -350,15 +352,17 @@ def _retry_close(state: ExecutorState, instrument: TradedInstrument, placed: Pla
     is_newly_locked = state.now < instrument.locked_at + POLL_NS
     may_be_locked = is_newly_locked or any(each.may_be_lost for each in instrument.live.values())
     if instrument.market.status == "suspended" or instrument.blocker:  # nothing is given up for that
-        _defer(placed, state.now + RECONCILE_NS)
+        _delay_retry(placed, state.now + RECONCILE_NS)
     elif instrument.lost_closers or (refusal.kind == "funds" and may_be_locked):
-        _defer(placed, state.now + WATCH_NS)  # an order that does not show yet may have closed or locked the position
+        _delay_retry(
+            placed, state.now + WATCH_NS
+        )  # an order that does not show yet may have closed or locked the position
     elif placed.partner:
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
     elif refusal.kind == "would_trigger" and not (order.is_triggered or state.cut_off_at):
         instrument.trigger(order)
     else:
-        _fail(state, placed)
+        _count_failure(state, placed)
 
 
 def _wait_out(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> None:
@@ -404,16 +408,16 @@ def _give_way(instrument: TradedInstrument, placed: Placed, until: int) -> None:
         order.retry_at = until
 
 
-def _fail(state: ExecutorState, placed: Placed) -> None:
+def _count_failure(state: ExecutorState, placed: Placed) -> None:
     """Count a failure, and wait. Without the log, no market order can take over from a stop, so that hardly waits."""
     order = placed.order
     if state.cut_off_at or not placed.is_fallback:
         order.failures += 1
     wait_s = 1 if state.cut_off_at and order.failures < URGENT_TRIES else max(order.failures, 1)
-    _defer(placed, state.now + min(wait_s * NS_PER_S, POLL_NS))
+    _delay_retry(placed, state.now + min(wait_s * NS_PER_S, POLL_NS))
 
 
-def _defer(placed: Placed, until: int) -> None:
+def _delay_retry(placed: Placed, until: int) -> None:
     """Delay the next try of a placement's order. A triggered stop has separate timers for resting and for closing."""
     if placed.is_fallback:
         placed.order.rest_at = until

@@ -52,7 +52,7 @@ def on_push(instrument: TradedInstrument) -> None:
 
 def on_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequence[TradeReport]) -> None:
     """Book the venue's new trades that match an order, and hold the others until their orders are identified."""
-    _sight(state, instrument, trades)
+    _queue_new_trades(state, instrument, trades)
 
     # If the venue has announced a trade and the list has none to book, an entry's fill may not be listed yet.
     lacks_announced = instrument.is_pushed and not instrument.unbooked
@@ -97,7 +97,7 @@ def on_incomplete(state: ExecutorState, instrument: TradedInstrument, trades: Se
             continue
 
         was_seen = name in instrument.unbooked
-        _sight(state, instrument, [trade])
+        _queue_new_trades(state, instrument, [trade])
         if name in instrument.unbooked and not was_seen:
             if not instrument.may_lack_trades:
                 text = "fills are being booked from a list of trades that is only partly understood"
@@ -108,7 +108,7 @@ def on_incomplete(state: ExecutorState, instrument: TradedInstrument, trades: Se
             state.reconcile_at = min(state.reconcile_at, state.now)
 
 
-def _sight(state: ExecutorState, instrument: TradedInstrument, trades: Sequence[TradeReport]) -> None:
+def _queue_new_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequence[TradeReport]) -> None:
     """Add the trades that are new to those that wait to be booked."""
     since = instrument.trades_until - OVERLAP_NS  # older ones may be booked and forgotten
     for trade in trades:
@@ -156,7 +156,7 @@ def book_trades(state: ExecutorState, instrument: TradedInstrument) -> None:
         if placed:
             if seen.trade.quantity >= placed.left:  # the last fill activates an attached stop
                 record_attached(state, instrument, placed, placed.placement.quantity)
-            _book(state, instrument, name, seen.trade, placed)
+            _log_fill(state, instrument, name, seen.trade, placed)
         elif _is_unattributed(state, instrument, seen):
             break
         else:
@@ -180,7 +180,7 @@ def book_missed(state: ExecutorState, instrument: TradedInstrument, trade: Trade
     accept(state, placed.order)
     if trade.quantity >= placed.left:
         record_attached(state, instrument, placed, placed.placement.quantity)
-    _book(state, instrument, fill_id(state, instrument, trade.id), trade, placed)
+    _log_fill(state, instrument, fill_id(state, instrument, trade.id), trade, placed)
 
 
 def fill_id(state: ExecutorState, instrument: TradedInstrument, trade: str) -> str:
@@ -203,7 +203,7 @@ def to_identify(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
     """Yield our orders whose status should be queried now, because an unmatched trade might belong to one of them."""
     for seen in instrument.unbooked.values():
         if _placement_of(instrument, seen.trade) is None:
-            for placed in _suspects(instrument, seen):
+            for placed in _possible_owners(instrument, seen):
                 if placed.found_turn < seen.turn or placed.found_at < seen.at + IDENTIFY_NS <= state.now:
                     yield placed
 
@@ -270,12 +270,12 @@ def _is_recent(state: ExecutorState, instrument: TradedInstrument, seen: Sightin
 
 def _is_unattributed(state: ExecutorState, instrument: TradedInstrument, seen: Sighting) -> bool:
     """Return whether a trade that matches no placement may still turn out to be the book's, or to take its coins."""
-    is_suspect = any(_may_own(state, each, seen) for each in _suspects(instrument, seen))
+    is_suspect = any(_may_own(state, each, seen) for each in _possible_owners(instrument, seen))
     is_suspect |= any(order.request.side == seen.trade.side for order in instrument.unsought())
     return is_suspect or _needs_client_id(state, instrument, seen) or _needs_count(state, instrument, seen)
 
 
-def _suspects(instrument: TradedInstrument, seen: Sighting) -> Iterator[Placed]:
+def _possible_owners(instrument: TradedInstrument, seen: Sighting) -> Iterator[Placed]:
     """Yield the placements that may have an id at the venue which is not known here."""
     lost = [each for each in instrument.past.values() if each.status == "lost"]
     for placed in (*instrument.live.values(), *(each for each in lost if seen.trade.at - each.changed_at < NS_PER_DAY)):
@@ -299,7 +299,7 @@ def _placement_of(instrument: TradedInstrument, trade: TradeReport) -> Placed | 
     return next((placed for placed in known if trade.venue_order in placed.venue_orders), None)
 
 
-def _taken(instrument: TradedInstrument, trade: TradeReport) -> Decimal:
+def _taken_from_book(instrument: TradedInstrument, trade: TradeReport) -> Decimal:
     """Return the quantity that someone else's trade takes from the book's position. The owner's holding goes first.
 
     Coins also come and go without trades, so on spot only a count proves it. If in doubt, the trade is the owner's.
@@ -314,14 +314,14 @@ def _taken(instrument: TradedInstrument, trade: TradeReport) -> Decimal:
     if not (_may_sell_coins(instrument, trade) and _has_count(instrument)):
         return ZERO
     own = total(
-        _change(instrument, seen.trade)
+        _holding_change(instrument, seen.trade)
         for seen in instrument.unbooked.values()
         if _placement_of(instrument, seen.trade)
     )
     return max(min(trade.quantity, instrument.position, instrument.position + own - instrument.held), ZERO)
 
 
-def _change(instrument: TradedInstrument, trade: TradeReport) -> Decimal:
+def _holding_change(instrument: TradedInstrument, trade: TradeReport) -> Decimal:
     """Return by how much a trade and its fee change the account's holding."""
     return SIGN[trade.side] * trade.quantity - (trade.fee if _is_in_coin(instrument, trade) else ZERO)
 
@@ -341,19 +341,19 @@ def _book_foreign(state: ExecutorState, instrument: TradedInstrument, name: str,
             advice = "It has reduced the position. Check at the venue that whatever remains has a stop."
         report(state, VenueMismatch("trades", trade.instrument, f"{text}, as after a restore from a backup", advice))
     else:
-        taken = _taken(instrument, trade)
+        taken = _taken_from_book(instrument, trade)
 
-    rest = _change(instrument, trade)
+    rest = _holding_change(instrument, trade)
     if taken:
         fee = ZERO if _is_in_coin(instrument, trade) else quantize(trade.fee * taken / trade.quantity, COST_STEP)
-        _book(state, instrument, name, replace(trade, quantity=taken, fee=fee), None)
+        _log_fill(state, instrument, name, replace(trade, quantity=taken, fee=fee), None)
         rest -= SIGN[trade.side] * taken
     if rest:
         name = _event_id(state, instrument, "other", trade.id)
         write(state, OtherHoldingChanged, name, trade.instrument, trade.at, quantity=plain(rest), reason="trade")
 
 
-def _book(
+def _log_fill(
     state: ExecutorState, instrument: TradedInstrument, name: str, trade: TradeReport, placed: Placed | None
 ) -> None:
     """Log a trade as a fill, with its fee in the book's currency. `placed` is None if no known order has made it."""
@@ -413,10 +413,10 @@ def _book_coin_fee(state: ExecutorState, instrument: TradedInstrument, trade: Tr
 
 def forget_booked(instrument: TradedInstrument) -> None:
     """Drop the ids of booked trades and payments that are too old for the venue to list again."""
-    instrument.booked = {name: at for name, at in instrument.booked.items() if at > _horizon(instrument)}
+    instrument.booked = {name: at for name, at in instrument.booked.items() if at > _read_from(instrument)}
 
 
-def _horizon(instrument: TradedInstrument) -> int:
+def _read_from(instrument: TradedInstrument) -> int:
     """Return a time well before that from which trades or funding are still read."""
     until = (
         min(instrument.trades_until, instrument.funding_until)

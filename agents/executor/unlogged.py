@@ -100,10 +100,10 @@ def tasks(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueC
         yield from (VenueCall(Rank.CANCEL, placed) for placed in entries.exposed(instrument))
 
     if _may_place(instrument) and not instrument.unsought() and instrument.count != "differs":
-        yield from _stops(state, instrument)
+        yield from _stop_calls(state, instrument)
 
 
-def _stops(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
+def _stop_calls(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the calls that place and resize stops without the log, if the position is known and nobody else acts."""
     instrument.is_contested |= any(not instrument.known(order.id) for order in instrument.forgotten or ())
     is_in_doubt = instrument.is_stale or instrument.unbooked or instrument.actions or instrument.releases
@@ -123,8 +123,8 @@ def _stops(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Venue
         return
 
     protection.keep_stops(instrument)
-    for cover in protection.covers(instrument):
-        stop = cover.order
+    for protector in protection.protectors(instrument):
+        stop = protector.order
         series = own_series(state, instrument, stop)
         if stop.role != "stop" or not _free_next_id(state, instrument, stop, series):
             continue
@@ -133,7 +133,7 @@ def _stops(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Venue
             yield from (VenueCall(Rank.CANCEL, placed) for placed in canceling)
 
         # Where a duplicate stop could do harm, stops are only added, and only in the first series.
-        for task in protection.rest(state, instrument, cover, []):
+        for task in protection.rest(state, instrument, protector, []):
             if instrument.takes_unlogged_stops or (task.rank is Rank.PROTECT and series == stop.series()):
                 yield task._replace(what=_next_read(state, instrument) or task.what)
 
@@ -203,7 +203,7 @@ def lookups(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Comm
                 side=request.side,
                 order_type="stop",
                 quantity=request.quantity,
-                trigger_price=_trigger(instrument, order),
+                trigger_price=_known_trigger(instrument, order),
                 send_by=request.observed_at,  # adapters search the venue's history from here on
             )
         )
@@ -222,7 +222,7 @@ def _sought(state: ExecutorState, instrument: TradedInstrument) -> dict[str, Req
     return {stop.unlogged_id(state.book, series): stop for stop in instrument.unsought() for series in stop.unsought}
 
 
-def _trigger(instrument: TradedInstrument, stop: RequestedOrder) -> Decimal:
+def _known_trigger(instrument: TradedInstrument, stop: RequestedOrder) -> Decimal:
     """Return a stop's trigger, or one tick if that can no longer be known."""
     tick = instrument.market.tick_size
     lot = instrument.lots.get(stop.lot)
@@ -300,7 +300,7 @@ def _record_unexpected(state: ExecutorState, instrument: TradedInstrument, liste
         return
     for order in instrument.ended_stops.values():
         if order.is_unlogged(listed.id):
-            trigger = listed.trigger_price or _trigger(instrument, order)
+            trigger = listed.trigger_price or _known_trigger(instrument, order)
             draft = PlannedOrder(order, "stop", listed.quantity, trigger_price=trigger)
             log.start(state, draft, listed.id, order.request.observed_at)
 

@@ -207,10 +207,10 @@ def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old: Goal,
 
     # A ladder that is stated again must not undo what its other legs have traded, or the levels they have set.
     old_legs = old.target.legs if old.target and is_comparable else ()
-    if old_legs and _orders(instrument, old_legs) == _orders(instrument, legs):
+    if old_legs and _legs_without_levels(instrument, old_legs) == _legs_without_levels(instrument, legs):
         goal.market_leg = old.market_leg
         goal.max_quantity = old.max_quantity
-        set_levels(goal, _changes(old_legs[legs.index(leg)].levels, leg.levels))
+        set_levels(goal, _changed_levels(old_legs[legs.index(leg)].levels, leg.levels))
         return
     set_levels(goal, leg.levels)
 
@@ -233,7 +233,7 @@ def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old: Goal,
     goal.market_leg.levels = leg.levels
 
 
-def _orders(instrument: InstrumentState, legs: tuple[Leg, ...]) -> list[object]:
+def _legs_without_levels(instrument: InstrumentState, legs: tuple[Leg, ...]) -> list[object]:
     """Return legs without their levels. Prices are rounded, as a split has rounded those of the goal."""
     tick = instrument.spec.tick_size
     return [
@@ -241,7 +241,7 @@ def _orders(instrument: InstrumentState, legs: tuple[Leg, ...]) -> list[object]:
     ]
 
 
-def _changes(before: Levels | None, levels: Levels | None) -> Levels | None:
+def _changed_levels(before: Levels | None, levels: Levels | None) -> Levels | None:
     """Return only those of the levels that differ from the ones `before`."""
     if before is None or levels is None:
         return levels

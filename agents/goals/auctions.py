@@ -44,7 +44,7 @@ def schedule(desk: Desk, instrument: InstrumentState, stated: StatedTarget) -> S
     usual = desk.book.execution.at
     if usual in ("open", "close") and len(legs) == 1 and not legs[0].waits:
         legs = (replace(legs[0], at=usual),)
-    timed = [(_next(desk, instrument, leg.at), replace(leg, at=None)) for leg in legs if leg.at]
+    timed = [(_next_auction(desk, instrument, leg.at), replace(leg, at=None)) for leg in legs if leg.at]
     if not timed:
         return stated
 
@@ -82,7 +82,7 @@ def schedule_again(desk: Desk, instrument: InstrumentState) -> None:
     has_missed = goal.timing is not None and goal.timing.at < desk.now
     is_missing = goal.market_leg is not None and goal.market_leg.quantity > instrument.held_or_ordered(goal.side)
     if stated and stated.target.legs and has_missed and is_missing:
-        _set(desk, instrument, [replace(stated, timing=_next(desk, instrument, auction), is_superseded=False)])
+        _set(desk, instrument, [replace(stated, timing=_next_auction(desk, instrument, auction), is_superseded=False)])
         stated.is_superseded = True
 
 
@@ -102,7 +102,7 @@ def _changes_only_levels(before: StatedTarget, stated: StatedTarget) -> bool:
     return is_same and not before.is_locked_out and stated.unit == before.unit == "fraction"
 
 
-def _next(desk: Desk, instrument: InstrumentState, auction: Auction) -> AuctionTiming:
+def _next_auction(desk: Desk, instrument: InstrumentState, auction: Auction) -> AuctionTiming:
     """Return the next auction of a kind. Where a day opens as the last one closes, a late bar still gets that open."""
     calendar = instrument.calendar or always_open()
     if auction == "close":

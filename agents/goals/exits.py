@@ -29,7 +29,7 @@ from quorum.schemas.events.execution import ExitKind
 
 
 @cache
-def _function(path: str) -> Callable[[OpenPosition, object], Iterable[Move]]:
+def _exit_function(path: str) -> Callable[[OpenPosition, object], Iterable[Move]]:
     """Return the exit that a row of `EXITS` names as `file.function`."""
     file, _, name = path.partition(".")
     function: Callable[..., Iterable[Move]] = getattr(import_module(f"quorum.agents.goals.{file}"), name)
@@ -63,7 +63,7 @@ def follow(desk: Desk, instrument: InstrumentState) -> None:
         if isinstance(move, Close) and (price >= float(move.at_or_above) or move.due <= desk.now):
             _close(desk, instrument, exit_state, move)
             return
-    _plan(desk, instrument, describe(desk, instrument, trade, exit_state))
+    _watch_next_move(desk, instrument, describe(desk, instrument, trade, exit_state))
 
 
 def _follow_with_stop(desk: Desk, trade: Trade, at_best: OpenPosition) -> Decimal:
@@ -100,11 +100,11 @@ def _moves(desk: Desk, current: OpenPosition) -> list[Move]:
     """Return the moves that the book's exits ask for."""
     moves: list[Move] = []
     for setting, value in desk.exits.items():
-        moves += _function(EXITS[setting].function)(current, value)
+        moves += _exit_function(EXITS[setting].function)(current, value)
     return moves
 
 
-def _plan(desk: Desk, instrument: InstrumentState, current: OpenPosition) -> None:
+def _watch_next_move(desk: Desk, instrument: InstrumentState, current: OpenPosition) -> None:
     """Ask for a decision at the nearest price, and at the earliest time, at which an exit rule will act."""
     moves = _moves(desk, current)
 
@@ -119,7 +119,7 @@ def _plan(desk: Desk, instrument: InstrumentState, current: OpenPosition) -> Non
     agenda.set_timer(desk, min(due_times, default=NEVER), instrument)
 
 
-def _kind(move: Tighten | Close) -> ExitKind:
+def _checked_kind(move: Tighten | Close) -> ExitKind:
     """Return a move's kind. Raises ValueError for an unknown one, because no executor could decode its order."""
     if move.kind not in get_args(ExitKind):
         raise ValueError(f"an exit's kind is {move.kind!r}; use one of {', '.join(get_args(ExitKind))}")
@@ -130,10 +130,10 @@ def _tighten(trade: Trade, move: Tighten) -> None:
     if trade.side < 0 and move.stop > ZERO:
         raise ValueError(f"an exit moves a short's stop to {move.stop}; multiply prices by the position's side")
     trade.widest_stop = plain(abs(move.stop))
-    trade.widest_kind = _kind(move)
+    trade.widest_kind = _checked_kind(move)
 
 
 def _close(desk: Desk, instrument: InstrumentState, exit_state: ExitState, move: Close) -> None:
-    exit_state.exit_kind = _kind(move)
+    exit_state.exit_kind = _checked_kind(move)
     exit_state.reason = move.reason
     give_up(desk, instrument, exit_state.side, "exit")

@@ -64,9 +64,10 @@ def end_if_done(desk: Desk, instrument: InstrumentState) -> None:
     # The signal that stood during the manual trade must not open a position now. A new vote or a new target may.
     signal = instrument.signal
     wanted_side = strategy_side(desk, instrument)
-    if desk.book.strategy.mode != "advisory" and not desk.book.has_portfolio:
+    votes_can_enter = desk.book.strategy.mode != "advisory" and not desk.book.has_portfolio
+    if votes_can_enter:
         voted_side = SIDES[signal.vote.action] if signal.vote else 0
-        would_enter = voted_side == wanted_side or sources.overrules(desk, instrument)
+        would_enter = voted_side == wanted_side or sources.vote_overrules(desk, instrument)
         signal.locked_side = voted_side if would_enter else 0
         sources.return_to_strategy(desk, instrument)
     elif wanted_side:

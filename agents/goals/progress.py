@@ -222,7 +222,7 @@ def _follow_end_of_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, e
 
     # Prices will have moved by the time of the next order.
     elif leg.quantity > held and (is_at_market or desk.restriction_on(instrument, "stop", "close")):
-        _retry(instrument, leg)
+        _size_rest_again(instrument, leg)
 
 
 def _follow_limit_entry(instrument: InstrumentState, leg: SizedLeg, entry: Order) -> None:
@@ -232,10 +232,10 @@ def _follow_limit_entry(instrument: InstrumentState, leg: SizedLeg, entry: Order
         settle_for(instrument, leg, min(leg.quantity, held))
     else:
         leg.waits_for_bar = instrument.market.closed_until + 1
-        _retry(instrument, leg)
+        _size_rest_again(instrument, leg)
 
 
-def _retry(instrument: InstrumentState, leg: SizedLeg) -> None:
+def _size_rest_again(instrument: InstrumentState, leg: SizedLeg) -> None:
     """Have the rest of an entry sized again before its next order. A futures roll keeps its quantity."""
     leg.is_approved = bool(instrument.trade and instrument.trade.rolled)
     instrument.goal.sized_at = 0
@@ -295,14 +295,14 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
         on_adjustment(desk, instrument, before)
     elif has_reduced:
         if instrument.trade and not instrument.trade.ended_by:
-            _reduced(desk, instrument, instrument.trade, -side, order, abs(before))
+            _on_reduced(desk, instrument, instrument.trade, -side, order, abs(before))
         if not (instrument.held(-side) or _is_between_contracts(instrument)):
-            _closed(desk, instrument, -side)
+            _on_closed(desk, instrument, -side)
 
     # One fill can close a position and open the opposite one.
     lot = instrument.orders.lots.get(fill.order)
     if lot and lot.held:
-        _increased(desk, instrument, fill, lot, max(before * side, ZERO))
+        _on_increased(desk, instrument, fill, lot, max(before * side, ZERO))
 
 
 def _is_between_contracts(instrument: InstrumentState) -> bool:
@@ -311,7 +311,7 @@ def _is_between_contracts(instrument: InstrumentState) -> bool:
     return trade is not None and trade.rolled is not None and not trade.ended_by
 
 
-def _reduced(
+def _on_reduced(
     desk: Desk, instrument: InstrumentState, trade: Trade, side: int, order: Order | None, before: Decimal
 ) -> None:
     """Update a round trip that has not been ended yet, after a fill has reduced its position from `before`."""
@@ -335,7 +335,7 @@ def _reduced(
             size_again(instrument)
 
 
-def _closed(desk: Desk, instrument: InstrumentState, side: int) -> None:
+def _on_closed(desk: Desk, instrument: InstrumentState, side: int) -> None:
     """End the round trip of a position that is now closed, and decide whether its goal may open it again."""
     if instrument.trade and instrument.trade.ended_by not in (None, "target"):
         instrument.signal.locked_side = side  # a vote from before the last fill is no new signal
@@ -406,7 +406,7 @@ def _scaled_out(desk: Desk, instrument: InstrumentState, trade: Trade, order: Or
         trade.rolled = trade.rolled._replace(quantity=trade.rolled.quantity - (before - held))
 
 
-def _increased(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, before: Decimal) -> None:
+def _on_increased(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, before: Decimal) -> None:
     """Open or enlarge the round trip after an entry's fill. `before` is what was held on its side."""
     goal = instrument.goal
     side = lot.side
@@ -421,14 +421,14 @@ def _increased(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: 
 
     trade = instrument.trade
     if trade is None or trade.side != side:
-        trade = _opened(desk, instrument, fill, lot, filled_leg)
+        trade = _on_opened(desk, instrument, fill, lot, filled_leg)
         instrument.trade = trade
     elif trade.rolled and not before:  # the roll has arrived in the next contract
         trade.entry_offset = trade.rolled.entry_price - fill.price
         trade.rolled = None
         trade.size = 0.0
     else:
-        _added(trade, fill, lot, filled_leg, float(before / held))
+        _on_added(trade, fill, lot, filled_leg, float(before / held))
 
     # The size grows by the legs that the fill serves. Any more is no longer wanted, but the next target must know of
     # it.
@@ -440,7 +440,7 @@ def _increased(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: 
         trade.size += lot.size * float((held - accounted_for) / lot.ordered)
 
 
-def _opened(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, leg: SizedLeg | None) -> Trade:
+def _on_opened(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: Lot, leg: SizedLeg | None) -> Trade:
     """Begin a round trip with the levels that its entry was placed with. `leg` is None if it is no longer wanted."""
     side = lot.side
     stop = lot.stop.price if lot.stop else None
@@ -486,7 +486,7 @@ def _widest_stop(desk: Desk, instrument: InstrumentState, trade: Trade, fill_pri
     return tightest(-side, trade.stop, nearest)
 
 
-def _added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, share_before: float) -> None:
+def _on_added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, share_before: float) -> None:
     """Update a round trip after a fill has enlarged it. `share_before` is the old position's share of the new one."""
     is_first_fill = lot.held == fill.quantity
     if is_first_fill and not (leg and leg.has_filled):  # a retry of the same leg is no new add

@@ -170,10 +170,10 @@ def _quantity(
         return max(quantity, whole_lots(instrument, exact(leg.size) * equity / unit))
     if stated := instrument.goal.full_quantity:
         return max(quantity, _within_stated_size(desk, instrument, leg, exact(leg.size) * stated, unit, equity))
-    return _increased(desk, instrument, leg, size, quantity, unit, equity)
+    return _topped_up(desk, instrument, leg, size, quantity, unit, equity)
 
 
-def _increased(
+def _topped_up(
     desk: Desk,
     instrument: InstrumentState,
     leg: SizedLeg,
@@ -288,7 +288,7 @@ def _by_kelly(
 
     if asked < probe < most:
         clamp = _clamp("kelly_fraction", limits.kelly_fraction, most, probe)
-        leg.clamps = (replace(clamp, reason=_doubt(totals, limits)),)
+        leg.clamps = (replace(clamp, reason=_why_least_size(totals, limits)),)
     elif asked > most:
         leg.clamps = (_clamp("order_pct", desk.order_pct(), asked, most),)
     return min(max(asked, probe), most)
@@ -310,7 +310,7 @@ def kelly(totals: Totals, min_trades: int) -> float:
     return max(0.0, rate / max(loss, MIN_DISTANCE) - (1.0 - rate) / win)
 
 
-def _doubt(totals: Totals, limits: RiskSettings) -> str:
+def _why_least_size(totals: Totals, limits: RiskSettings) -> str:
     """Return why Kelly trades only its least size."""
     count = totals.wins + totals.losses
     if count < limits.min_kelly_trades:
@@ -324,7 +324,7 @@ def _yearly_volatility(desk: Desk, instrument: InstrumentState) -> float | Denia
     calendar = instrument.calendar
     days = desk.book.periods_per_year if desk.bar_s <= DAY_S else 365
     day_s = calendar.usual_day // NS_PER_S if calendar and desk.bar_s < DAY_S else DAY_S
-    return _unmeasured(instrument, VOLATILITY_BARS, per_bar) or per_bar * sqrt(days * day_s / desk.bar_s)
+    return _deny_unmeasured(instrument, VOLATILITY_BARS, per_bar) or per_bar * sqrt(days * day_s / desk.bar_s)
 
 
 def loss_at_stop(
@@ -345,10 +345,10 @@ def loss_at_stop(
         + 2 * desk.book.venue.slippage_bps / 10_000
     )
     loss = max(distance, NEAREST_STOP_ATR * atr) + costs * instrument.market.price
-    return _unmeasured(instrument, desk.book.features.atr, atr) or loss
+    return _deny_unmeasured(instrument, desk.book.features.atr, atr) or loss
 
 
-def _unmeasured(instrument: InstrumentState, bars_needed: int, move: float) -> Denial | None:
+def _deny_unmeasured(instrument: InstrumentState, bars_needed: int, move: float) -> Denial | None:
     """Return a denial if the typical `move` of the price per bar rests on too few bars, or is next to nothing."""
     if instrument.market.bars < bars_needed:
         return _too_few_bars(instrument, bars_needed)

@@ -130,7 +130,7 @@ def _take_late_target(desk: Desk, instrument: InstrumentState, stated: StatedTar
         legs = (min(legs, key=lambda leg: abs(leg.size)),)
     stated.target = replace(stated.target, legs=tuple(map(careful, legs)))
     desk.scheduled.pop(instrument.lead.name, None)
-    _follow(desk, instrument, stated, equity)
+    _follow_target(desk, instrument, stated, equity)
     withdraw_entries(desk, instrument)
     desk.alert("warning", f"{instrument.name}: a target is over two bars old, and can only reduce", instrument.name)
 
@@ -157,25 +157,25 @@ def take_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget, e
     """Apply the strategy's new target position now, or queue it for the opening or closing auction that it names."""
     due_now = auctions.schedule(desk, instrument, stated) if auctions.are_involved(desk, stated.target) else stated
     if due_now:
-        _follow(desk, instrument, due_now, equity)
+        _follow_target(desk, instrument, due_now, equity)
 
 
 def on_auction(desk: Desk, instrument: InstrumentState) -> None:
     """Apply the queued targets whose auction is near. If the auction was missed in an outage, trade at the market."""
     while due := auctions.take_due(desk, instrument):
-        _follow(desk, instrument.trading, due, max(valuation.equity(desk), ZERO))
+        _follow_target(desk, instrument.trading, due, max(valuation.equity(desk), ZERO))
         if due.only_reduces:
             withdraw_entries(desk, instrument.trading)
 
 
-def _follow(desk: Desk, instrument: InstrumentState, stated: StatedTarget, equity: Decimal) -> None:
+def _follow_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget, equity: Decimal) -> None:
     """Remember the strategy's target, announce it if it is on another side, and follow it unless it is overruled."""
     # An exit beside other legs is two targets in a row: first be flat, and then place those legs.
     legs = stated.target.legs
     if len(legs) > 1 and any(map(is_exit, legs)):
         if instrument.trade or instrument.goal.market_leg:
             only_exit = replace(stated.target, legs=tuple(filter(is_exit, legs)))
-            _follow(desk, instrument, replace(stated, target=only_exit), equity)
+            _follow_target(desk, instrument, replace(stated, target=only_exit), equity)
         stated.target = replace(stated.target, legs=tuple(leg for leg in legs if not is_exit(leg)))
 
     size = _size_wanted(desk, instrument, stated.target)
@@ -190,7 +190,7 @@ def _follow(desk: Desk, instrument: InstrumentState, stated: StatedTarget, equit
         reason = stated.target.reason
         stated.cause = desk.emit(PositionWanted, name, stated.cause, instrument=name, position=size, reason=reason).id
 
-    if instrument.goal.source == "strategy" and not (instrument.signal.vote and overrules(desk, instrument)):
+    if instrument.goal.source == "strategy" and not (instrument.signal.vote and vote_overrules(desk, instrument)):
         adopt(desk, instrument, stated, equity)
     else:
         agenda.mark_dirty(desk, instrument)
@@ -269,7 +269,7 @@ def void_votes(desk: Desk, change: ModelStageChanged) -> None:
             agenda.mark_dirty(desk, instrument.trading)
 
 
-def overrules(desk: Desk, instrument: InstrumentState) -> bool:
+def vote_overrules(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether the models' vote sets the position: there is no rule, or the vote is confident enough to override
     it.
     """
@@ -294,7 +294,7 @@ def follow_vote(desk: Desk, instrument: InstrumentState) -> None:
     has_rule = desk.book.strategy.rule != "none"
 
     # An override lasts as long as its vote. Without a rule, the position stays until the next vote.
-    if vote and overrules(desk, instrument):
+    if vote and vote_overrules(desk, instrument):
         if not (instrument.signal.is_vote_followed and instrument.goal.source == "vote"):
             _adopt_vote(desk, instrument, vote)
         if has_rule:

@@ -57,7 +57,7 @@ def conviction(desk: Desk, instrument: InstrumentState, side: int) -> float:
     return vote.confidence * (1.0 if vote.size_hint is None else vote.size_hint) if vote else 0.5
 
 
-def _decides(desk: Desk) -> bool:
+def _needs_support(desk: Desk) -> bool:
     """Return whether entries need the support of a vote, and not merely the absence of a veto."""
     return desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
 
@@ -66,12 +66,14 @@ def vetoes(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     """Return whether the models' vote forbids entries in this direction, which also cancels open entry orders."""
     if not (vote := vote_on(desk, instrument)) or instrument.goal.request:
         return False
-    return SIDES[vote.action] == -side or (vote.action == "HOLD" and desk.book.strategy.hold_exits and _decides(desk))
+    return SIDES[vote.action] == -side or (
+        vote.action == "HOLD" and desk.book.strategy.hold_exits and _needs_support(desk)
+    )
 
 
 def closes(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     """Return whether the models' vote requires closing a long (`side` 1) or a short (-1) position."""
-    return _decides(desk) and instrument.goal.unit == "fraction" and vetoes(desk, instrument, side)
+    return _needs_support(desk) and instrument.goal.unit == "fraction" and vetoes(desk, instrument, side)
 
 
 def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
@@ -79,13 +81,13 @@ def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
 
     A futures roll needs no new supporting vote.
     """
-    if not _decides(desk) or instrument.goal.request or (instrument.trade and instrument.trade.rolled):
+    if not _needs_support(desk) or instrument.goal.request or (instrument.trade and instrument.trade.rolled):
         return not vetoes(desk, instrument, side)
     vote = vote_on(desk, instrument)
     return vote is not None and SIDES[vote.action] == side != instrument.signal.locked_side
 
 
-def _waits(desk: Desk, instrument: InstrumentState) -> bool:
+def _waits_for_vote(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether an instrument's entry waits for a pending vote. A manual trade and a roll do not."""
     return desk.book.waits_for_votes and not (instrument.goal.request or (instrument.trade and instrument.trade.rolled))
 
@@ -101,7 +103,7 @@ def question_before_open(desk: Desk, instrument: InstrumentState) -> int:
     """
     lead = instrument.lead
     schedule = desk.voting.questions.schedules.get(lead.spec.calendar)
-    if not (schedule and lead.calendar and _waits(desk, instrument)):
+    if not (schedule and lead.calendar and _waits_for_vote(desk, instrument)):
         return 0
     until = min(lead.calendar.opens_at(desk.now), _stale_at(desk, lead))
     return schedule.next_at if desk.now < schedule.next_at < until else 0
@@ -113,7 +115,7 @@ def awaited_until(desk: Desk, instrument: InstrumentState) -> int:
     Once sent, a market order would fill before a veto could cancel it. The wait ends before the last price goes stale.
     """
     schedule = desk.voting.questions.schedules.get(instrument.lead.spec.calendar)
-    if not (schedule and _waits(desk, instrument)):
+    if not (schedule and _waits_for_vote(desk, instrument)):
         return 0
     lead = instrument.lead
     if lead.name not in schedule.awaited and not _has_open_question(desk, lead):

@@ -49,7 +49,7 @@ def on_corporate_action(
         text = f"{name}: the dividend of {event.per_share:g} is booked on the position after a later fill"
         desk.alert("warning", f"{text}; if the broker pays another amount, correct the book's `cash`", name)
 
-    action = _effects(desk, instrument, event)
+    action = _emit_effects(desk, instrument, event)
     if action.action != "delisting":
         _adjust_prices(market, action)
     return action
@@ -83,7 +83,7 @@ def _problem(instrument: InstrumentState, event: CorporateActionTaken) -> str:
     return ""
 
 
-def _effects(desk: Desk, instrument: InstrumentState, event: CorporateActionTaken) -> CorporateActionApplied:
+def _emit_effects(desk: Desk, instrument: InstrumentState, event: CorporateActionTaken) -> CorporateActionApplied:
     """Emit the price, the quantity and the cash that the book has after a split, a dividend or a delisting."""
     spec = instrument.spec.at(desk.now)
     held = instrument.position.quantity

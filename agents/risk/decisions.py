@@ -76,15 +76,15 @@ def _why_entry(desk: Desk, instrument: InstrumentState) -> str:
     goal = instrument.goal
     vote = votes.vote_on(desk, instrument) if desk.has_voters else None
     if vote is None or goal.request or goal.source == "vote":
-        return _dated(instrument, goal.reason)
+        return _dated_reason(instrument, goal.reason)
 
     reasons = [goal.reason, votes.reason_of(vote)]
     if desk.book.strategy.mode != "advisory" and vote.observed_at >= goal.reason.given_at:
         reasons.reverse()
-    return "; ".join(_dated(instrument, each) for each in reasons if each.text)[:MAX_NOTE_CHARS]
+    return "; ".join(_dated_reason(instrument, each) for each in reasons if each.text)[:MAX_NOTE_CHARS]
 
 
-def _dated(instrument: InstrumentState, reason: StatedReason) -> str:
+def _dated_reason(instrument: InstrumentState, reason: StatedReason) -> str:
     """Return a reason's text. If a bar has closed since it was given, its figures are old, and its time is added."""
     if not reason.text or not 0 < reason.given_at < instrument.lead.market.closed_at:
         return reason.text
@@ -118,7 +118,7 @@ def propose_exit(
         target="flat",
         conviction=1.0,
         price=instrument.market.price or float(FINEST_TICK),
-        reason=_dated(instrument, reason),
+        reason=_dated_reason(instrument, reason),
         exit_kind=kind,
         weight=None if is_forced else _weight(instrument),
         consensus=reason.vote,
@@ -249,7 +249,7 @@ def approve_entry(
         max_notional=_bound_at_venue(desk, instrument, max_notional),
         max_cost=max_cost,
         place_by=sent_at + desk.limits.max_order_delay_s * NS_PER_S,
-        expires_at=_expiry(desk, entry, sent_at, has_collar=bool(collar)),
+        expires_at=_order_expiry(desk, entry, sent_at, has_collar=bool(collar)),
     )
     if desk.keeps_trades:
         trades.note_approval(desk, instrument, approval)
@@ -265,7 +265,7 @@ def _count_order(desk: Desk) -> None:
     counts.count += 1
 
 
-def _expiry(desk: Desk, entry: OrderIntent, sent_at: int, *, has_collar: bool) -> int:
+def _order_expiry(desk: Desk, entry: OrderIntent, sent_at: int, *, has_collar: bool) -> int:
     """Return when the venue must end an entry's order, in ns; 0 if it stays open for as long as it is wanted."""
     instrument = entry.instrument
 

@@ -122,7 +122,7 @@ def approve(desk: Desk, entries: list[OrderIntent], equity: Decimal) -> Iterator
     If they do not all fit, they wait for pending exits, and are then cut in proportion.
     """
     headroom = Headroom(desk, equity)
-    shares = _share(headroom, entries) if len(desk.listed) > 1 else {}
+    shares = _divide_headroom(headroom, entries) if len(desk.listed) > 1 else {}
     reductions = {limit: headroom.oldest_reduction(limit) for limit in shares}
     cash.divide(desk, entries)
 
@@ -149,7 +149,7 @@ def dry_run(desk: Desk, entry: OrderIntent) -> ApprovedSize | Denial:
     denial = checks.halted(desk, instrument) or checks.apply(
         desk.derived(checks.single_checks), desk, instrument, entry, []
     )
-    return denial or _cut(Headroom(desk, max(valuation.equity(desk), ZERO)), entry, {})
+    return denial or _cut_to_limits(Headroom(desk, max(valuation.equity(desk), ZERO)), entry, {})
 
 
 def _leave_out(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> None:
@@ -157,7 +157,8 @@ def _leave_out(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> N
     leg = entry.leg
     is_many_lots = instrument.held(leg.side) >= MANY_LOTS * instrument.spec.lot_size
     is_rounding = leg is instrument.goal.market_leg and not entry.quantity and is_many_lots
-    if instrument.goal.unit == "fraction" and not (leg.is_approved or leg.has_filled or is_rounding):
+    is_whole_add = not (leg.is_approved or leg.has_filled or is_rounding)
+    if is_whole_add and instrument.goal.unit == "fraction":
         name = "min_notional" if entry.quantity else "lot_size"
         least = plain(getattr(instrument.spec, name))
         notional = entry.quantity * valuation.unit_value(desk, instrument, leg.price)
@@ -183,7 +184,7 @@ def _exposure(desk: Desk, entry: OrderIntent) -> Exposure:
     return exposure_of(desk, entry.instrument, price_above or ZERO)
 
 
-def _share(headroom: Headroom, entries: list[OrderIntent]) -> dict[Limit, Asks]:
+def _divide_headroom(headroom: Headroom, entries: list[OrderIntent]) -> dict[Limit, Asks]:
     """Divide the headroom among simultaneous entries. Return each limit that cannot fit them all, with their shares."""
     asks: Asks = {}
     exposures: dict[str, Exposure] = {}
@@ -198,7 +199,7 @@ def _share(headroom: Headroom, entries: list[OrderIntent]) -> dict[Limit, Asks]:
         notional = entry.quantity * exposure.unit
         for limit in headroom.limits:
             if not limit.is_shared:
-                used = ZERO if limit.is_temporary else limit.keeps(exposure, side) + asked
+                used = ZERO if limit.is_temporary else limit.uses_towards(exposure, side) + asked
                 notional = min(notional, limit.most(headroom.equity) - used)
         asks[name, side] = asked + max(notional, ZERO)
     return headroom.shares(asks, exposures)
@@ -225,13 +226,13 @@ def _wait_or_cut(
                 return Denial(WAITING_FOR_EXITS, limit.name, figure(limit.value))
 
     # When its wait has ended, a portfolio's entry takes the headroom that there is, and orders the rest later.
-    cut = _cut(headroom, entry, shares)
+    cut = _cut_to_limits(headroom, entry, shares)
     if may_get_more and isinstance(cut, ApprovedSize) and instrument.goal.unit == "weight":
         cut.is_final = False
     return cut
 
 
-def _cut(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks]) -> ApprovedSize | Denial:
+def _cut_to_limits(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks]) -> ApprovedSize | Denial:
     """Return what the limits and its share of the headroom leave of an entry, unless that is too small to trade."""
     desk = headroom.desk
     instrument = entry.instrument
@@ -251,7 +252,7 @@ def _cut(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks]) -> A
         limit = bound.limit
         allowed = bound.left
         if limit in shares:  # if all shares were too small to trade, nobody would get any of the headroom
-            share = max(shares[limit][instrument.name, side], _smallest(instrument, price) * exposure.unit)
+            share = max(shares[limit][instrument.name, side], _smallest_quantity(instrument, price) * exposure.unit)
             allowed = min(allowed, share)
         if notional > allowed * _NUDGE:
             after = max(allowed, ZERO)
@@ -263,7 +264,7 @@ def _cut(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks]) -> A
 
     quantity = floor_to_step(notional * _NUDGE / exposure.unit, instrument.spec.lot_size)
     if is_too_small(instrument, quantity, price):
-        least = (_smallest(instrument, price) or instrument.spec.lot_size) * exposure.unit
+        least = (_smallest_quantity(instrument, price) or instrument.spec.lot_size) * exposure.unit
         full = tuple(
             _too_full(headroom, bound, least) for bound in bounds if bound.left < least and desk.limits.log_checks
         )
@@ -315,7 +316,7 @@ def _too_small(
     return Denial("too small", name, f"{plain(value):f}", str(to_cent(notional)), full)
 
 
-def _measured(headroom: Headroom, bound: Bound, notional: Decimal) -> str:
+def _measured_text(headroom: Headroom, bound: Bound, notional: Decimal) -> str:
     """Return what a limit would measure after an entry of this notional, as text; empty if it shows no value."""
     measured = bound.limit.shown(bound.used + bound.rate * notional, headroom.equity)
     return "" if measured is None else figure(measured)
@@ -323,7 +324,7 @@ def _measured(headroom: Headroom, bound: Bound, notional: Decimal) -> str:
 
 def _too_full(headroom: Headroom, bound: Bound, least: Decimal) -> Checked:
     """Return a limit that even the smallest order would break, with what it would then measure."""
-    value = _measured(headroom, bound, least)
+    value = _measured_text(headroom, bound, least)
     return Checked(limit=bound.limit.name, limit_value=bound.limit.text, value=value, reason="too small")
 
 
@@ -334,7 +335,7 @@ def _approve(headroom: Headroom, entry: OrderIntent, cut: ApprovedSize, shares: 
     for bound in cut.bounds:
         limit = bound.limit
         entry.passed.append(
-            Checked(limit=limit.name, limit_value=limit.text, value=_measured(headroom, bound, notional))
+            Checked(limit=limit.name, limit_value=limit.text, value=_measured_text(headroom, bound, notional))
         )
         if limit in shares:
             shares[limit][instrument.name, entry.leg.side] -= notional
@@ -346,7 +347,7 @@ def _approve(headroom: Headroom, entry: OrderIntent, cut: ApprovedSize, shares: 
     )
 
 
-def _smallest(instrument: InstrumentState, price: Decimal) -> Decimal:
+def _smallest_quantity(instrument: InstrumentState, price: Decimal) -> Decimal:
     """Return the quantity of the smallest order that the venue takes."""
     spec = instrument.spec
     return level_on_tick(spec.min_notional / (price * spec.multiplier), spec.lot_size, 1) or ZERO

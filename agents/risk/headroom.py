@@ -86,7 +86,7 @@ class Headroom:
         for limit in self.limits:
             rate = limit.rate(exposure, side)
             if rate > ZERO:
-                used = self.others(limit, exposure.instrument.name) + limit.keeps(exposure, side)
+                used = self.others(limit, exposure.instrument.name) + limit.uses_towards(exposure, side)
                 yield Bound(limit, (limit.most(self.equity) - used) / rate, used, rate)
 
     def shares(self, asks: Asks, exposures: Mapping[str, Exposure]) -> dict[Limit, Asks]:
@@ -152,7 +152,7 @@ class Headroom:
             if rate <= ZERO:
                 continue
             is_unsettled = (name, side) not in settled
-            need = max(limit.keeps(exposure, side) + rate * notional - self._used[limit].get(name, ZERO), ZERO)
+            need = max(limit.uses_towards(exposure, side) + rate * notional - self._used[limit].get(name, ZERO), ZERO)
             needs[name, side] = need / rate if is_unsettled else ZERO
 
             # Of an instrument's two stop entries only one fills, so only the larger counts.

@@ -93,9 +93,9 @@ class Limit:
 
     def uses(self, exposure: Exposure) -> Decimal:
         """Return how much of this risk limit an instrument's position and open entries use."""
-        return self.keeps(exposure, exposure.larger_side)
+        return self.uses_towards(exposure, exposure.larger_side)
 
-    def keeps(self, exposure: Exposure, side: int) -> Decimal:
+    def uses_towards(self, exposure: Exposure, side: int) -> Decimal:
         """Return how much of this risk limit an instrument already uses in a new entry's direction.
 
         An opposite position does not count, because it is closed first.
@@ -148,7 +148,7 @@ class OrderSize(Limit):
     def most(self, equity: Decimal) -> Decimal:
         return self.value
 
-    def keeps(self, exposure: Exposure, side: int) -> Decimal:
+    def uses_towards(self, exposure: Exposure, side: int) -> Decimal:
         return ZERO
 
     def shown(self, total: Decimal, equity: Decimal) -> Decimal:
@@ -207,7 +207,7 @@ class Cash(Limit):
         entries = unfilled and unfilled * Cash.rate(self, exposure, side) + self._min_fee(instrument)
         return position + entries
 
-    def keeps(self, exposure: Exposure, side: int) -> Decimal:
+    def uses_towards(self, exposure: Exposure, side: int) -> Decimal:
         instrument = exposure.instrument
         min_fee = self._min_fee(instrument)
         if exposure.on(side):

@@ -17,7 +17,7 @@ BINS = 10
 """Number of bins of stated confidence, all of equal width. The last one includes 1."""
 EQUAL = 1000
 """Weight of a vote if all votes weigh the same."""
-WHOLE = 0
+INT_ZERO = 0
 """Start value of sums that must be whole numbers."""
 
 
@@ -51,16 +51,16 @@ def weights_of(models: Sequence[str], known: Mapping[str, Accuracy], prior: int)
     first.
     """
     records = [known.get(model, NO_OUTCOMES) for model in models]
-    below = [2 * (sum(one.outcomes, WHOLE) + prior) for one in records]
+    below = [2 * (sum(one.outcomes, INT_ZERO) + prior) for one in records]
     common = 1
     for part in below:
         common *= part
-    shares = [(2 * sum(one.hits, WHOLE) + prior) * common // part for one, part in zip(records, below, strict=True)]
+    shares = [(2 * sum(one.hits, INT_ZERO) + prior) * common // part for one, part in zip(records, below, strict=True)]
     rest = (EQUAL - 1) * len(models)
-    total = sum(shares, WHOLE)
+    total = sum(shares, INT_ZERO)
     whole = [rest * share // total for share in shares]
     by_fraction = sorted(range(len(models)), key=lambda i: (-(rest * shares[i] % total), i))
-    for i in by_fraction[: rest - sum(whole, WHOLE)]:
+    for i in by_fraction[: rest - sum(whole, INT_ZERO)]:
         whole[i] += 1
     return {model: 1 + part for model, part in zip(models, whole, strict=True)}
 

@@ -7,7 +7,7 @@ from math import fsum, sqrt
 
 import msgspec
 
-from quorum.agents.state.accuracy import WHOLE
+from quorum.agents.state.accuracy import INT_ZERO
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.events.rollout import Performance
 from quorum.series.exact import log
@@ -71,7 +71,7 @@ class TrackRecord(msgspec.Struct, kw_only=True):
         """
         called = [each for each in results if each.side and each.move]
         share = weight / len(results)
-        gain = share * sum([each.side * each.move for each in called], WHOLE)
+        gain = share * sum([each.side * each.move for each in called], INT_ZERO)
         added = share * len(called)
         self.outcomes += added
         self.hits += (added + gain) / 2
@@ -83,7 +83,9 @@ class TrackRecord(msgspec.Struct, kw_only=True):
     def compare(self, results: Sequence[TrialOutcome], weight: float) -> None:
         """Add one round to the comparison of a trial model with the model that it would replace."""
         lead = (
-            weight * sum([each.side * each.move - each.incumbent_gain for each in results], WHOLE) / (2 * len(results))
+            weight
+            * sum([each.side * each.move - each.incumbent_gain for each in results], INT_ZERO)
+            / (2 * len(results))
         )
         self.lead += lead
         self.lag = max(0.0, self.lag - lead)

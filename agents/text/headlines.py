@@ -182,7 +182,7 @@ def doubts_in(text: str) -> tuple[str, ...]:
             doubts = {"not", "maybe"}.intersection(map(_stance, tokens))
             if is_refuted:
                 doubts.add("not")
-            found.update(f"{doubt} {kind}" for doubt in doubts)
+            found.update(f"{doubt} {kind}" for doubt in sorted(doubts))
     return tuple(sorted(found))
 
 

@@ -74,7 +74,9 @@ class Library:
         self._lock = threading.RLock()
         self._sources = {each.casefold() for each in sources}
         self._filed: dict[str, tuple[list[Passage], np.ndarray, np.ndarray]] = {}
+        """By key: its passages, their times and their embeddings, as last read."""
         self._version = None
+        """SQLite's `data_version` at that read. It changes when another process writes."""
         self._per_day_usd = per_day_usd
         with self._using():
             self._db = sqlite3.connect(path, check_same_thread=False)

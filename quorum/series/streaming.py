@@ -95,9 +95,9 @@ class Indicators:
 
     def slots(self, series: NodeInput) -> list[int]:
         """Return the index in `values` of a series, for each instrument."""
-        first = self.slot(series, 0)
+        first_slot = self.slot(series, 0)
         count = len(self._order)
-        return [first] * count if series.instrument >= 0 else [*range(first, first + count)]
+        return [first_slot] * count if series.instrument >= 0 else [*range(first_slot, first_slot + count)]
 
     def are_ready(self, arguments: Iterable[object], k: int) -> bool:
         """Return whether all indicators among `arguments` have warmed up for instrument number `k`."""
@@ -168,21 +168,21 @@ def filled(node: Node, numbers: Any) -> Any:
     return list(numbers) if node.kind == "window" else tuple.__new__(type(node.initial), numbers)
 
 
-# Each of these returns the update of one node. The `k`-th instrument's value is in the slot `first + k`.
+# Each of these returns the update of one node. The `k`-th instrument's value is in the slot `first_slot + k`.
 
 
-def _column(indicators: Indicators, node: Node, first: int) -> Update:
+def _column(indicators: Indicators, node: Node, first_slot: int) -> Update:
     values = indicators.values
     (place,) = node.arguments
 
     def update(bars: Bars) -> None:
         for _, k, bar in bars:
-            values[first + k] = bar[place]
+            values[first_slot + k] = bar[place]
 
     return update
 
 
-def _field(indicators: Indicators, node: Node, first: int) -> Update:
+def _field(indicators: Indicators, node: Node, first_slot: int) -> Update:
     values = indicators.values
     sources = indicators.slots(node.arguments[0])
     place = node.arguments[1]
@@ -191,12 +191,13 @@ def _field(indicators: Indicators, node: Node, first: int) -> Update:
         for _, k, _ in bars:
             record = values[sources[k]]
             if not isnan(record[0]):
-                values[first + k] = record[place]
+                values[first_slot + k] = record[place]
 
     return update
 
 
-def _window(indicators: Indicators, node: Node, first: int) -> Update:
+def _window(indicators: Indicators, node: Node, first_slot: int) -> Update:
+    """A window is a list of a series' last values, oldest first."""
     values = indicators.values
     sources = indicators.slots(node.arguments[0])
 
@@ -204,26 +205,26 @@ def _window(indicators: Indicators, node: Node, first: int) -> Update:
         for _, k, _ in bars:
             value = values[sources[k]]
             if not isnan(value):
-                window = values[first + k]
+                window = values[first_slot + k]
                 window.append(value)
                 del window[0]
 
     return update
 
 
-def _member(indicators: Indicators, node: Node, first: int) -> Update:
+def _member(indicators: Indicators, node: Node, first_slot: int) -> Update:
     values = indicators.values
     is_member = indicators.is_member
     sources = indicators.slots(node.arguments[0])
 
     def update(bars: Bars) -> None:
         for _, k, _ in bars:
-            values[first + k] = values[sources[k]] if is_member[k] else nan
+            values[first_slot + k] = values[sources[k]] if is_member[k] else nan
 
     return update
 
 
-def _average(indicators: Indicators, node: Node, first: int) -> Update:
+def _average(indicators: Indicators, node: Node, first_slot: int) -> Update:
     """An exponential average starts as the mean of its first period. Until then, its seed has a mean and a count."""
     values = indicators.values
     period, weight = node.arguments[2:]
@@ -231,21 +232,21 @@ def _average(indicators: Indicators, node: Node, first: int) -> Update:
 
     def update(bars: Bars) -> None:
         for _, k, _ in bars:
-            last = values[first + k]
+            last = values[first_slot + k]
             value = values[sources[k]]
             if not isnan(last):
-                values[first + k] = last + (value - last) * weight
+                values[first_slot + k] = last + (value - last) * weight
             elif not isnan(value):
                 mean, count = values[seeds[k]]
                 count += 1.0
                 mean += (value - mean) * (1.0 / count)
                 values[seeds[k]] = mean, count
-                values[first + k] = mean if count >= period else nan
+                values[first_slot + k] = mean if count >= period else nan
 
     return update
 
 
-def _indicator(indicators: Indicators, node: Node, first: int) -> Update:
+def _indicator(indicators: Indicators, node: Node, first_slot: int) -> Update:
     """Any other indicator is a function of the bar, its own last value and its arguments, once these have warmed up."""
     values = indicators.values
     is_ready = indicators.is_ready
@@ -257,7 +258,7 @@ def _indicator(indicators: Indicators, node: Node, first: int) -> Update:
     inputs = []
     for k in range(len(indicators.is_member)):
         arguments = [indicators.place(each, k) for each in node.arguments]
-        readers.append(indicators.reader([place_of_bar, first + k, *arguments], is_users=node.is_users))
+        readers.append(indicators.reader([place_of_bar, first_slot + k, *arguments], is_users=node.is_users))
         inputs.append(_getter([indicators.slot(each, k) for each in node.inputs]))
 
     # A series across all instruments may lose its value again, when the universe changes.
@@ -265,7 +266,7 @@ def _indicator(indicators: Indicators, node: Node, first: int) -> Update:
 
     def update(bars: Bars) -> None:
         for _, k, bar in bars:
-            slot = first + k
+            slot = first_slot + k
             if not is_ready[slot]:
                 if not all(map(has_value, inputs[k](values))):
                     continue

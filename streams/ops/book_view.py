@@ -189,7 +189,8 @@ class BookView(msgspec.Struct, kw_only=True):
         those whose problem blocks only entries.
         """
         waited_ns = self.entry_at - self.unanswered_since if self.unanswered_since else 0
-        is_own = self.accounts != self.reporting or (self.has_other_executor and not self.accounts)
+        has_own_account = self.accounts != self.reporting  # only Quorum's executor reports
+        is_own = has_own_account or (self.has_other_executor and not self.accounts)
         executor = "your executor" if is_own else "the executor"
         if is_own and waited_ns > OLD_NS:
             yield f"your executor {UNANSWERED}"

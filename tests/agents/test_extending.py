@@ -49,7 +49,9 @@ def test_a_breaker_and_an_exit_need_only_the_examples(tmp_path: Path) -> None:
 
 
 def test_an_exit_that_forgets_the_sign_of_a_shorts_stop_sends_no_order(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.agents.goals.exits._function", lambda _: lambda *_: [Tighten(ANY_PRICE, Decimal(105))])
+    monkeypatch.setattr(
+        "quorum.agents.goals.exits._exit_function", lambda _: lambda *_: [Tighten(ANY_PRICE, Decimal(105))]
+    )
     with pytest.raises(StoppedError, match="stop to 105"):
         Position({"trail_atr": 5}, "SELL").trade_at(99)
 

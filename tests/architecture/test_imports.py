@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import re
 import sys
 import tomllib
 from collections.abc import Sequence

@@ -338,9 +338,7 @@ def run_jobs_after(code: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_a_sweep_shows_its_progress_and_is_canceled(toy: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    never_ends = (
-        "import time; from quorum.runs import trial_log; trial_log.record_trials = lambda _: time.sleep(1e6)"
-    )
+    never_ends = "import time; from quorum.runs import trial_log; trial_log.record_trials = lambda _: time.sleep(1e6)"
     run_jobs_after(never_ends, tmp_path, monkeypatch)
     before = set(tmp_path.rglob("*"))
     visit(toy, "new", base="archive")

@@ -6,8 +6,8 @@ import json
 import os
 import pickle
 import pty
-import subprocess
 import shutil
+import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -145,6 +145,7 @@ def _moves_of(calls: Rows, moves: Rows) -> tuple[Rows, Ints]:
     places = np.full(len(calls), -1)
     for symbol in np.unique(calls["symbol"]):
         own_calls = calls["symbol"] == symbol
-        own_moves = np.append(-1, np.flatnonzero(moves["symbol"] == symbol))
-        places[own_calls] = own_moves[moves["began"][own_moves[1:]].searchsorted(calls["began"][own_calls], "right")]
+        own_moves = np.flatnonzero(moves["symbol"] == symbol)
+        begun = moves["began"][own_moves].searchsorted(calls["began"][own_calls], "right")
+        places[own_calls] = np.append(-1, own_moves)[begun]  # -1 if no move has begun, else the last one that has
     return places >= 0, places[places >= 0]

@@ -199,6 +199,8 @@ class Answering:
             self._finish(verdict.request_id)
             self._remember_answered(verdict.request_id)
             metrics.verdict(verdict)
+
+        # An answer is kept under its question's digest, so that the same question is not paid for again.
         for verdict in verdicts:
             if (key := self._release_key(verdict.request_id)) and isinstance(verdict, VerdictGiven):
                 self._recall.add(key, verdict)

@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 from msgspec.structs import asdict
 
-from quorum.agents.goals.exits import _function
+from quorum.agents.goals.exits import _exit_function
 from quorum.agents.goals.moves import ANY_PRICE, NO_PRICE, Close, Move, OpenPosition, Tighten
 from quorum.schemas.book.exits import EXITS, ExitSettings
 from quorum.schemas.errors import BookError, StoppedError
@@ -289,7 +289,9 @@ def own_exit(*moves: Move) -> AbstractContextManager[object]:
         return moves if current.now > current.position.opened_at else [Close(NO_PRICE, "", current.now + 1)]
 
     replaced = EXITS["max_hold_min"].function
-    return mock.patch("quorum.agents.goals.exits._function", lambda path: own if path == replaced else _function(path))
+    return mock.patch(
+        "quorum.agents.goals.exits._exit_function", lambda path: own if path == replaced else _exit_function(path)
+    )
 
 
 @pytest.mark.parametrize("move", [Tighten(ANY_PRICE, Decimal(95)), Close(ANY_PRICE, "why")])

@@ -240,7 +240,7 @@ def test_on_a_full_disk_the_bot_shows_the_status_and_says_that_it_cannot_act(pho
 
 
 def test_a_refusal_is_passed_on(api: BotApi, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.agents.commands.manual_trades._forbidden", lambda *_: "not today")
+    monkeypatch.setattr("quorum.agents.commands.manual_trades._why_forbidden", lambda *_: "not today")
     with phone_of(api) as phone:
         assert phone.say("/close btc").endswith("not today.")
         assert phone.say("/pause other").startswith("no book 'other' is running")

@@ -108,12 +108,12 @@ class RunningReplay:
         """Replay to the end, or until `stop`, write the run's folder, and add the run to the log of trials.
 
         Answers that are missing from the cassette are requested before the replay, and `on_asked` reports progress. An
-        earlier run in the folder is replaced at the end, unless this one was stopped; see `storage.rundir.newest_run`.
+        earlier run in the folder is replaced at the end, unless this one was stopped; see `runs.rundir.newest_run`.
 
         Raises ArchiveError if the folder contains anything but a run or cannot be written, or if the archive cannot be
         read; QuorumError if a verdict is missing and `on_unrecorded` is `fail`, or if it cannot be requested;
         StoppedError if an agent fails. The log up to that point is kept, with the alert about a failed agent. See
-        `storage.rundir.new_run` for its place. Raises RefusedRunError, and keeps nothing, if the figures are probably
+        `runs.rundir.new_run` for its place. Raises RefusedRunError, and keeps nothing, if the figures are probably
         wrong.
         """
         with gc_paused(), new_run(self.settings.out, self._is_partial) as out:

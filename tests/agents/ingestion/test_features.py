@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from quorum import indicators as ta
 from quorum import rule
-from quorum.agents.consensus.parts import _last_event, _price
+from quorum.agents.consensus.parts import _last_event, _price_part
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import text_window
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_TRADES
@@ -74,7 +74,7 @@ def shown(market: ingestion.MarketState) -> PricePart:
     """Return what a question shows of a market."""
     desk = started(BOOK)
     desk.listed[0].market = market
-    return _price(desk, desk.listed[0])
+    return _price_part(desk, desk.listed[0])
 
 
 def indicators(market: ingestion.MarketState) -> list[float]:
@@ -186,7 +186,7 @@ def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int
     [instrument] = desk.listed
     for each in market.frame().rows():
         host.answer([(instrument, closed) for closed in on_market_data(desk, each)], desk.now, lambda _: None)
-        price = _price(desk, instrument)
+        price = _price_part(desk, instrument)
         assert price.bars <= ATR or seen[-1] == [price.ema_fast, price.ema_slow, price.rsi, price.atr]
     assert len(seen) == instrument.market.bars - ATR > 2 * ATR
 

@@ -19,7 +19,7 @@ Overrides = Annotated[
         "--set", metavar="PATH=VALUE", help="Override a setting of the book, as in risk.order_pct=5. Repeatable."
     ),
 ]
-"""Every command that reads a book file takes this, and passes it to a loader of `storage.book.files`."""
+"""Every command that reads a book file takes this, and passes it to a loader of `books.files`."""
 Archive = Annotated[
     str | None,
     typer.Option(

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from decimal import ROUND_DOWN, ROUND_HALF_EVEN, Context, Decimal
 from functools import reduce
 
-from msgspec.json import Decoder, encode
+from msgspec.json import encode
 
 CONTEXT = Context(prec=34, rounding=ROUND_HALF_EVEN)
 """34 digits, as in IEEE 754 decimal128: a fill's notional is exact, and only averages are rounded."""
@@ -27,7 +27,6 @@ _shown = _SHOWN.normalize
 _normalize = Context(prec=34, rounding=ROUND_HALF_EVEN, Emax=33, clamp=1).normalize
 """With these bounds, no exponent is above 0."""
 _parse = CONTEXT.create_decimal
-_parse_all = Decoder(list[Decimal]).decode
 
 add = CONTEXT.add
 subtract = CONTEXT.subtract
@@ -48,11 +47,6 @@ def plain(value: Decimal) -> Decimal:
 def exact(value: float) -> Decimal:
     """Return the decimal that prints as this float does: 0.1 becomes 0.1."""
     return _parse(encode(value).decode())  # the digits of repr, at a third of its cost
-
-
-def all_exact(values: list[float]) -> list[Decimal]:
-    """Convert floats to the decimals that they print as. This is three times as fast as calling `exact` on each."""
-    return _parse_all(encode(values))
 
 
 def to_step(value: Decimal, step: Decimal) -> Decimal:

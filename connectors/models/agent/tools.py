@@ -1,6 +1,6 @@
 """The tools of a voter: their arguments, and the form of their results. A docstring here is what a model reads.
 
-No argument can name a later time than the question's. `storage.point_in_time` has the data.
+No argument can name a later time than the question's. `replay.point_in_time` has the data.
 """
 
 from __future__ import annotations

@@ -58,6 +58,7 @@ def _from_origin(extras: str) -> list[str]:
     origin = json.loads(distribution(DISTRIBUTION).read_text("direct_url.json") or "{}")
     url = origin.get("url", "")
     if repository := origin.get("vcs_info"):
+        url = url.replace("file:///", "file://localhost/")  # pip 24.0 refuses a requirement without a host
         return [f"{DISTRIBUTION}[{extras}] @ {repository['vcs']}+{url}@{repository['commit_id']}"]
 
     path = Path(url2pathname(urlsplit(url).path))

@@ -138,6 +138,7 @@ def signal(
             PlacementChanged,
             f"{name}/{placed.changes}",
             placed.placement.instrument,
+            at=0,
             cause=name,
             placement=name,
             status=status,

@@ -351,7 +351,7 @@ def _write_off(state: ExecutorState, instrument: TradedInstrument, order: Reques
 
     name = derived_id(order.request.id, "dust", instrument.write_offs)
     change = {"quantity": plain(-quantity), "price": ZERO, "reason": "dust", "order": order.request.id}
-    write(state, PositionAdjusted, name, instrument.market.instrument, **change)
+    write(state, PositionAdjusted, name, instrument.market.instrument, at=0, **change)
 
 
 def _tradable_part(instrument: TradedInstrument, quantity: Decimal, price: Decimal | None = None) -> Decimal:

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from quorum.agents.running import RunningBook
 from quorum.files.size_limits import file_lines
+from quorum.projection.state import shows_own_executor
 from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, EventHead, difference
 from quorum.replay.audit.targets import AllowedCode, CheckingFollower
 from quorum.replay.audit.verdicts import trusted_searches
@@ -34,7 +35,7 @@ from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.codec import UNREADABLE, decode, encode
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, RefusedError, StoppedError
 from quorum.schemas.events.control import BookChangeRequested
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import OrderAccepted, OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
 from quorum.schemas.events.operations import ProcessingFailed
 
@@ -272,6 +273,8 @@ def origin_of_fills(run: RunDir) -> str:
     simulated = by_realness[False]
 
     if not any(is_real for _, is_real in changes):
+        if not is_replay and any(map(shows_own_executor, run.events(JOURNAL, BookChangeRequested, OrderAccepted))):
+            return f"fills ({simulated:,}) were reported by your own executor"
         return f"fills ({simulated:,}) were simulated, as the book has no real account"
     on_paper = f", apart from {simulated:,} more that were simulated" if simulated else ""
     return f"fills ({real:,}) were reported by the book's executor{on_paper}"

@@ -10,7 +10,7 @@ import msgspec
 
 from quorum.ledger.money import add, subtract, total
 from quorum.projection.projection import EquityPoint, Projection
-from quorum.projection.state import AccountKind, Money, State, Status, kind_of_money, price_state
+from quorum.projection.state import AccountKind, Money, State, Status, kind_of_money, price_state, shows_own_executor
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.settings import MarkMinutes
 from quorum.schemas.codec import UNREADABLE
@@ -20,7 +20,6 @@ from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderAccepted, OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, BookValue, ExecutorReported, ProcessingFailed
-from quorum.streams.workers.desk.executor_watch import shows_own_executor
 
 OLD_NS = 10 * NS_PER_S
 """Age in ns above which a book's last entry is old.

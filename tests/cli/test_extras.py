@@ -102,6 +102,8 @@ def test_an_extra_comes_from_the_clone_or_the_commit_that_was_installed(tmp_path
     assert advice_for({"url": clone.as_uri(), "dir_info": {}}, "live", monkeypatch) == [f"{clone}[live]"]
     from_git = {"url": "https://git.example/quorum", "vcs_info": {"vcs": "git", "commit_id": "abc"}}
     assert advice_for(from_git, "live", monkeypatch) == ["quorum-trading[live] @ git+https://git.example/quorum@abc"]
+    local = from_git | {"url": "file:///src/quorum"}
+    assert advice_for(local, "live", monkeypatch) == ["quorum-trading[live] @ git+file://localhost/src/quorum@abc"]
 
 
 @pytest.mark.parametrize("origin", [None, {"url": "file:///a/deleted/clone", "dir_info": {}}])

@@ -17,12 +17,14 @@ from quorum.books.files import load_book
 from quorum.connectors.voters import Answer, Opinion, computed
 from quorum.ledger.money import ZERO
 from quorum.market.frame import Frame
+from quorum.replay.audit.live import origin_of_fills
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.run import RunningReplay, run_facts
 from quorum.replay.settings import BacktestOptions
 from quorum.runs.log import JOURNAL
+from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.codec import decode, encode, encode_lines
@@ -232,6 +234,16 @@ def live_run(root: Path) -> Path:
     (run / "log" / f"{JOURNAL}.jsonl").write_bytes(b"".join(encode(entries[seq]) + b"\n" for seq in sorted(entries)))
     seal(run)
     return run
+
+
+@pytest.mark.slow
+def test_fills_of_an_own_executor_are_not_called_simulated(tmp_path: Path) -> None:
+    run = live_run(tmp_path)
+    (run / "summary.json").unlink(missing_ok=True)
+    assert "were simulated" in origin_of_fills(RunDir(run))
+    path = run / "log" / f"{JOURNAL}.jsonl"
+    path.write_bytes(path.read_bytes().replace(b'"OrderAccepted","id":"', b'"OrderAccepted","id":"mine/'))
+    assert "were reported by your own executor" in origin_of_fills(RunDir(run))
 
 
 @pytest.mark.slow

@@ -15,12 +15,12 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.orders import Order
 from quorum.agents.state.seen import MAX_FILLS
 from quorum.market.calendar import clock_of
-from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
+from quorum.projection.state import shows_own_executor
+from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import (
     Booking,
     CancelRequested,
-    OrderAccepted,
     OrderAnswer,
     OrderFilled,
     OrderRequested,
@@ -34,16 +34,6 @@ REPEAT_NS = 10 * NS_PER_S
 LONGEST_REPEAT_NS = 60 * NS_PER_S
 STALLED_NS = 60 * NS_PER_S
 """Time in an open market after which an order that should have ended counts as stalled."""
-
-
-def shows_own_executor(record: Event) -> bool:
-    """Return whether a record shows that the simulated exchange is not the book's executor.
-
-    Either the book's first settings say so, or an order was accepted under an id that the exchange would not give.
-    """
-    if type(record) is OrderAccepted:
-        return record.id != derived_id(record.order, "exchange", 0)
-    return type(record) is BookChangeRequested and record.own_executor and record.seq == 1
 
 
 class ExecutorWatch(msgspec.Struct):

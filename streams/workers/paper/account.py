@@ -29,6 +29,7 @@ from msgspec.structs import astuple, replace
 from quorum.agents.state.snapshot import NEVER
 from quorum.display.output import printable
 from quorum.market.frame import Frame
+from quorum.projection.state import shows_own_executor
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of
@@ -50,7 +51,6 @@ from quorum.schemas.events.operations import AccountSaved, JournalProcessed, Sta
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.workers.desk.bookhost import BookHost
-from quorum.streams.workers.desk.executor_watch import shows_own_executor
 from quorum.streams.workers.desk.progress import part_key, processed
 from quorum.streams.workers.paper.rebuild import exchange_of
 

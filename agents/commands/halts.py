@@ -38,9 +38,13 @@ def resume(desk: Desk, command: BookResumed) -> None:
     """Carry out an operator's resume: lift pauses and tripped breakers, and measure losses from the current equity."""
     board.lift_all(desk)
     losses.start_afresh(desk)
+
+    # The fast-move breaker starts from the next price, and orders that a venue has refused are tried again.
     for instrument in desk.listed:
         markets.forget_moves(instrument)
         orders.on_resume(instrument)
+
+    # A silent strategy gets its full time to answer again, and one that a wrong epoch has locked out is heard again.
     strategy.wait_again(desk)
     sources.forget_epoch(desk)
 

@@ -65,6 +65,8 @@ def _objection(desk: Desk, instrument: InstrumentState | None, event: TradeReque
         return not_traded(desk, event.instrument)
     if is_old(event):
         return TOO_OLD
+
+    # The operator may state the position that they saw, so that the request cannot hit another one.
     if event.seen_position:
         changed = changed_since(instrument.name, event.seen_position, instrument.position.quantity)
         if changed:
@@ -160,6 +162,7 @@ def _may_exit(
             desk.alert("info", f"{text}; no order was needed")
         return True
 
+    # Either a person must confirm it, or there is nothing to close. Both are logged under a proposal.
     if consent:
         proposal = consent.proposal
     else:
@@ -179,6 +182,8 @@ def _needs_exit(desk: Desk, instrument: InstrumentState) -> bool:
 def _may_enter(desk: Desk, instrument: InstrumentState, event: TradeRequested, consent: PendingApproval | None) -> bool:
     """Return whether a request for a position goes ahead now. If not, log its rejection or ask a person."""
     denial = size_entries(desk, instrument, max(valuation.equity(desk), ZERO))
+
+    # While the book works through an outage's backlog, its prices are not the present ones.
     if desk.now < desk.breakers.catching_up_until:
         denial = Denial("breaker", "backlog")
     [leg] = instrument.goal.entries
@@ -287,6 +292,8 @@ def _reject_unsent(desk: Desk, instrument: InstrumentState, denial: Denial) -> N
     """Log the end of a manual trade that has no order yet, so that its request does not go unanswered."""
     goal = instrument.goal
     position = instrument.position.quantity
+
+    # An unsent `flat` shows as a missing exit, and any other unsent request as a missing entry.
     if goal.request and not goal.side and _needs_exit(desk, instrument):
         proposal = decisions.propose_exit(desk, instrument, OrderTerms("exit", -sign(position)))
         decisions.log_rejection(desk, instrument, proposal.id, denial, goal.request, ZERO)

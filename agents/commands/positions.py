@@ -19,6 +19,8 @@ def is_locked(desk: Desk, instrument: InstrumentState) -> bool:
     trading = instrument.trading
     if trading.goal.request or trading.held_or_ordered(1) or trading.held_or_ordered(-1):
         return False
+
+    # There are two locks: a book that needs votes awaits a new one, or the strategy's target is locked out.
     awaits_vote = signal.locked_side and desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
     return bool(awaits_vote or (signal.stated and signal.stated.is_locked_out and trading.ending.side))
 

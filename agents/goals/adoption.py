@@ -104,6 +104,8 @@ def adopt(
     """Make a strategy's target the position that the instrument's orders work towards, sized on the given equity."""
     target = stated.target
     side = _side_of(instrument, target.legs)
+
+    # A live book alerts if the change of side ends an entry that never filled.
     if desk.began_at and side != instrument.goal.side and source != "operator":
         missed.report_unreached(desk, instrument, "the signal has ended first")
     reason = StatedReason(target.reason, stated.stated_at, stated.cause if source == "vote" else stated.vote)
@@ -127,9 +129,8 @@ def adopt(
     if resting:
         _add_resting_legs(desk, instrument, resting, old)
 
-    if (
-        instrument.trade and instrument.trade.rolled and goal.max_quantity
-    ):  # to keep the position, its roll must still enter
+    # To keep a position that is between two futures contracts, its roll must still enter.
+    if instrument.trade and instrument.trade.rolled and goal.max_quantity:
         goal.market_leg = goal.market_leg or old.market_leg
     size_entries(desk, instrument, equity)
     agenda.mark_dirty(desk, instrument)
@@ -144,13 +145,15 @@ def _begin_goal(desk: Desk, instrument: InstrumentState, goal: Goal, equity: Dec
         goal.new_levels = old.new_levels
 
     if trade := instrument.trade:
+        # The exit will quote the reason of the target that left the position, even if newer ones follow.
         if trade.side != goal.side:
             if old.side == trade.side and not trade.ended_by:
                 trade.left_for = goal.reason
             if not instrument.position.quantity:  # it is between two futures contracts, so nothing is left to close
                 instrument.trade = None
 
-        # The size of the position is counted in the unit of the targets, which may have changed.
+        # The size of the position is counted in the unit of the targets, which may have changed. A former weight
+        # counts as one full position.
         if (old.unit, goal.unit) == ("weight", "fraction"):
             trade.size = 1.0
         if goal.full_quantity != old.full_quantity:
@@ -165,6 +168,8 @@ def _go_on_reducing(instrument: InstrumentState, old: Goal) -> None:
     """Keep an exit that is still to be done. A target whose legs all wait for a price does not take it back."""
     goal = instrument.goal
     trade = instrument.trade
+
+    # The old goal cut the position down to its leg at the market, and more than that is still held.
     was_reducing = (
         goal.side == old.side and old.market_leg and old.market_leg.quantity == old.max_quantity < goal.max_quantity
     )
@@ -186,6 +191,8 @@ def _side_of(instrument: InstrumentState, legs: tuple[Leg, ...]) -> int:
     for leg in legs:
         if not (leg.trigger or (leg.limit and not leg.size)):
             return sign(leg.size)
+
+    # No leg names a side, so the goal keeps its own for as long as it wants a position that it holds.
     side = instrument.goal.side
     return side if instrument.goal.max_quantity and kept(instrument, side).quantity else 0
 
@@ -220,6 +227,7 @@ def _hold_fraction(desk: Desk, instrument: InstrumentState, leg: Leg, old: Goal,
     is_repeated = is_comparable and old.market_leg is not None and abs(old.market_leg.size - wanted) < SAME
     size, quantity = kept(instrument, goal.side)
     if instrument.trade and quantity and not is_repeated and abs(wanted - size) >= least_change:
+        # If prices have already brought the position near the wanted size, it counts as that size.
         size = present_size(desk, instrument, equity)
         instrument.trade.size = size if abs(wanted - size) >= least_change else wanted
 
@@ -255,7 +263,7 @@ def _hold_weight(
     goal = instrument.goal
     goal.market_leg = SizedLeg(goal.side, weight, levels=leg.levels)
     set_levels(goal, leg.levels)
-    held = goal.max_quantity
+    held = goal.max_quantity  # `_begin_goal` has set it to the position that may be kept
     if not held:
         return
 
@@ -267,6 +275,7 @@ def _hold_weight(
 
     # An increase is left to the sizer and to risk. The other two cases need no approval.
     if wanted and is_near_enough:
+        # Nothing is traded, and a late fill up to the weight may stay.
         goal.max_quantity = max(held, wanted)
         goal.market_leg.quantity = held
         goal.market_leg.is_approved = True
@@ -310,6 +319,8 @@ def size_late_reduction(desk: Desk, instrument: InstrumentState) -> None:
 
     wanted = whole_lots(instrument, exact(goal.market_leg.size) * max(valuation.equity(desk), ZERO) / unit)
     to_sell = whole_lots(instrument, max(held - wanted, ZERO))
+
+    # A weight that is worth less than one lot closes the whole position.
     goal.max_quantity = wanted and held - to_sell
     goal.market_leg.quantity = goal.max_quantity
     goal.market_leg.is_approved = True
@@ -358,6 +369,7 @@ def _add_resting_legs(desk: Desk, instrument: InstrumentState, legs: list[Leg], 
         if is_own_side and (is_held or not sized.size):
             set_levels(goal, leg.levels)
 
+        # A leg is an exit, an entry that is still ahead, or a step of a ladder that the position already covers.
         if leg.reduces or not leg.size:
             if is_own_side:
                 goal.scale_outs.append(sized)
@@ -381,6 +393,8 @@ def _on_ticks(desk: Desk, instrument: InstrumentState, leg: Leg) -> SizedLeg:
     """Return a resting leg with its side, and with its prices rounded to ticks away from the market."""
     tick = instrument.spec.at(desk.now).tick_size
     side = sign(leg.size) or instrument.goal.side
+
+    # An exit's order goes against the side of its position.
     direction = -side if leg.reduces or not leg.size else side
     limit = level_on_tick(exact(leg.limit), tick, -direction) if leg.limit else None
     trigger = level_on_tick(exact(leg.trigger), tick, side) if leg.trigger else None

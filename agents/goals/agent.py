@@ -71,6 +71,8 @@ def on_event(desk: Desk, event: Event) -> None:
             instrument = desk.instruments[event.key]
             if event.action == "split":
                 conversions.split_goal(desk, instrument, event)
+
+            # `held` is the position before the action, and `quantity` the one after it.
             if event.held and not event.quantity:
                 progress.follow_cash_out(desk, instrument, sign(event.held))
 
@@ -133,6 +135,7 @@ def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -
     if trade is None:
         return
     if trade.exit_state:
+        # Forget what was stored by the exit rules that are now off.
         trade.exit_state.memories = {
             name: each for name, each in trade.exit_state.memories.items() if name in desk.exits
         }

@@ -48,6 +48,7 @@ def schedule(desk: Desk, instrument: InstrumentState, stated: StatedTarget) -> S
     if not timed:
         return stated
 
+    # Each timed leg becomes a target of its own, earliest first.
     timed.sort(key=lambda each: each[0].at)
     later = [replace(stated, target=replace(stated.target, legs=(leg,)), timing=timing) for timing, leg in timed]
     before = instrument.signal.stated
@@ -69,6 +70,8 @@ def _wants_less(scheduled: StatedTarget, before: StatedTarget) -> bool:
     if scheduled.target.full_quantity != before.target.full_quantity:
         return True  # their sizes cannot be compared, and waiting is safe
     largest = max((abs(leg.size) for leg in before.target.legs), default=0.0)
+
+    # Multiplied by the earlier side, a size on the other side is negative, and so counts as less.
     return before.side * size_of(scheduled) * scheduled.scale < largest * before.scale
 
 
@@ -82,6 +85,7 @@ def schedule_again(desk: Desk, instrument: InstrumentState) -> None:
     has_missed = goal.timing is not None and goal.timing.at < desk.now
     is_missing = goal.market_leg is not None and goal.market_leg.quantity > instrument.held_or_ordered(goal.side)
     if stated and stated.target.legs and has_missed and is_missing:
+        # A copy waits for the next auction. Until then, the target in force enters nothing.
         _set(desk, instrument, [replace(stated, timing=_next_auction(desk, instrument, auction), is_superseded=False)])
         stated.is_superseded = True
 
@@ -97,6 +101,7 @@ def is_superseded(instrument: InstrumentState) -> bool:
 
 
 def _changes_only_levels(before: StatedTarget, stated: StatedTarget) -> bool:
+    """Return whether a target of one leg asks for the same fraction as the one in force, which had no waiting leg."""
     is_same = [(leg.size, leg.waits) for leg in before.target.legs] == [(size_of(stated), False)]
     is_same &= before.target.full_quantity == stated.target.full_quantity
     return is_same and not before.is_locked_out and stated.unit == before.unit == "fraction"
@@ -104,6 +109,7 @@ def _changes_only_levels(before: StatedTarget, stated: StatedTarget) -> bool:
 
 def _next_auction(desk: Desk, instrument: InstrumentState, auction: Auction) -> AuctionTiming:
     """Return the next auction of a kind. Where a day opens as the last one closes, a late bar still gets that open."""
+    # The time of a close is its last call, `LAST_CALL_NS` before it. Once that has passed, the next day's counts.
     calendar = instrument.calendar or always_open()
     if auction == "close":
         return AuctionTiming(auction, calendar.next_close(desk.now + LAST_CALL_NS - 1) - LAST_CALL_NS)
@@ -181,6 +187,7 @@ def when_to_place(desk: Desk, instrument: InstrumentState) -> tuple[int, Auction
     if timing and desk.now <= timing.at and not _is_forced(desk, instrument):
         return timing.at, timing.auction
 
+    # With `same_close`, an order is sent at once even if the market has closed.
     opens_at = instrument.calendar.opens_at(desk.now) if instrument.calendar else 0
     must_wait = opens_at > desk.now and desk.book.execution.at != "same_close"
     return opens_at if must_wait else 0, None

@@ -34,9 +34,9 @@ def split_goal(desk: Desk, instrument: InstrumentState, split: CorporateActionAp
         lambda price: plain(to_tick(per_new_share(price, split), split.tick_size)),
         lambda quantity: new_lots(quantity, split, opens=True),
     )
-    if (
-        instrument.signal.vote and instrument is instrument.lead
-    ):  # each listing has its own split, but they share the vote
+
+    # Each listing has its own split, but they share the vote.
+    if instrument.signal.vote and instrument is instrument.lead:
         instrument.signal.vote = with_levels(instrument.signal.vote, split.factor)
     if instrument.trade and instrument.trade.exit_state:
         instrument.trade.exit_state.atr = per_new_share(instrument.trade.exit_state.atr, split)
@@ -113,6 +113,7 @@ def finish_roll(desk: Desk, old: InstrumentState, new: InstrumentState) -> None:
     if quantity and not (goal.market_leg and goal.market_leg.quantity >= quantity):
         goal.market_leg = SizedLeg(goal.side, size, quantity=quantity, is_approved=True)
 
+    # The goal and the targets move to the next contract. So does the round trip, if anything is kept.
     new.goal = goal
     new.trade = old.trade if quantity else None
     new.ending = old.ending
@@ -125,11 +126,13 @@ def finish_roll(desk: Desk, old: InstrumentState, new: InstrumentState) -> None:
 
     # Prices move by the difference between the contracts, and quantities by the ratio of their multipliers.
     tick = new.spec.at(desk.now).tick_size
-    spread = exact(float(f"{spread_of(old, new):.10g}"))
+    spread = exact(float(f"{spread_of(old, new):.10g}"))  # ten digits drop the float error of the subtraction
     ratio = old.spec.multiplier / new.spec.multiplier
     _convert(
         desk, new, lambda price: plain(to_tick(price + spread, tick)), lambda units: whole_lots(new, units * ratio)
     )
+
+    # Resting entries are sized and checked again in the new contract.
     for leg in goal.resting_entries:
         leg.is_approved = False
 

@@ -47,6 +47,8 @@ def follow(desk: Desk, instrument: InstrumentState) -> None:
     if not instrument.goal.max_quantity:  # an entry has outrun its cancel, and is closed anyway
         return
     exit_state = trade.exit_state
+
+    # The ATR is fixed for the life of the position, as soon as it can be measured.
     exit_state.atr = exit_state.atr or measured_atr(desk, instrument)
 
     # The stop follows the best price since the last decision, even if the price has fallen back since.
@@ -83,6 +85,8 @@ def describe(desk: Desk, instrument: InstrumentState, trade: Trade, exit_state: 
     fees = desk.book.venue.at(instrument.name)
     first = float(exit_state.first_price)
     stop = tightest(side, trade.stop, trade.widest_stop)
+
+    # The costs of the entry and of the exit, as shares of the price. The cap of 50 % keeps `break_even` finite.
     paid, due = (side * exact(min(fees.in_bps(spec, first, way), 5_000.0)) / 10_000 for way in (side, -side))
     return OpenPosition(
         position=exit_state,

@@ -42,6 +42,8 @@ def on_market_data(desk: Desk, instrument: InstrumentState, trade: Trade) -> Non
     """
     trade.best_price = best_price(desk, instrument, trade)
     row = instrument.market.row
+
+    # A bar's high or low stands in for its ticks, if the position was held for at least nine tenths of the bar.
     if follows_ticks(desk) and row and row[0] == BAR:
         _, _, _, ended_at, _, (_, high, low, _, _, length_ns), _ = row
         held_ns = instrument.clock.age(trade.opened_at, ended_at)
@@ -72,6 +74,8 @@ def trails_of(desk: Desk, instrument: InstrumentState, rules_pct: float | None, 
     """
     settings = desk.book.exits
     tick = instrument.spec.at(desk.now).tick_size
+
+    # Both are converted from ATRs to price distances, and are None while there is no ATR.
     distance, gain = (
         plain(to_tick(exact(atrs) * atr, tick)) if atrs and atr else None
         for atrs in (settings.trail_atr, settings.trail_after_atr)
@@ -79,6 +83,8 @@ def trails_of(desk: Desk, instrument: InstrumentState, rules_pct: float | None, 
     trails = [Trail(distance=plain(exact(rules_pct)), in_percent=True)] if rules_pct else []
     if distance:
         trails.append(Trail(distance=distance, after_gain=gain))
+
+    # A trail that must first wait for a gain in ATRs is left out until that gain is known.
     if settings.trail_pct and (gain or not settings.trail_after_atr):
         trails.append(Trail(distance=plain(exact(settings.trail_pct)), in_percent=True, after_gain=gain))
     return tuple(trails)

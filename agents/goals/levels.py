@@ -58,6 +58,8 @@ def set_own_levels(desk: Desk, instrument: InstrumentState, leg: SizedLeg, price
 
     levels = _stated_levels(instrument, leg)
     tick = instrument.spec.at(desk.now).tick_size
+
+    # A vote for this side may suggest levels too. Its `target_price` is a take-profit.
     vote = backing(desk, instrument, side) if instrument.signal.vote else None
     leg.stop = _own_stop(desk, instrument, leg, levels, vote.stop_price if vote else None, tick)
     leg.take_profit = _own_take_profit(desk, instrument, leg, levels, vote.target_price if vote else None, tick)
@@ -132,6 +134,7 @@ def _in_percent(percent: float, price: Decimal, tick: Decimal | None) -> PriceLe
 
 
 def _nearer(leg: SizedLeg, stop: PriceLevel | None, other: PriceLevel) -> PriceLevel:
+    """Return the tighter of two stops at an entry's expected price. `stop` wins a tie."""
     own = price_of(stop, leg.price, -leg.side)
     others = price_of(other, leg.price, -leg.side)
     return stop if stop and tightest(leg.side, others, own) == own else other
@@ -161,6 +164,8 @@ def protection_of(instrument: InstrumentState, leg: SizedLeg) -> tuple[PriceLeve
         tick = instrument.spec.tick_size
         stop = level_on_tick(price_of(first.stop, first.price, -side), tick, -side)
         profit = level_on_tick(price_of(first.take_profit, first.price, side), tick, side)
+
+    # The levels of the leg at the market are the position's, so only a resting leg has its own.
     own = leg.levels if leg.levels and leg is not goal.market_leg else _NONE
 
     # An add keeps its own stop if that is a nearer price, or if it would fill beyond the position's stop.
@@ -189,7 +194,7 @@ def wanted_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> Decima
         goal.new_levels = None
     if trade.trail_pct:
         _trail(desk, instrument, trade)
-    trade.best_price = None
+    trade.best_price = None  # it has been followed, so the record starts again
 
     stop = tightest(side, trade.stated_stop, trade.widest_stop)
     for leg in goal.resting_entries:
@@ -228,6 +233,7 @@ def _take_levels(instrument: InstrumentState, trade: Trade, levels: Levels, tick
         entry = round(entry / tick, 6) * tick if tick else entry  # the rounding of an average must not cost a tick
         return level_on_tick(entry + way * distance_of(entry, exact(percent), tick), tick, way)
 
+    # None leaves a level as it is, and 0 removes it.
     if levels.stop is not None or levels.stop_pct is not None:
         trade.stated_stop = level(levels.stop, levels.stop_pct, -trade.side)
     if levels.take_profit is not None or levels.take_profit_pct is not None:
@@ -249,9 +255,10 @@ def _trail(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     if following.follows_ticks(desk):
         least_move = max(least_move, abs(price) * exact(trade.trail_pct) / 100 * TICK_TRAIL_STEP)
 
+    # The first stop is set at once. Later ones must be at least `least_move` tighter.
     stop = trade.widest_stop
     if not stop or (best is not None and side * (price * factor - stop) >= least_move):
-        stop = level_on_tick(price * factor, tick, -side) or least_move
+        stop = level_on_tick(price * factor, tick, -side) or least_move  # `or` only rules out None for the type checker
         trade.widest_stop = stop
         trade.widest_kind = "trailing_stop"
 

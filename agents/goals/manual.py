@@ -79,7 +79,7 @@ def unlock(desk: Desk, instrument: InstrumentState) -> None:
     signal = instrument.signal
     signal.locked_side = 0
     signal.is_vote_followed = False
-    instrument.ending = SignalEnd(desk.seq)
+    instrument.ending = SignalEnd(desk.seq)  # it has no side, so it blocks no target
 
     # A rule states its target again at the next bar. Weights and other programs may not do so for a long time.
     stated = signal.stated

@@ -129,6 +129,8 @@ def drop_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, why: EndRea
     if not instrument.held_or_ordered(leg.side):
         give_up(desk, instrument, leg.side, why)
         return
+
+    # The leg at the market settles for what is held, so that its rest is not ordered again.
     if leg is goal.market_leg:
         leg.quantity = min(leg.quantity, instrument.held(leg.side))
         leg.is_approved = True
@@ -149,6 +151,7 @@ def follow_deadlines(desk: Desk, instrument: InstrumentState) -> None:
     elif goal.lapses_at < NEVER:
         agenda.set_timer(desk, goal.lapses_at, instrument)
 
+    # The strategy's own time limit ends the position too, and not only its entries.
     until = goal.target.until if goal.target else 0
     if not until:
         return
@@ -181,6 +184,8 @@ def follow_end(desk: Desk, instrument: InstrumentState, entry: Order, reason: st
     """Decide what becomes of the unfilled rest of an entry order that has ended, for the executor's `reason`."""
     goal = instrument.goal
     terms = entry.terms
+
+    # A live book alerts if the signal has ended before its market order could fill.
     if goal.side != terms.side and not (entry.has_filled or terms.limit or terms.trigger):
         missed.report(desk, instrument, terms.side, "the signal has ended before the venue filled the order")
     for leg in (goal.market_leg, *goal.resting_entries):
@@ -231,6 +236,7 @@ def _follow_limit_entry(instrument: InstrumentState, leg: SizedLeg, entry: Order
     if entry.has_filled and held:
         settle_for(instrument, leg, min(leg.quantity, held))
     else:
+        # Any bar that ends after the last closed one will do.
         leg.waits_for_bar = instrument.market.closed_until + 1
         _size_rest_again(instrument, leg)
 
@@ -262,6 +268,7 @@ def on_adjustment(desk: Desk, instrument: InstrumentState, before: Decimal) -> N
     if not instrument.held(side):
         give_up(desk, instrument, side, "closed")
     elif goal.side == side:
+        # Each quantity is a whole position, so all of them move by the same amount.
         change = instrument.held(side) - abs(before)
         goal.max_quantity += change
         for leg in (goal.market_leg, *goal.resting_entries):
@@ -287,7 +294,7 @@ def follow_cash_out(desk: Desk, instrument: InstrumentState, side: int) -> None:
 def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None, before: Decimal) -> None:
     """Update the wanted position and the current round trip after a fill.
 
-    `before` is the signed position before the fill.
+    `before` is the signed position before the fill. `order` is None if the desk does not know the order.
     """
     side = 1 if fill.side == "buy" else -1
     has_reduced = before * side < ZERO
@@ -317,6 +324,8 @@ def _on_reduced(
     """Update a round trip that has not been ended yet, after a fill has reduced its position from `before`."""
     goal = instrument.goal
     held = instrument.held(side)
+
+    # The order that has filled says why the position shrank. Without an order of ours, it was closed from outside.
     if order is None:
         give_up(desk, instrument, side, "closed")
     elif _is_abandoned(instrument, trade, order, before):
@@ -348,6 +357,7 @@ def _on_closed(desk: Desk, instrument: InstrumentState, side: int) -> None:
     if goal.side != side:
         return
 
+    # A manual trade is never entered again, and a goal without entries cannot be.
     if goal.request or not goal.entries:
         give_up(desk, instrument, side, "closed")
     elif all(leg.side != side for leg in goal.entries):  # nothing is left to reverse
@@ -411,6 +421,8 @@ def _on_increased(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lo
     goal = instrument.goal
     side = lot.side
     held = instrument.held(side)
+
+    # The legs that the position had not reached before this fill, smallest first.
     legs = [leg for leg in goal.entries if leg.side == side and leg.quantity > before]
     filled_leg = legs[0] if legs else None
 
@@ -426,12 +438,12 @@ def _on_increased(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lo
     elif trade.rolled and not before:  # the roll has arrived in the next contract
         trade.entry_offset = trade.rolled.entry_price - fill.price
         trade.rolled = None
-        trade.size = 0.0
+        trade.size = 0.0  # it is counted up again below
     else:
         _on_added(trade, fill, lot, filled_leg, float(before / held))
 
-    # The size grows by the legs that the fill serves. Any more is no longer wanted, but the next target must know of
-    # it.
+    # The size grows by the legs that the fill serves. A fill beyond them is no longer wanted, but it counts too,
+    # because the next target starts from this size.
     accounted_for = before
     if legs and goal.side == side and not trade.ended_by:
         _reach_legs(instrument, trade, legs, before)
@@ -457,6 +469,7 @@ def _on_opened(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lot: 
             text = "the ATR is not measured yet; any exits that count in ATRs wait for it"
             desk.alert("info", f"{instrument.name}: {text}", instrument.name)
 
+    # A stop that comes from trailing, the settings or a vote is a bound that no later target may widen.
     if stop and (trade.trail_pct or desk.book.sets_stop or desk.has_voters):
         trade.widest_stop = _widest_stop(desk, instrument, trade, fill.price)
     return trade
@@ -531,6 +544,7 @@ def _reach_legs(instrument: InstrumentState, trade: Trade, legs: list[SizedLeg],
         if held == leg.quantity:
             break
 
+    # What has filled may be kept, up to the largest leg. Anything beyond that will be closed.
     goal.max_quantity = max(goal.max_quantity, min(held, legs[-1].quantity))
     if goal.resting_entries:
         goal.filled_entries += [leg for leg in goal.resting_entries if leg.side == trade.side and leg.quantity <= held]

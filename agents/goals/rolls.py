@@ -18,13 +18,18 @@ def end_if_over(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
             give_up(desk, instrument, trade.side, "time limit")
             return
         agenda.set_timer(desk, due, instrument)
-    before = desk.predecessors.get(instrument.name)
+
+    # No order protects the position until the next contract is entered, so each of its prices is checked here.
+    # Only those from after the expiring contract's closing time count.
+    expiring = desk.predecessors.get(instrument.name)
     market = instrument.market
     side = trade.side
-    if before and not instrument.held_or_ordered(side):
+    if expiring and not instrument.held_or_ordered(side):
         instrument.watch_next_price()
-    if not (before and market.row) or instrument.held_or_ordered(side) or market.priced_at <= before.spec.closes_at:
+    if not (expiring and market.row) or instrument.held_or_ordered(side) or market.priced_at <= expiring.spec.closes_at:
         return
+
+    # A bar's first four values are its open, high, low and close. Signed by the side, higher is always better.
     kind, _, _, _, _, values, _ = market.row
     prices = [side * price for price in (values[:4] if kind == BAR else (market.price,))]
     if trade.stop and min(prices) <= side * float(trade.stop):

@@ -93,6 +93,8 @@ def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> fl
     trade = instrument.trade
     if not (trade and quantity):
         return size
+
+    # If the target or the book states the quantity of a full position, prices play no part.
     if stated := instrument.goal.full_quantity or desk.limits.order_quantity:
         return float(quantity / stated)
 
@@ -102,6 +104,8 @@ def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> fl
     full = _full_position(desk, instrument, SizedLeg(trade.side, size), unit, equity)
     if isinstance(full, Denial) or not (full and trade.vote_factor):
         return size
+
+    # Votes made the entries smaller than the strategy asked. Undo that, or the difference would be bought now.
     return float(quantity / full) / trade.vote_factor
 
 
@@ -130,6 +134,7 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> De
                 denial = found
                 leg.quantity = max(leg.quantity, whole_lots(instrument, quantity))
             else:
+                # Only the increase is rounded to lots, because that is what the order is for.
                 is_increase = found > held.quantity
                 leg.quantity = held.quantity + whole_lots(instrument, found - held.quantity) if is_increase else found
                 rest = found - leg.quantity
@@ -182,7 +187,10 @@ def _topped_up(
     unit: Decimal,
     equity: Decimal,
 ) -> Decimal | Denial:
-    """Return a position of this size and quantity with the part of a full position that it lacks to reach a leg."""
+    """Return `quantity` plus the part of a full position that takes it from `size` up to the leg's size.
+
+    `unit` is the notional of one unit. The leg's `clamps` and `vote_factor` record what has made that part smaller.
+    """
     leg.clamps = ()
     leg.vote_factor = 1.0
     full = desk.limits.order_quantity or _full_position(desk, instrument, leg, unit, equity)
@@ -214,6 +222,8 @@ def _within_stated_size(
     """Return the quantity that a strategy has asked for in whole lots, but no more than a size that the book states."""
     limits = desk.limits
     leg.clamps = ()
+
+    # A book that states no size of its own accepts any quantity here. The risk limits still apply later.
     if largest_size(limits) > 1:
         return whole_lots(instrument, asked)
 
@@ -229,7 +239,10 @@ def _within_stated_size(
 
 
 def _scalings(desk: Desk, instrument: InstrumentState, side: int, part: float) -> Iterator[tuple[str, float, float]]:
-    """Yield the name, the value and the factor of everything that scales a full position down."""
+    """Yield the name, the value and the factor of everything that scales a full position down.
+
+    `part` is the fraction of a full position to enter. A vote below `confidence_threshold` halves the entry.
+    """
     limits = desk.limits
     if desk.has_voters and limits.order_quantity is None:
         convinced = conviction(desk, instrument, side)
@@ -319,7 +332,8 @@ def _why_least_size(totals: Totals, limits: RiskSettings) -> str:
 
 
 def _yearly_volatility(desk: Desk, instrument: InstrumentState) -> float | Denial:
-    """Return the annualized standard deviation of the price."""
+    """Return the annualized standard deviation of the price, or a denial if it is unmeasured or next to nothing."""
+    # The deviation per bar grows with the square root of the number of bars in a year of trading time.
     per_bar = sqrt(instrument.market.variance) * instrument.market.price
     calendar = instrument.calendar
     days = desk.book.periods_per_year if desk.bar_s <= DAY_S else 365

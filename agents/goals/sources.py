@@ -92,7 +92,7 @@ def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
 
 
 def on_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) -> None:
-    """Store the target positions that a strategy has sent, multiplied by `scale`. All are sized on the same equity."""
+    """Follow the targets that a strategy has sent, with weights multiplied by `scale`, all sized on the same equity."""
     received = desk.received
     received.saw = event.saw or received.saw
     received.epoch = event.epoch
@@ -121,6 +121,7 @@ def _take_late_target(desk: Desk, instrument: InstrumentState, stated: StatedTar
     trade = instrument.trade
 
     def careful(leg: Leg) -> Leg:
+        """Return the leg without its auction, and without any level but a stop that is tighter than the present one."""
         stop = leg.levels.stop if leg.levels else None
         is_nearer = stop and trade and tightest(trade.side, trade.stop, exact(stop)) != trade.stop
         return replace(leg, at=None, levels=Levels(stop=stop) if is_nearer else None)
@@ -129,6 +130,8 @@ def _take_late_target(desk: Desk, instrument: InstrumentState, stated: StatedTar
     if any(leg.at for leg in legs):  # their auctions have passed
         legs = (min(legs, key=lambda leg: abs(leg.size)),)
     stated.target = replace(stated.target, legs=tuple(map(careful, legs)))
+
+    # The target is adopted for the sake of its exits. Its entries are withdrawn before any order is placed.
     desk.scheduled.pop(instrument.lead.name, None)
     _follow_target(desk, instrument, stated, equity)
     withdraw_entries(desk, instrument)
@@ -138,6 +141,8 @@ def _take_late_target(desk: Desk, instrument: InstrumentState, stated: StatedTar
 def _unless_overtaken(desk: Desk, instrument: InstrumentState, event: TargetsStated, target: Target) -> Target:
     """Return a target without the side that has ended since what the strategy saw."""
     ending = instrument.ending
+
+    # For example, a stop has filled while the strategy was working out this target.
     is_unseen = ending.seq > event.saw if event.saw else ending.at > event.bar_end
     left = without_side(target, ending.side) if is_unseen else target
     if left is not target:
@@ -280,14 +285,19 @@ def vote_overrules(desk: Desk, instrument: InstrumentState) -> bool:
         return False
     if settings.rule == "none":
         return True
+
+    # A vote on one instrument never takes over a portfolio's weight.
     if desk.book.has_portfolio or (stated and stated.unit == "weight"):
         return False
+
+    # If the strategy wants the vote's side anyway, it stays in charge, with its own size and levels.
     agrees = stated and not stated.is_locked_out and stated.side == SIDES[vote.action]
     return settings.mode == "override" and vote.confidence >= settings.override_confidence and not agrees
 
 
 def follow_vote(desk: Desk, instrument: InstrumentState) -> None:
     """Apply the models' vote: let it override the strategy or stop doing so, and close a position that it opposes."""
+    # No vote applies to a manual trade. Of a routed symbol's listings, only the one that trades follows it.
     if instrument.goal.request or instrument is not instrument.trading:
         return
     vote = votes.vote_on(desk, instrument)
@@ -347,6 +357,8 @@ def on_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], sc
 
     for name, instrument in sorted(desk.instruments.items()):
         weight = weights.get(name, 0.0)
+
+        # A changed weight is a new target. So is one that awaits an auction, or that risk has refused.
         is_pending = name in desk.scheduled or (instrument.held_back and not instrument.held_back.for_exits_since)
         if weight * scale != expected.get(name, 0.0) or is_pending:
             reason = _reason_for_weight(vote, name, weight, scale)

@@ -84,6 +84,8 @@ def allows_entry(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     if not _needs_support(desk) or instrument.goal.request or (instrument.trade and instrument.trade.rolled):
         return not vetoes(desk, instrument, side)
     vote = vote_on(desk, instrument)
+
+    # The vote must be for this side, and the side must not have been given up since that vote, as after a stop.
     return vote is not None and SIDES[vote.action] == side != instrument.signal.locked_side
 
 
@@ -105,6 +107,8 @@ def question_before_open(desk: Desk, instrument: InstrumentState) -> int:
     schedule = desk.voting.questions.schedules.get(lead.spec.calendar)
     if not (schedule and lead.calendar and _waits_for_vote(desk, instrument)):
         return 0
+
+    # The vote is worth waiting for only if it is asked before the open, and before the last price goes stale.
     until = min(lead.calendar.opens_at(desk.now), _stale_at(desk, lead))
     return schedule.next_at if desk.now < schedule.next_at < until else 0
 
@@ -117,6 +121,8 @@ def awaited_until(desk: Desk, instrument: InstrumentState) -> int:
     schedule = desk.voting.questions.schedules.get(instrument.lead.spec.calendar)
     if not (schedule and _waits_for_vote(desk, instrument)):
         return 0
+
+    # There is a vote to wait for only if its question is open, or is asked as soon as the last bar arrives.
     lead = instrument.lead
     if lead.name not in schedule.awaited and not _has_open_question(desk, lead):
         return 0
@@ -150,6 +156,8 @@ def expected_weights(desk: Desk) -> dict[str, float]:
     weights = {}
     for name, instrument in sorted(desk.instruments.items()):
         goal = instrument.goal
+
+        # An entry that only waits for other positions' exits will go ahead, so it is not held up.
         is_held_up = desk.restriction_on(instrument, "stop", "close") or (
             instrument.held_back and not instrument.held_back.for_exits_since
         )

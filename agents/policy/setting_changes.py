@@ -62,6 +62,8 @@ def change_refusal(before: Book, after: Book, outstanding: Mapping[str, Outstand
             f"cash: {plain(paid_out)} cannot be paid out, as only {most} is free; lower `cash` by less, or close "
             "positions first"
         )
+
+    # An instrument with a position or orders must keep the terms on which they were opened.
     now = {instrument.id: instrument for instrument in after.instruments}
     for then in before.instruments:
         what = outstanding.get(then.id, Outstanding())
@@ -74,6 +76,8 @@ def change_refusal(before: Book, after: Book, outstanding: Mapping[str, Outstand
                 reason = f"swaps decide whether cash is exchanged for it, so they cannot begin or end with {what}"
             if reason:
                 return f"{then.id}: {reason}"
+
+    # A rule that knows instruments by their index needs one list to be the start of the other.
     is_flat = all(what == Outstanding() for what in outstanding.values())
     shorter, longer = sorted(([each.id for each in book.instruments] for book in (before, after)), key=len)
     if _reads_places(after) and shorter != longer[: len(shorter)] and not is_flat:
@@ -108,6 +112,8 @@ def _account_refusal(before: Book, after: Book) -> str:
         return (
             "accounts: a book cannot switch between paper and real money or a testnet; begin another under a new name"
         )
+
+    # A venue or a contract may be added or removed. One that stays must still mean the same.
     for venue, account in before.accounts.items():
         if after.accounts.get(venue, account).name != account.name:
             return f"accounts.{venue}: the book's orders and fills are in {account.name}; begin another book"
@@ -217,6 +223,8 @@ def limits_with(limits: RiskSettings, changes: Mapping[str, float]) -> RiskSetti
         raise msgspec.ValidationError(f"the book lets {name} {way} to {loosest(limits, name):g} at most")
     if "collar_mid_bps" in changes and limits.collar_mid_bps is None:
         raise msgspec.ValidationError("collar_mid_bps needs quotes, which are kept only if the book's file sets it")
+
+    # Changes arrive as floats, but a limit that is a count accepts only an int.
     whole = {name: int(value) if value.is_integer() else value for name, value in changes.items()}
     return bounded(msgspec.convert(msgspec.structs.asdict(limits) | whole, RiskSettings))
 
@@ -237,6 +245,7 @@ def surviving(before: RiskSettings, after: RiskSettings, changes: Mapping[str, f
     """
 
     def survives(name: str, value: float) -> bool:
+        # With this sign, a smaller number is always tighter. A limit that is off is the loosest.
         sign = -1 if is_lower_bound(name) else 1
         old, new = (inf if each is None else sign * each for each in (getattr(before, name), getattr(after, name)))
         return new == old or sign * value < new < old

@@ -41,6 +41,8 @@ def obtain(
     Return the entry at its permitted size, a denial, or None while an answer is pending.
     """
     approvals = instrument.pending
+
+    # The risk file comes first, so that a person is asked only about what it allows. Each answer is used once.
     if desk.book.risk.code:
         check = _answered_check(desk, instrument, entry, cut)
         if check is None:
@@ -57,6 +59,7 @@ def obtain(
     if not needs_person(desk, instrument, entry.leg.side, cut):
         return cut
 
+    # A manual trade that is already the goal is cut to below the threshold, if that saves asking.
     smaller = _without_person(desk, instrument, entry.leg.side, cut) if instrument.goal.request else None
     if smaller:
         return smaller
@@ -94,6 +97,8 @@ def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
     longer wanted.
     """
     approvals = instrument.pending
+
+    # After `_end`, an entry that is still wanted may ask again. `refuse` also drops it from the goal.
     wanted = {leg.key for leg in instrument.goal.entries}
     for pending in list(approvals.confirmations):
         if pending.leg not in wanted:
@@ -117,11 +122,12 @@ def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
 def _answered_check(
     desk: Desk, instrument: InstrumentState, entry: OrderIntent, cut: ApprovedSize
 ) -> PendingApproval | None:
-    """Return the risk file's answer about an entry. If there is none, ask once it has no other question."""
+    """Return the risk file's answer about an entry, or None. Without one, ask as soon as the file is free."""
     check = _find(instrument.pending.checks, entry)
     leg = entry.leg
     name = instrument.name
     if check and check.is_answered:
+        # The risk file gets one entry at a time, since each must see those before it. This one's turn is over.
         if desk.approval_counts.checking == (name, check.id):
             _next_turn(desk)
         return check
@@ -215,7 +221,7 @@ def _apply_caps(instrument: InstrumentState, check: PendingApproval, cut: Approv
             return Denial("risk rule", cap.check, value=cap.reason)
 
         # The cap also bounds the fill, in case the price rises before it.
-        most = plain(floor_to_step(exact(min(cap.notional, 1e18)), COST_STEP))
+        most = plain(floor_to_step(exact(min(cap.notional, 1e18)), COST_STEP))  # 1e18 keeps it finite
         cut.max_notional = min(cut.max_notional, instrument.held_or_ordered(check.leg.side) * cut.unit + most)
         notional = cut.quantity * cut.unit
         if notional <= most:
@@ -244,6 +250,7 @@ def drop_unused_check(desk: Desk) -> None:
 
 
 def _next_turn(desk: Desk) -> None:
+    """Free the risk file for the next entry, and wake those that have waited for it."""
     desk.approval_counts.checking = None
     agenda.retry_postponed(desk)
 

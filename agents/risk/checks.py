@@ -44,6 +44,8 @@ def halted(desk: Desk, instrument: InstrumentState) -> Denial | None:
     if not (name := desk.restriction_on(instrument, "stop", "close")):
         return None
     own = (desk.breakers.restrictions | instrument.restrictions).get(name)
+
+    # A name that is not found here is that of a breaker at another venue of a routed symbol.
     is_breaker = own is None or own.source == "breaker"
     return Denial("breaker", name) if is_breaker else Denial(cast("Reason", name))
 
@@ -128,6 +130,8 @@ def _price_age(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Readi
 
 def _exchange_rate(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading | None:
     oldest = desk.now - MAX_RATE_AGE_NS - desk.bar_s * NS_PER_S
+
+    # The `legs` of a rate are the one or two currency pairs that convert to the book's currency.
     for index, _is_inverse in desk.rates.legs.get(desk.rates.currency(instrument.index), ()):
         if desk.listed[index].market.priced_at < oldest:
             return False, "", desk.listed[index].name
@@ -149,6 +153,8 @@ def _collar(
     if not reference:
         return False, figure(most_bps), "no fresh quote"
     terms = entry.terms
+
+    # A stop-limit entry is compared with its trigger, if the price has yet to reach that.
     if terms.limit:
         reference = _when_traded(terms, reference)
 
@@ -248,10 +254,14 @@ def reward_to_risk(
     """
     least = desk.exact["min_reward_to_risk"]
     tick = price_step(price, instrument.spec.tick_size)
+
+    # Without both levels there is no ratio, which passes only if the limit is 0.
     if stop is None or profit is None:
         return not least, figure(least), "no stop" if stop is None else "no take-profit"
     reward = abs(profit - price)
     risk = abs(price - stop)
+
+    # Each distance gets the benefit of one tick.
     return reward + tick > least * (risk - tick), figure(least), figure(reward / (risk or tick))
 
 
@@ -262,6 +272,8 @@ def _isolated_distance(desk: Desk, instrument: InstrumentState, entry: OrderInte
     price = exact(instrument.market.price)
     if spec.kind == "spot" or spec.margin_mode == "cross":
         return None
+
+    # Try one unit at the last price, and the position that it would add to. The nearer liquidation counts.
     parts = [margin.MarkedPosition(spec, Decimal(side), side * price * spec.multiplier, price)]
     if instrument.held(side):
         parts.append(margin.MarkedPosition(spec, instrument.position.quantity, instrument.position.cost, price))

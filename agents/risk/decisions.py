@@ -41,6 +41,8 @@ def _why_exit(desk: Desk, instrument: InstrumentState, terms: OrderTerms) -> tup
         return StatedReason(f"the position must be closed: {restriction or 'not shortable'}"), None
     if terms.limit:
         return instrument.goal.reason, "limit_exit"
+
+    # Nothing has forced this exit: a target or a vote simply wants less.
     if ended_by in (None, "target"):
         return _why_unwanted(instrument, -terms.side)
 
@@ -217,6 +219,8 @@ def approve_entry(
     stop = entry.stop or _NO_LEVEL
     profit = entry.take_profit or _NO_LEVEL
     collar = collar_price(desk, instrument, terms)
+
+    # An order that waits for an auction or for the open gets its time to be placed from then on.
     place_from, _ = auctions.when_to_place(desk, instrument)
     sent_at = place_from or desk.now
     max_cost = None if entry.max_cost is None else _in_quote_currency(desk, instrument, entry.max_cost)
@@ -306,7 +310,7 @@ def _in_quote_currency(desk: Desk, instrument: InstrumentState, cash: Decimal) -
 def reject(
     desk: Desk, instrument: InstrumentState, entry: OrderIntent, denial: Denial, earlier: HeldBack | None
 ) -> None:
-    """Hold back an entry, and arrange for it to be checked again once its reason may have passed.
+    """Reject an entry. Drop it if the reason is final, and otherwise check it again once the reason may have passed.
 
     `earlier` is why the instrument was held back at the decision before, if it was.
     """
@@ -316,6 +320,7 @@ def reject(
     is_final = goal.request and when is not When.EXIT  # a manual trade is tried once
 
     # A rejection that only repeats the earlier one is logged once an hour, or once a bar if bars are longer.
+    # `logs_from` counts closed bars. A proposal that is already in the log always gets its rejection.
     logs_from = 0
     if earlier and earlier.cause == goal.cause:
         logs_from = earlier.reasons.get(denial.reason, 0)
@@ -334,6 +339,7 @@ def reject(
         drop_leg(desk, instrument, entry.leg, "passed" if has_passed_level else "refused")
         return
 
+    # Otherwise the entry stays wanted. A wait for exits keeps its first start, so that it can time out.
     instrument.held_back = instrument.held_back or HeldBack(goal.cause)
     instrument.held_back.reasons[denial.reason] = logs_from
     if when is When.EXIT:
@@ -355,6 +361,7 @@ def _plan_retry(desk: Desk, instrument: InstrumentState, denial: Denial, wait: H
     elif when is not When.EVENT:
         instrument.watch_next_close()
 
+    # These may also pass sooner, when another instrument's position or orders change.
     if when in (When.EXIT, When.LATER):
         agenda.wait_for_headroom(desk, instrument)
 

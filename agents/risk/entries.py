@@ -81,12 +81,13 @@ def check(
             continue
         denial = _prepare(desk, entry, screening)
 
+        # An add that is too small to trade counts as done. Such a new position is rejected later, with the limits.
         if is_too_small(instrument, entry.quantity, entry.leg.price) and instrument.held_or_ordered(side):
             _leave_out(desk, instrument, entry)
             continue
-        if (
-            instrument.market.closed_until < entry.leg.waits_for_bar
-        ):  # its limit order is priced again with the next bar
+
+        # Its limit order has ended unfilled, and is priced again with the next bar.
+        if instrument.market.closed_until < entry.leg.waits_for_bar:
             instrument.watch_next_close()
             refused_sides.append(side)
             continue
@@ -153,8 +154,10 @@ def dry_run(desk: Desk, entry: OrderIntent) -> ApprovedSize | Denial:
 
 
 def _leave_out(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> None:
-    """Settle for what is held, because the rest is too small to trade. If that was a whole add, say so."""
+    """Settle for what is held, because the rest is too small to trade. If that was a whole add, log a rejection."""
     leg = entry.leg
+
+    # A rest of less than one lot beside a large position is rounding, and is not worth a rejection in the log.
     is_many_lots = instrument.held(leg.side) >= MANY_LOTS * instrument.spec.lot_size
     is_rounding = leg is instrument.goal.market_leg and not entry.quantity and is_many_lots
     is_whole_add = not (leg.is_approved or leg.has_filled or is_rounding)
@@ -177,6 +180,8 @@ def _is_new_signal(instrument: InstrumentState, entry: OrderIntent) -> bool:
 def _exposure(desk: Desk, entry: OrderIntent) -> Exposure:
     """Return the exposure that an entry adds to, valued at its own price if that lies above the market."""
     terms = entry.terms
+
+    # Only a buy stop and a sell limit wait for a higher price.
     if terms.trigger:
         price_above = terms.trigger if terms.side > 0 else None
     else:
@@ -262,6 +267,7 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, A
             notional = after
             tightest = limit
 
+    # If too little is left, the denial lists each limit that has no room for even the smallest order.
     quantity = floor_to_step(notional * _NUDGE / exposure.unit, instrument.spec.lot_size)
     if is_too_small(instrument, quantity, price):
         least = (_smallest_quantity(instrument, price) or instrument.spec.lot_size) * exposure.unit
@@ -341,6 +347,7 @@ def _approve(headroom: Headroom, entry: OrderIntent, cut: ApprovedSize, shares: 
             shares[limit][instrument.name, entry.leg.side] -= notional
 
     if cut.is_final:
+        # A leg's quantity is the whole position, so it shrinks by what was cut from this order.
         settle_for(instrument, entry.leg, entry.leg.quantity - entry.quantity + cut.quantity)
     return decisions.approve_entry(
         headroom.desk, instrument, entry, cut.quantity, cut.max_notional, cut.clamps, entry.passed

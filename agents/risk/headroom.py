@@ -131,6 +131,8 @@ class Headroom:
         excess, unsettled, needs = self._needs(limit, asks, settled, exposures)
         if excess <= ZERO or not needs:
             return ZERO, {}
+
+        # The share is at most 1: the unsettled entries cannot give up more than they need.
         lacking = excess / max(excess, unsettled)
         return lacking, {key: asks[key] - lacking * need for key, need in needs.items()}
 
@@ -143,15 +145,15 @@ class Headroom:
         """
         headroom = limit.most(self.equity) - self.others(limit)
         needs: Asks = {}  # in notional
-        largest: dict[
-            str, tuple[Decimal, bool]
-        ] = {}  # by instrument: its need in the limit's unit, and if it is unsettled
+        largest: dict[str, tuple[Decimal, bool]] = {}  # by instrument: (need in the limit's unit, is unsettled)
         for (name, side), notional in asks.items():
             exposure = exposures[name]
             rate = limit.rate(exposure, side)
             if rate <= ZERO:
                 continue
             is_unsettled = (name, side) not in settled
+
+            # The need is what the instrument would use with this entry, less what it uses now.
             need = max(limit.uses_towards(exposure, side) + rate * notional - self._used[limit].get(name, ZERO), ZERO)
             needs[name, side] = need / rate if is_unsettled else ZERO
 
@@ -189,6 +191,8 @@ def scale_of_weights(desk: Desk, weights: Mapping[str, float]) -> tuple[float, s
     for limit in limits_of(desk):
         if not weights or limit.most(ZERO):  # a limit that allows something without equity is a fixed amount
             continue
+
+        # Weights are shares of equity, so they are measured against an equity of 1.
         parts = [exact(abs(x)) * limit.rate(exposures[name], 1 if x > 0 else -1) for name, x in weights.items()]
         needed = sum(parts, ZERO) if limit.is_shared else max(parts)
         most = limit.most(ONE)

@@ -133,6 +133,7 @@ class Quantity(Weighted):
         return self.value
 
     def rate(self, exposure: Exposure, side: int) -> Decimal:
+        # One unit of notional is 1 / `unit` of quantity. Without a price, the rate is 0.
         return exposure.unit and super().rate(exposure, side) / exposure.unit
 
     def shown(self, total: Decimal, equity: Decimal) -> Decimal:
@@ -172,6 +173,8 @@ class Net(Limit):
 
     def uses(self, exposure: Exposure) -> Decimal:
         instrument = exposure.instrument
+
+        # The hedge is the opposite position, less what its working exits will close.
         exits = (x.open for x in instrument.orders.working.values() if x.terms.role == "exit")
         hedge = max(instrument.held(-self._side) - sum(exits, ZERO), ZERO)
         return exposure.on(self._side) - hedge * valuation.unit_value(self.desk, instrument, abs(exposure.price))
@@ -203,6 +206,7 @@ class Cash(Limit):
         )
         position = value - base + abs(base) * _initial(instrument)
 
+        # Working entries will tie up their margin and their fees, too.
         unfilled = exposure.on(side) - abs(instrument.position.quantity) * exposure.unit
         entries = unfilled and unfilled * Cash.rate(self, exposure, side) + self._min_fee(instrument)
         return position + entries
@@ -210,6 +214,8 @@ class Cash(Limit):
     def uses_towards(self, exposure: Exposure, side: int) -> Decimal:
         instrument = exposure.instrument
         min_fee = self._min_fee(instrument)
+
+        # The new order may cost the venue's minimum fee, however small it is.
         if exposure.on(side):
             return self.uses(exposure) + min_fee
 
@@ -244,6 +250,7 @@ class Liquidation(Cash):
         return None
 
     def _extra(self, instrument: InstrumentState, side: int) -> Decimal:
+        """Return the loss in the move plus the maintenance margin after it, less the initial margin, per notional."""
         margin = _maintenance(instrument)
         return margin - _initial(instrument) + (1 - side * margin) * self.value / 100 if _is_cross(instrument) else ZERO
 
@@ -314,6 +321,8 @@ def withdrawable(desk: Desk) -> Decimal:
     """Return how much cash can be withdrawn from the book, leaving the initial margin and meeting its margin limits."""
     equity = valuation.equity(desk)
     exposures = [exposure_of(desk, desk.instruments[name]) for name in desk.active]
+
+    # Without derivatives there is no margin to leave. Cash from short sales is not equity, so it stays.
     if all(each.instrument.spec.kind == "spot" for each in exposures):
         return min(valuation.cash(desk), equity)
 

@@ -77,6 +77,7 @@ def _too_wide(
 ) -> Denial | None:
     """Return a denial if a position with this entry price would risk too much at a new stop, or gain too little."""
     if desk.limits.sizing == "risk_per_trade":
+        # Without a stop, the whole entry price counts as the loss per unit.
         loss = loss_at_stop(desk, instrument, trade.side, entry, PriceLevel(stop)) if stop else float(entry)
         most = desk.exact["risk_per_trade_pct"]
         quantity = max(kept(instrument, trade.side).quantity, instrument.held_or_ordered(trade.side))
@@ -112,6 +113,8 @@ def oversized(desk: Desk) -> Iterator[InstrumentState]:
         for side in dict.fromkeys(order.terms.side for order in entries):
             headroom = headroom or Headroom(desk, max(valuation.equity(desk), ZERO) * ROUNDING)
             bounds = headroom.bounds(_at_own_prices(desk, instrument, side), side)
+
+            # Between the full reviews only temporary limits count, of which net exposure is one.
             if any(bound.left < ZERO for bound in bounds if is_due or bound.limit.is_temporary):
                 yield instrument
                 break

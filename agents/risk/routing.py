@@ -35,6 +35,7 @@ def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -
     if is_entering or is_asked or instrument.held(instrument.goal.side):
         return entries
 
+    # Each listing is tried with the first entry. The best has the lowest net price to buy, or the highest to sell.
     first = entries[0]
     routes = {each: _route(desk, each, instrument.goal, first) for each in instrument.listings}
     usable = [each for each in instrument.listings if not routes[each].excluded]
@@ -51,6 +52,7 @@ def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -
             agenda.mark_dirty(desk, best)
         return []
 
+    # The goal stays here even if no listing is usable. It must not enter at a price that lags the other venues'.
     if _lags(instrument):
         earlier = instrument.held_back
         instrument.held_back = None
@@ -61,6 +63,7 @@ def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -
 
 
 def _lags(listing: InstrumentState) -> bool:
+    """Return whether a listing's price is too old to compare with the newest one of its symbol."""
     return max(each.market.priced_at for each in listing.listings) - listing.market.priced_at > MAX_LAG_NS
 
 

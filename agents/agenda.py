@@ -93,6 +93,7 @@ def set_timer(desk: Desk, at: int, instrument: InstrumentState | None = None) ->
 
     An instrument's timers must be set again each time that it is evaluated.
     """
+    # An instrument needs only its earliest timer, because the later ones are set again when that rings.
     earliest = instrument.timer_at if instrument else NEVER
     if at >= earliest:
         return

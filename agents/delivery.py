@@ -117,6 +117,7 @@ def follow_booking(desk: Desk, event: Booking) -> None:
         if order and order.open and not event.leaves_quantity and order.id not in instrument.orders.ended:
             follow_order_end(desk, event)  # the venue has ended it short, and no cancel will follow
     else:
+        # A payment or an adjustment has no order. An adjustment may still change the position.
         pnl = accounts.book(desk, instrument, event)
         breakers.on_position(desk, instrument, event, before)
         if before and instrument.position.quantity != before:
@@ -152,6 +153,7 @@ def follow_order_end(desk: Desk, event: OrderEnd) -> None:
         return
 
     goals.on_order_end(desk, instrument, order, reason)
+    # The end of an entry or an exit changes the headroom for others. That of a stop or a take-profit does not.
     if not order.protects:
         agenda.retry_waiting(desk)
 
@@ -164,6 +166,7 @@ def follow_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
     instrument = desk.instruments.get(event.key)
     if instrument is None:
         return
+    # Ingestion notes the time of each new action, even of one that it cannot apply and returns None for.
     last_taken_at = instrument.market.actions.get(event.action)
     action = ingestion.on_corporate_action(desk, instrument, event)
     is_new = instrument.market.actions.get(event.action) != last_taken_at
@@ -178,6 +181,7 @@ def follow_corporate_action(desk: Desk, event: CorporateActionTaken) -> None:
     if pnl is not None:  # a delisting has ended the round trip
         memory.on_round_trip(desk, instrument, sign(action.held), pnl)
     deliver(desk, action)
+    # The price and the accounts have changed, so equity must not be cached.
     desk.priced_seq = desk.seq
     agenda.mark_dirty(desk, instrument)
     agenda.retry_waiting(desk)

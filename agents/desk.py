@@ -230,6 +230,7 @@ class Desk:
 
         By default it is an equal share per instrument, which an operator may lower but not raise.
         """
+        # `book.risk` has the book's own limits, and `limits` has them with the operators' changes.
         if self.book.risk.order_pct and self.limits.order_pct:
             return self.limits.order_pct
         if self._equal_share[0] != self.now:
@@ -336,12 +337,14 @@ class Desk:
 
         This does not adapt the state to changed settings; `settings.continued` does that.
         """
+        # The key "" has the desk's own state. That of an instrument which has left the book is dropped.
         for key, saved in unpack(data, dict[str, dict[str, msgspec.Raw]]).items():
             if part := self.instruments.get(key) if key else self:
                 for name, raw in saved.items():
                     setattr(part, name, unpack(raw, _state_types()[name]))
         self.last_equity = 0, ZERO
         self._share_signals()
+        # An operator's changes of limits apply only as far as the present settings permit them.
         self._use_limits(permitted(self.book.risk, self.changed_limits))
 
 

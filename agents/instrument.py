@@ -189,6 +189,7 @@ def instruments_of(book: Book) -> list[InstrumentState]:
         instrument.is_routed = len(listings) > 1
 
         spec = instrument.spec
+        # These settings keep an instrument flat: always, outside its membership of the universe, or near its expiry.
         is_ever_barred = spec.kept_flat or spec.member or spec.expiry
         instrument.has_timetable = bool(is_ever_barred or book.strategy.flat_before_close_min)
     return listed

@@ -17,6 +17,7 @@ from quorum.agents.policy.rejections import EXPIRING, NOT_CURRENT
 def roll(desk: Desk, future: InstrumentState) -> None:
     """Advance a futures roll: record the expiring position, and once it is closed, continue it in the next contract."""
     successor = desk.instruments.get(future.spec.roll_to)
+    # A roll is under way only while the old contract is expiring and the next one still waits for it.
     if not (successor and EXPIRING in future.restrictions and NOT_CURRENT in successor.restrictions):
         return
     if timetable.is_left(desk, future):

@@ -95,6 +95,7 @@ class RunningBook:
             desk.clear_output()
             begin(desk, request)
             if not is_allowed(desk, request):
+                # `is_allowed` has emitted an alert with its reason.
                 refusal = cast("AlertRaised", desk.events[0])
                 return [refusal, self._refused(request, refusal.text)]
         if isinstance(request, BookChangeRequested):
@@ -114,6 +115,7 @@ class RunningBook:
         if reason:
             return (self._refused(request, reason),)
         changed = self._answer(BookChanged, request, settings=request.settings, file=request.file)
+        # The first settings start the book. Later ones continue it, unless they are based on settings since replaced.
         if before is None:
             desk = started(book, request.observed_at)
             begin(desk, request)

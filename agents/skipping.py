@@ -53,15 +53,17 @@ class Quiet(NamedTuple):
 def quiet_of(desk: Desk, instrument: InstrumentState) -> Quiet:
     """Return the prices and times within which an instrument's next ticks can be processed in bulk.
 
-    The range is empty if another instrument depends on these ticks, as for an exchange rate.
+    The range is empty if each tick must be seen, as for an exchange rate or a future that is rolled.
     """
     market = instrument.market
     since = instrument.market.priced_at
-    is_read = (
+    is_read_by_others = (
         instrument.index in desk.rates.converted_by or instrument.spec.roll_to or instrument.name in desk.predecessors
     )
-    if is_read or instrument.markup.multiple != 1.0 or market.bars >= instrument.watched_bar:
+    # Each tick also counts while a fill is valued at its own price, or once the awaited bar has closed.
+    if is_read_by_others or instrument.markup.multiple != 1.0 or market.bars >= instrument.watched_bar:
         return Quiet()
+    # The range ends when a tick could take over from a silent feed of bars, or complete the forming bar.
     if market.source == FROM_BARS:
         until = (market.closed_until + 2 * desk.bar_s) * NS_PER_S
     elif market.source >= FROM_QUOTES and market.forming:
@@ -70,6 +72,7 @@ def quiet_of(desk: Desk, instrument: InstrumentState) -> Quiet:
         )
     else:
         return Quiet()
+    # It also ends when a tick could start or end the scoring of a voter's call.
     if predictions := _scored_by_ticks(desk, instrument):
         since = max(since, predictions.last_start)
         until = min(until, predictions.next_end)
@@ -95,10 +98,12 @@ def horizon(desk: Desk, frame: Frame, lo: int, until: int) -> int:
 
 def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
     """Apply the quiet ticks from row `lo` on. Return the index of the first row that needs a decision, or else `hi`."""
+    # A book whose bars arrive late must see each row.
     if desk.live_bar.ended_at:
         return lo
     ticks = frame.cut(lo, hi)
     values = ticks.values
+    # A quote's price is midway between its bid and its ask.
     prices = np.where(ticks.kind == QUOTE, 0.5 * (values[:, 0] + values[:, 1]), values[:, 0])
     indices = np.bincount(ticks.instrument).nonzero()[0].tolist()
     rows_of = {desk.listed[index]: (ticks.instrument == index).nonzero()[0] for index in indices}
@@ -131,13 +136,15 @@ def _loud_ticks(desk: Desk, ticks: Frame, prices: Floats, rows_of: dict[Instrume
 
     for instrument, rows in rows_of.items():
         quiet = quiet_of(desk, instrument)
-        own = prices[rows]
+        own_prices = prices[rows]
         times = ticks.occurred_at[rows]
-        is_loud[rows] |= (own < quiet.low) | (own > quiet.high) | (times < quiet.since) | (times >= quiet.until)
+        is_loud[rows] |= (
+            (own_prices < quiet.low) | (own_prices > quiet.high) | (times < quiet.since) | (times >= quiet.until)
+        )
         if instrument.market.source == FROM_QUOTES:  # trades take over
             is_loud[rows] |= ticks.kind[rows] == TRADE
         if most_pct := desk.book.breakers.max_move_pct:
-            is_loud[rows] |= markets.may_be_fast(instrument, own, most_pct)
+            is_loud[rows] |= markets.may_be_fast(instrument, own_prices, most_pct)
     return is_loud
 
 
@@ -145,10 +152,11 @@ def _gains(desk: Desk, prices: Floats, rows_of: dict[InstrumentState, Ints]) -> 
     """Return the change of the book's equity with each tick."""
     gains = np.zeros(len(prices))
     for instrument, rows in rows_of.items():
+        # `units` is what equity gains if the instrument's price rises by 1.
         units = desk.breakers.units.get(instrument.name)
         if units and instrument.name in desk.active:
-            own = prices[rows]
-            gains[rows] = units * (own - np.concatenate(([instrument.market.price], own[:-1])))
+            own_prices = prices[rows]
+            gains[rows] = units * (own_prices - np.concatenate(([instrument.market.price], own_prices[:-1])))
     return gains
 
 
@@ -166,6 +174,7 @@ def _apply_ticks(desk: Desk, instrument: InstrumentState, ticks: Frame, rows: In
 
 def are_regular_bars(desk: Desk, frame: Frame) -> bool:
     """Return whether a book can take these rows as `RegularBars`: all have its length, and arrive at their end."""
+    # A book that rolls futures (`predecessors`) must compare their prices at each bar.
     if not desk.is_punctual or desk.predecessors:
         return False
     has_length = (frame.kind == BAR) & (frame.values[:, 5] == desk.bar_s * NS_PER_S)
@@ -219,8 +228,9 @@ class RegularBars:
             _, index, _, _, now, _, _ = row
             instrument = listed[index]
             market = instrument.market
-            _, bars_at, below, above = limits[index]
-            if now >= until or now > desk.due or now > bars_at or bar.low <= below or bar.high >= above:
+            # A bar may affect an order at the simulated venue after this time, or if it reaches one of these prices.
+            _, bars_matter_after, below, above = limits[index]
+            if now >= until or now > desk.due or now > bars_matter_after or bar.low <= below or bar.high >= above:
                 return
             if start < market.closed_until or market.source != FROM_BARS:
                 return
@@ -260,6 +270,7 @@ class RegularBars:
     def unfinished_since(self, lo: int) -> Bars:
         """Return those of them whose moment is not complete."""
         first = self.next_row
+        # The last item of a prepared row says whether it ends its moment.
         while first > lo and not self._rows[first - 1 - self._lo][-1]:
             first -= 1
         return self.taken_since(first)
@@ -267,10 +278,11 @@ class RegularBars:
 
 def skip_bars(desk: Desk, stretch: Stretch, limits: Sequence[tuple[int, int, float, float]]) -> Stretch:
     """Apply regular bars that are quiet and within `limits`, until a breaker asks for a decision. Return those."""
+    # If a stage must see each bar, they are taken one by one. Otherwise they are recorded in bulk.
     if desk.watches_prices or desk.watches_losses or desk.has_voters or desk.dirty:
         width = len(stretch.indexes)
         bars = RegularBars(desk, stretch.frame, stretch.lo, stretch.first(MOST_WATCHED_ROWS // width + 2).hi)
-        deque(bars.take(stretch.lo, NEVER, limits), 0)
+        deque(bars.take(stretch.lo, NEVER, limits), 0)  # runs the generator to its end
         return stretch.first((bars.next_row - stretch.lo) // width)
 
     record_bars(desk, stretch)

@@ -54,7 +54,7 @@ def step(desk: Desk, event: Event) -> list[Event]:
     setcontext(CONTEXT)  # no decimal setting of the host program may change a cent
     try:
         if type(event) in MARKET_EVENTS:
-            desk.seq = event.seq - 1
+            desk.seq = event.seq - 1  # `on_market_data` adds 1, since a backtest's rows have no `seq`
             desk.closed_bars = on_market_data(desk, row_of(event, desk.instruments[event.key].index))
         elif type(event) is ClockTicked:
             on_clock(desk, event)
@@ -87,6 +87,7 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
     if observed_at > desk.now:
         advance_clock(desk, observed_at)
 
+    # A tick that is older than the last price still counts, unless it belongs to an earlier bar.
     is_overtaken = kind != BAR and occurred_at < instrument.market.priced_at
     if is_overtaken and ingestion.is_late_tick(desk, instrument, occurred_at):
         return ()
@@ -261,6 +262,7 @@ def update_goal(desk: Desk, instrument: InstrumentState, *, is_up_to_date: bool)
 
 def move_stop(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     """Move a position's stop to where it is now wanted. A tighter stop applies at once; a wider one needs approval."""
+    # A position that is being closed or reversed keeps the stop that it has.
     if trade.ended_by or trade.side != instrument.goal.side:
         return
     stop = goals.wanted_stop(desk, instrument, trade)
@@ -287,6 +289,7 @@ def place_entries(desk: Desk, intents: dict[InstrumentState, list[OrderIntent]])
 
     passed: list[OrderIntent] = []
     for instrument, wanted in intents.items():
+        # Only entries that pass the screening are sized. Sizing changes the goal, so its orders are derived again.
         screening = risk.screen(desk, instrument, wanted[0])
         sized = wanted
         if screening.denial is None and goals.needs_sizing(desk, instrument):
@@ -328,6 +331,7 @@ def may_exit_early(desk: Desk, instrument: InstrumentState) -> bool:
     # book's equity.
     if desk.book.has_portfolio or desk.has_voters or desk.now < desk.breakers.catching_up_until:
         return False
+    # An exit that leaves a position on the same side waits too.
     if instrument.goal.side == sign(instrument.position.quantity):
         return False
     return not (breakers.is_answer_awaited(desk, instrument) or ingestion.are_bars_due(desk, [instrument.lead.name]))
@@ -360,6 +364,7 @@ def keep_clock_running(desk: Desk) -> None:
 def next_deadline(desk: Desk) -> int:
     """Return the time of the book's earliest timer, at which it must decide again even if no input arrives."""
     first_timer = desk.timers[0][0] if desk.timers else NEVER
+    # While bars are missing, the timers wait for the next look for them.
     due = desk.bars_due_at or min(first_timer, desk.memory.lessons.due)
     if desk.has_voters:
         due = min(due, desk.voting.due, desk.rollout.due)

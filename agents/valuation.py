@@ -45,6 +45,7 @@ def cash(desk: Desk) -> Decimal:
 
 def equity(desk: Desk) -> Decimal:
     """Return cash plus the value of all positions, in the book's currency."""
+    # The sum is reused within one journal record, unless that record has changed a price or the accounts.
     if desk.last_equity[0] == desk.seq != desk.priced_seq:
         return desk.last_equity[1]
     equity = cash(desk)

@@ -99,6 +99,7 @@ def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one cas
         case ConsensusReached() | ConsensusFailed():
             voters.count_vote(desk, event)
 
+        # An order that has already ended should get no acceptance. Any other acceptance counts as a success.
         case OrderAccepted() if instrument and event.order in instrument.orders.ended:
             ended, _ = instrument.orders.ended[event.order]
             if not ended.has_filled:  # a venue may send its acceptance after a fill
@@ -171,7 +172,10 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
 
 
 def on_position(desk: Desk, instrument: InstrumentState, booked: Booking, before: Decimal) -> None:
-    """Look at a position after a fill, a payment or an adjustment was booked. `before` is its earlier quantity."""
+    """Show a booked fill to the loss breakers, or halt the book if an adjustment has opened or reversed a position.
+
+    `before` is the position's earlier quantity.
+    """
     after = instrument.position.quantity
     if isinstance(booked, OrderFilled):
         if desk.watches_losses:
@@ -193,6 +197,7 @@ def on_order_end(desk: Desk, instrument: InstrumentState, event: OrderEnd, order
 
     # A post-only order is expected to be refused whenever it would trade at once.
     is_rejection = isinstance(event, OrderRejected) and event.reason != NOT_RESTING and not order.is_post_only
+    # The rejection of an exit or a stop that had nothing left to close is no fault.
     if is_rejection and is_needed(instrument, order):
         board.count_rate(desk, "rejected_orders", is_bad=True)
     if instrument.orders.backoffs:

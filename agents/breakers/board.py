@@ -191,6 +191,7 @@ def reset_expired(desk: Desk, instrument: InstrumentState | None = None) -> None
     """Reset the circuit breakers whose cooldown has ended, except those whose cause persists."""
     settings = desk.book.breakers
     for name, restriction in list((instrument or desk.breakers).restrictions.items()):
+        # It is still in force. An instrument's timers must be set again at each of its decisions.
         if restriction.until > desk.now:
             if instrument:
                 agenda.set_timer(desk, restriction.until, instrument)

@@ -38,9 +38,11 @@ def unbookable(desk: Desk, instrument: InstrumentState, event: Booking) -> str:
     rate, or be too old to check for duplicates.
     """
     if isinstance(event, OrderFilled):
+        # A liquidation or a settlement (`forced_by`) comes from the venue, and is no outside trade.
         is_outside_trade = event.order.startswith(EXTERNAL) and not forced_by(event.order)
         if is_outside_trade and event.quantity > instrument.held(-SIGN[event.side]):
             return "the book owns only what it has traded itself"
+        # The ids of old fills are forgotten. A fill as old as those could be a repeat, unless its order is still open.
         is_known = event.order in instrument.orders.working or event.order in instrument.orders.protective
         is_forgotten = event.occurred_at <= desk.accounts.fills.forgotten_at and not is_known
     elif isinstance(event, FundingPaid) and event.currency not in ("", desk.rates.home, *desk.rates.legs):
@@ -83,6 +85,7 @@ def doubt_price(instrument: InstrumentState, fill: OrderFilled, order: Order) ->
 def check_doubted_fills(desk: Desk, instrument: InstrumentState) -> None:
     """Compare the flagged fill prices with the newest market data, and halt the book if that does not explain one."""
     market = instrument.market
+    # A price is explained if it lies between the last two prices, or near the recent range.
     low, high = sorted((market.price, market.price_before or market.price))
     unexplained = [
         (filled_at, price)
@@ -128,6 +131,7 @@ def unbalanced(desk: Desk) -> str:
 
     # Each gap must come to zero. The book's own currency has the key "".
     gaps = {"": desk.book.cash + accounts.realised - accounts.fees - accounts.cash}
+    # PnL that stayed in a foreign currency (`earned`) is in the totals above at its converted value (`booked`).
     for currency, balance in accounts.balances.items():
         gaps[""] -= balance.booked
         gaps[currency] = balance.earned - balance.cash
@@ -201,6 +205,7 @@ def missed_entry(desk: Desk, instrument: InstrumentState, ended: Order, reason: 
     if is_missed:
         return "an entry expired without a fill; check the executor, or raise `risk.max_order_delay_s`"
 
+    # A partial fill is reported if the position is still smaller than the part that is missing.
     is_thin = ended.has_filled and instrument.held(ended.terms.side) < ended.open
     if reason == NO_POWER:
         why = reason
@@ -218,6 +223,7 @@ def record_difference(desk: Desk, event: DifferenceFound) -> None:
     if event.halts:
         board.halt(desk, event.key, f"{event.text}. {event.advice.rstrip('.')}")
     else:
+        # A difference is critical only if the book has a position or an entry there, and it is not about a balance.
         severity = "critical" if event.about != "balance" and event.key in desk.active else "warning"
         desk.alert(severity, f"{event.key}: {event.text}. {event.advice}", event.key, "invariant")
 

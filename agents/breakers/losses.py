@@ -115,6 +115,7 @@ def note_peak(desk: Desk, until: int) -> None:
     peaks = state.recent_peaks
     has_window = desk.book.breakers.max_rolling_loss_pct
     slot = until // SLOT_NS
+    # Usually equity is no new high, neither of all time nor of the rolling window's present slot.
     if state.equity <= state.peak and (not has_window or has_as_high(peaks, slot, state.equity)):
         return
 
@@ -126,6 +127,7 @@ def note_peak(desk: Desk, until: int) -> None:
         remember(peaks, max(desk.now // SLOT_NS, slot - 1), state.equity)
         recent = highest(peaks, slot)
 
+    # The equity at which a breaker trips depends on these two peaks.
     if (state.peak, recent) != (peak_before, recent_before):
         set_floor(desk)
 
@@ -139,6 +141,7 @@ def check_equity(desk: Desk) -> None:
         if loss_pct > limit:
             trip(desk, name, loss_pct)
             if name == "daily_loss":
+                # While it is open, only a later day's loss trips it again; see `_armed_breakers`.
                 state.lost_day_end = state.day_end
 
     if desk.now >= state.day_end:
@@ -215,6 +218,7 @@ def adapt(desk: Desk, before: Book) -> None:
     """
     _estimate_equity(desk)
     state = desk.breakers
+    # The change of the setting `cash` is the deposit or the withdrawal.
     equity_before = state.equity - float(desk.book.cash - before.cash)
     factor = state.equity / equity_before if equity_before > 0.0 else 1.0
 

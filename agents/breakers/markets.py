@@ -80,6 +80,7 @@ def may_be_fast(instrument: InstrumentState, prices: Floats, most_pct: float) ->
 def follow_ticks(desk: Desk, instrument: InstrumentState, prices: Floats, times: Ints) -> None:
     """Add many ticks to the window as `_move_pct` would, one slot at a time. None of them may be a fast move."""
     slots = times // _slot_ns(desk)
+    # These are the indices at which a new slot begins. Only each slot's extreme is kept.
     firsts = np.append(0, (slots[1:] != slots[:-1]).nonzero()[0] + 1)
     for peaks, values in (instrument.highs, prices), (instrument.lows, -prices):
         for slot, peak in zip(slots[firsts].tolist(), np.maximum.reduceat(values, firsts).tolist(), strict=True):
@@ -120,6 +121,7 @@ def measure_silence(desk: Desk, instrument: InstrumentState, limit_s: int) -> No
     while calendar and now - since >= too_long_ns and calendar.closes_at(since) <= now:
         since = calendar.next_open(since)
 
+    # After a breach, the next look is one more limit from now.
     if now - since >= too_long_ns:
         board.measure(desk, "data_gap", (now - since) // NS_PER_S, instrument)
         since = now

@@ -45,6 +45,7 @@ def note_answer(desk: Desk) -> None:
     A strategy that lags a little never answers the newest bar. Its answer to a recent one is followed instead.
     """
     answers = desk.awaited
+    # The answer covers the journal up to this record. Each awaited bar is a pair of its record and its time.
     answered_seq = desk.received.saw
     answers.unanswered = {name: each for name, each in answers.unanswered.items() if each.bars[-1][0] > answered_seq}
 
@@ -56,6 +57,7 @@ def note_answer(desk: Desk) -> None:
             _, awaited.since = awaited.bars[0]
             awaited.has_fresh_answer = True
 
+    # An answer can only postpone the timeout. It lifts the block for silence if no bar is overdue any more.
     overdue_at = min((each.since + ANSWER_WITHIN_NS for each in answers.unanswered.values()), default=NEVER)
     answers.overdue_at = max(answers.overdue_at, overdue_at)
     if SILENT in desk.breakers.restrictions and overdue_at > desk.now:

@@ -74,6 +74,7 @@ def is_left(desk: Desk, future: InstrumentState) -> bool:
 def flat_span(desk: Desk, instrument: InstrumentState) -> tuple[int, int]:
     """Return the current or next period around a day's close in which `flat_before_close_min` forbids positions."""
     minutes = desk.book.strategy.flat_before_close_min
+    # The period lasts a little beyond the close, because the day's last live bar arrives after it.
     grace = LATE_BAR_S * NS_PER_S
     if not (instrument.calendar and minutes):
         return NEVER, NEVER

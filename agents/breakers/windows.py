@@ -17,6 +17,7 @@ def remember(peaks: Peaks, slot: int, value: float) -> None:
     """Add a value to a rolling maximum. A value with an older time slot than the last is put into the newest slot."""
     if peaks and peaks[-1][0] > slot:
         slot = peaks[-1][0]
+    # An older value that is no higher can never be the maximum again. Each slot keeps only its highest.
     while peaks and peaks[-1][1] <= value:
         peaks.pop()
     if not peaks or peaks[-1][0] < slot:

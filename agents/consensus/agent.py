@@ -59,6 +59,7 @@ def on_event(desk: Desk, event: Event) -> Sequence[Result]:  # noqa: C901 - one 
             return _count_answer(desk, event)
         case ModelStageChanged():
             return tally.strike(desk, event)
+        # A vote's result is scored like an answer, unless it is on the portfolio or a newer vote has superseded it.
         case ConsensusReached() if event.weights is None:
             outcomes.record_call(desk, event)
         case ConsensusFailed() if event.reason != "superseded":
@@ -129,6 +130,7 @@ def _warm_up(desk: Desk, history: HistoryGiven) -> None:
     """Start the candles and the series of the prompts from the past, or correct them and the scores."""
     instrument = desk.instruments.get(history.instrument)
     if instrument and history.interval_ns == desk.bar_s * NS_PER_S:
+        # A candle needs its open and its time, which a history may lack.
         past = [bar for bar in candles_in(history) if bar.open and 0 < bar.start * NS_PER_S < desk.now]
         if not history.revises:
             chart.learn(desk, instrument, past)
@@ -155,6 +157,7 @@ def _adjust_prices(desk: Desk, action: CorporateActionApplied) -> None:
     if action.action != "split":
         return
 
+    # The voters' stops and take-profits will be in the old prices, so `tally` scales them by this factor.
     for question in state.consensus.open.values():
         if question.instrument == name:
             question.factor *= action.factor

@@ -55,6 +55,7 @@ def _send(desk: Desk, draft: QuestionAsked, reserved_ns: int = 0) -> QuestionAsk
         return sent
 
     asked = desk.publish(sent, derived_id(draft.question, ",".join(draft.models), desk.now))
+    # An analysis that a person has requested is neither voted on nor scored.
     if not asked.is_analysis:
         rounds.add_question(desk, asked)
         tally.expect_votes(desk, draft)

@@ -27,18 +27,21 @@ def prompt_of(book: Book, model: str, prompt: Sequence[PromptPart]) -> tuple[Pro
 def _brief(book: Book, model: str, prompt: Sequence[PromptPart]) -> Brief | None:
     """Return how a prompt changes for a model, or None if it does not."""
     settings = book.models[model]
+    # In a second round the prompt ends with the voters' opinions, and each model may see different ones.
     has_opinions = type(prompt[-1]) is OpinionPart
-    own = book.own_prompt(model)
-    used = own or book.analysts.prompt
-    hides_texts = used is not None and "texts" not in used.shows and any(type(part) is TextPart for part in prompt)
-    if not (settings.role or own or hides_texts or has_opinions) and settings.inputs == INPUTS:
+    own_prompt = book.own_prompt(model)
+    template = own_prompt or book.analysts.prompt
+    hides_texts = (
+        template is not None and "texts" not in template.shows and any(type(part) is TextPart for part in prompt)
+    )
+    if not (settings.role or own_prompt or hides_texts or has_opinions) and settings.inputs == INPUTS:
         return None
 
     brief = Brief(
         model=model,
         role=settings.role,
         inputs=tuple([each for each in INPUTS if each in settings.inputs]),
-        text=own.text if own else "",
+        text=own_prompt.text if own_prompt else "",
         hides_texts=hides_texts,
     )
     return replace(brief, prompt_sha256=digest_of(brief.applied_to(prompt)))

@@ -87,15 +87,16 @@ def learn(desk: Desk, instrument: InstrumentState, past: Sequence[Candle]) -> No
     """Rebuild the candles for prompts from warm-up history plus the bars seen since, unless that could leave a gap."""
     if not past:
         return
-    kept = desk.derived(PromptCharts).kept
-    if not kept:
+    counts_by_length = desk.derived(PromptCharts).kept
+    if not counts_by_length:
         return
 
     # If all stored bars are newer than the history, bars between the two may have been dropped.
     newer = [bar for bar in candles_of(desk, instrument, desk.bar_s).closed if bar.start > past[-1].start]
-    if len(newer) >= kept[desk.bar_s]:
+    if len(newer) >= counts_by_length[desk.bar_s]:
         return
 
+    # Stored candles stay only if they are older than the history. The rest are built again.
     for candles in desk.voting.candles[instrument.name].values():
         candles.closed = [bar for bar in candles.closed if bar.start < past[0].start]
         candles.forming = None
@@ -145,10 +146,12 @@ def latest(desk: Desk, instrument: InstrumentState, name: str) -> list[Reading]:
     """
     key = instrument.name
     quote = instrument.market.quote
+    # A series that comes from quotes has only the last quote's value.
     if name in QUOTED and quote:
         _, _, _, occurred_at, observed_at, _, _ = quote
         return [Reading(key=key, name=name, about=occurred_at, observed_at=observed_at, value=of_quote(name, quote))]
 
+    # The others are published for this instrument, or for the whole market.
     known = desk.voting.readings
     archived = readings_in(desk.series, name, instrument.index, key, desk.now)
     found = [*archived, *known.get(f"{MARKET}/{name}", ()), *known.get(f"{key}/{name}", ())]

@@ -60,6 +60,7 @@ def search(desk: Desk, draft: QuestionAsked) -> None:
 def _market_in_words(desk: Desk, price: PricePart) -> str:
     """Describe an instrument's market in words, followed by its newest texts. Embeddings make little of numbers."""
     regime = regime_of(desk.instruments[price.instrument].market)
+    # The move since the last question, in price units, to compare it with the ATR.
     move = price.return_since_ask * price.close
     traits = {
         "in an uptrend": price.ema_fast > price.ema_slow,
@@ -90,15 +91,15 @@ def record_passages(desk: Desk, event: PassagesRetrieved) -> None:
         return
 
     sources = [each.casefold() for each in desk.book.text.sources]
-    passed = []
+    accepted = []
     for each in event.passages[: settings.passages]:
         is_listed = not sources or each.source.casefold() in sources
         was_known = each.observed_at <= waiting.draft.observed_at
         if was_known and is_listed and (vetted := _vetted_passage(each)):
-            passed.append(vetted)
+            accepted.append(vetted)
         else:
             _alert(desk, f"{each.cites} is not known yet, of an unlisted source, or an injection")
-    waiting.found[event.key] = tuple(passed)
+    waiting.found[event.key] = tuple(accepted)
 
     if event.failure:
         _alert(desk, event.failure)
@@ -141,6 +142,7 @@ def _ask_with_passages(desk: Desk, question: str) -> None:
             prompt += waiting.found[part.instrument] or ()
 
     draft = replace(waiting.draft, prompt=tuple(prompt), prompt_sha256=digest_of(prompt))
+    # `contradiction` reports a prompt with too many bytes. It is then asked without its passages.
     if len(prompt) > MAX_PARTS or draft.contradiction():
         _alert(desk, "it would be too long; lower documents.passages or text.max_texts")
         draft = waiting.draft

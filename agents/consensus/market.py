@@ -25,10 +25,10 @@ def _benchmarks(desk: Desk) -> dict[str, str]:
 def returns_of(desk: Desk, instrument: InstrumentState, price: PricePart) -> ReturnsPart | None:
     """Return an instrument's recent returns beside those of its benchmark, for a prompt.
 
-    Return None if there is no benchmark with current prices, or if the instrument is the benchmark.
+    Return None if the instrument is the benchmark, or if neither a benchmark nor enough peers have current prices.
     """
-    market = desk.book.analysts.market or desk.derived(_benchmarks).get(instrument.spec.calendar, "")
-    if market == instrument.name:
+    benchmark = desk.book.analysts.market or desk.derived(_benchmarks).get(instrument.spec.calendar, "")
+    if benchmark == instrument.name:
         return None
     own = _returns(desk, instrument)
     if not own:
@@ -37,12 +37,12 @@ def returns_of(desk: Desk, instrument: InstrumentState, price: PricePart) -> Ret
     # Without a benchmark, the book's other instruments with the same calendar stand for the market.
     members = (each for each in desk.listed if each.calendar is instrument.calendar and each.spec.is_member(desk.now))
     peers = (each for each in members if each is not instrument and each.spec.traded)
-    others = [desk.instruments[market]] if market else peers
+    others = [desk.instruments[benchmark]] if benchmark else peers
 
     since_s = candles_of(desk, instrument, desk.bar_s).closed[-1].start
     returns = (_returns(desk, each, since_s) for each in others)
     rows = [*islice(filter(None, returns), MOST_PEERS)]
-    if len(rows) < (1 if market else FEWEST_PEERS):
+    if len(rows) < (1 if benchmark else FEWEST_PEERS):
         return None
 
     # Only the spans that all of them have are compared.
@@ -50,8 +50,8 @@ def returns_of(desk: Desk, instrument: InstrumentState, price: PricePart) -> Ret
     return ReturnsPart(
         cites=price.cites,
         observed_at=price.observed_at,
-        market=market,
-        peers=0 if market else len(rows),
+        market=benchmark,
+        peers=0 if benchmark else len(rows),
         bars=RETURN_BARS[: len(means)],
         own=tuple(own[: len(means)]),
         of_market=means,

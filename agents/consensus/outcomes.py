@@ -49,6 +49,7 @@ def record_call(desk: Desk, event: VerdictGiven | ConsensusReached | ConsensusFa
     """
     if event.question.startswith(ANALYSIS):
         return
+    # Weights are not scored. Only each instrument's price move after the question is measured.
     if event.instrument == PORTFOLIO and isinstance(event, VerdictGiven):
         for each in (each for each in desk.listed if each.spec.traded):
             _record_market_call(desk, each, event)
@@ -62,6 +63,7 @@ def record_call(desk: Desk, event: VerdictGiven | ConsensusReached | ConsensusFa
             return
         _record_market_call(desk, instrument, event)
 
+    # The voter's own call has the same start and horizon as the one that measures the price move.
     call = _market_call(desk, instrument, event.id, event.question)
     call.model = event.model if isinstance(event, VerdictGiven) else VOTE_NAME
     call.action = "HOLD"
@@ -76,13 +78,13 @@ def _predictions_of(desk: Desk, instrument: str) -> Predictions:
 
 
 def _record_market_call(desk: Desk, instrument: InstrumentState, answer: VerdictGiven) -> None:
-    """Record a call of the market with the first answer to a question."""
+    """Start measuring the price move after a question, unless an earlier answer to it already has."""
     if not any(each.question == answer.question for each in reversed(_predictions_of(desk, instrument.name).open)):
         _open_call(desk, _market_call(desk, instrument, answer.id, answer.question))
 
 
 def _market_call(desk: Desk, instrument: InstrumentState, id: str, question: str) -> Prediction:
-    """Return a call of the market that is made now. Its horizon is the one that questions name."""
+    """Return a BUY of no model, made now, which measures the price move over the horizon that questions name."""
     market = instrument.market
 
     # An order that follows a bar at once still gets the next bar's open, also at the simulated exchange.
@@ -147,12 +149,13 @@ def measure_due(desk: Desk) -> list[Prediction]:
 
     over = list[Prediction]()
     for name, predictions in list(state.of.items()):
-        own = [call for call in predictions.open if call.is_over]
-        over += own
+        ended = [call for call in predictions.open if call.is_over]
+        over += ended
         predictions.open = [call for call in predictions.open if not call.is_over]
+        # A live book with daily bars keeps them for a while, because late data may change their outcomes.
         if desk.began_at and desk.bar_s >= DAY_S:
             recent = (call for call in predictions.past if desk.now - call.until < REVISABLE_NS)
-            predictions.past = [*recent, *own]
+            predictions.past = [*recent, *ended]
         if not (predictions.open or predictions.past):
             del state.of[name]
 
@@ -171,6 +174,7 @@ def _publish(desk: Desk, call: Prediction) -> None:
     key = call.instrument
     fields: dict[str, Any] = {"started_at": call.started_at, "ended_at": call.ended_at, "return_pct": call.return_pct}
     fields |= {"instrument": key, "question": call.question, "revises": call.outcome}
+    # Such a call belongs to no voter. It only measures the price move after its question.
     if call.model == MARKET:
         call.outcome = desk.emit(MoveMeasured, key, desk.cause, **fields, opens=call.opens).id
         return
@@ -222,13 +226,14 @@ def recall(desk: Desk, instrument: InstrumentState, calls: Sequence[PastCall]) -
 
     questions = set[str]()
     for each in calls:
-        market = _market_call(desk, instrument, each.id, each.question)
-        market = replace(market, made_at=each.made_at, tradable_from=each.made_at, horizon_ns=each.horizon_ns)
-        own = replace(market, model=each.model, action=each.action, confidence=each.confidence)
+        market_call = _market_call(desk, instrument, each.id, each.question)
+        market_call = replace(market_call, made_at=each.made_at, tradable_from=each.made_at, horizon_ns=each.horizon_ns)
+        voters_call = replace(market_call, model=each.model, action=each.action, confidence=each.confidence)
+        # Each question also gets one call that only measures the price move.
         if each.question not in questions and each.model != VOTE_NAME:
             questions.add(each.question)
-            _open_call(desk, market)
-        _open_call(desk, replace(own, outcome=each.outcome, was_correct=each.was_correct))
+            _open_call(desk, market_call)
+        _open_call(desk, replace(voters_call, outcome=each.outcome, was_correct=each.was_correct))
 
 
 def rescore(desk: Desk, instrument: InstrumentState, history: Sequence[Candle]) -> None:
@@ -274,6 +279,7 @@ def follow_late_action(desk: Desk, instrument: InstrumentState, action: Corporat
         has_started = not (call.awaits or call.is_superseded)
         return has_started and call.running_since < action.occurred_at < (call.ended_at or NEVER)
 
+    # The starting price is adjusted to the new prices, and so are the returns at the opens since the action.
     for call in filter(spans_it, [*predictions.past, *predictions.open]):
         if action.action == "split":
             factor = float(1 / action.ratio)
@@ -290,6 +296,7 @@ def follow_late_action(desk: Desk, instrument: InstrumentState, action: Corporat
         call.high = max(call.price, last)
         call.low = min(call.price, last)
 
+    # The corrected calls that were over are published again.
     revised = list(filter(spans_it, predictions.past))
     predictions.past = [call for call in predictions.past if not spans_it(call)]
     _reopen(desk, predictions, [*revised, *predictions.open])

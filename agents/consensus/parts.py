@@ -119,6 +119,7 @@ def _terms_fields(desk: Desk, instrument: InstrumentState, slots: frozenset[str]
         zone = book.calendars[instrument.spec.calendar].zone if instrument.calendar else "UTC"
         terms |= {"asked_at": minute, "opens_in_min": opens_in // NS_PER_MIN, "zone": zone}
     elif slots and opens_in:
+        # The market is closed, so the time is given even without that placeholder.
         terms["asked_at"] = minute
 
     if "indicators" in slots:
@@ -133,9 +134,8 @@ def _terms_fields(desk: Desk, instrument: InstrumentState, slots: frozenset[str]
             terms["bar_s"] = features.bar_s
 
     if "costs" in slots:
-        bps = float(
-            10_000 * (valuation.fee_rate(desk, instrument, 1) + valuation.fee_rate(desk, instrument, -1))
-        )  # each seed has its own slippage
+        # The cost of a round trip. Slippage is left out, because each seed has its own.
+        bps = float(10_000 * (valuation.fee_rate(desk, instrument, 1) + valuation.fee_rate(desk, instrument, -1)))
         terms |= {"round_trip_bps": round(10 * bps) / 10, "shortable": instrument.is_shortable}
     if "rule" in slots:
         terms["rule"] = _rule_opinion(desk, instrument)
@@ -150,6 +150,7 @@ def _rule_opinion(desk: Desk, instrument: InstrumentState) -> str:
     market = instrument.market
     stated = instrument.signal.stated
     settings = desk.book.strategy
+    # The user's own code or another program states its side. A side that the book has given up counts as flat.
     if settings.code or settings.rule == "external":
         if not stated:
             return "undecided"
@@ -163,6 +164,7 @@ def _from_candles(desk: Desk, source: SlotSource, instrument: InstrumentState) -
     """Build the section that shows a slot's candles, or its indicator on them. Return None if there are none yet."""
     cites, seen_at = _last_event(instrument)
     kept = candles_of(desk, instrument, source.bar_s)
+    # A table shows the unfinished candle too. An indicator uses only closed ones.
     forming = [kept.forming] if kept.forming and source.indicator is None else []
     shown = [*kept.closed, *forming][-source.candles :]
     candles = np.array([(bar.open, bar.high, bar.low, bar.close, bar.volume, bar.start) for bar in shown], np.float64)
@@ -244,6 +246,7 @@ def _account_part(desk: Desk, instrument: InstrumentState, price: PricePart) -> 
     position = instrument.position
     equity = float(valuation.equity(desk))
     percent = 100 / equity if equity else 0.0
+    # Adding 0.0 turns -0.0 into 0.0.
     return AccountPart(
         cites=price.cites,
         observed_at=price.observed_at,
@@ -267,6 +270,7 @@ def remember_vote(desk: Desk, event: VerdictGiven) -> None:
     is_known = event.model in desk.book.asked and event.instrument in desk.instruments
     if not is_known or event.question.startswith(ANALYSIS):
         return
+    # The list is newest first, and is changed in place.
     votes = desk.voting.questions.votes.setdefault(f"{event.model} {event.instrument}", [])
     if any(each.cites == event.repeats for each in votes):  # one answer was counted again, in a repeated vote
         return

@@ -68,6 +68,7 @@ def adapt(desk: Desk, before: Book) -> None:
 
 def _timing(book: Book) -> tuple[object, ...]:
     """Return the settings that decide when the scheduled questions are asked."""
+    # These matter only with a calendar, where they say how long before an open the voters are asked.
     before_opens = book.calendars and (book.calendars, book.analysts.deadline_s, book.execution.at)
     return bool(book.asked), book.analysts.when == "request", book.analysts.every_min, before_opens
 
@@ -153,6 +154,7 @@ def _take_due(desk: Desk, schedule: QuestionSchedule, names: list[str]) -> list[
     """Advance a market's schedule, and return its instruments that are due and wait for no bar."""
     now = desk.now
     deadline_ns = _deadline_ns(desk)
+    # A new question is due for all of the market's instruments. Those that must wait stay in `awaited`.
     if now >= schedule.next_at:
         schedule.awaited = names
         schedule.last_at = schedule.next_at
@@ -182,8 +184,9 @@ def _lacks_price(desk: Desk, instrument: InstrumentState, schedule: QuestionSche
     if is_bar_due(desk, instrument):
         return True
 
-    back_at = desk.breakers.catching_up_until
-    is_missed = schedule.last_at < back_at and desk.now < back_at + FEED_START_NS
+    caught_up_at = desk.breakers.catching_up_until
+    is_missed = schedule.last_at < caught_up_at and desk.now < caught_up_at + FEED_START_NS
+    # The price is missing if the market was open between the last one and the time of the question.
     return is_missed and instrument.clock.age(instrument.market.priced_at, schedule.last_at) > 0
 
 
@@ -203,6 +206,7 @@ def _has_fresh_price(desk: Desk, instrument: InstrumentState) -> bool:
     if seen_at > last_shown_at:
         return True
 
+    # While the market is closed, its last price stays current, even if a question has already shown it.
     calendar = instrument.calendar
     is_closed = calendar is not None and not calendar.closes_at(desk.now)
     return is_closed and desk.bar_s <= DAY_S and instrument.clock.age(seen_at, desk.now) < desk.bar_s * NS_PER_S
@@ -215,6 +219,7 @@ def ask_before_entries(desk: Desk) -> None:
     """
     if desk.now < desk.breakers.catching_up_until:
         return
+    # Each signal is asked about once, under its symbol's first listing (`lead`).
     asked_for = desk.voting.questions.signals_asked_for
 
     due = []
@@ -273,6 +278,7 @@ def ask_on_request(desk: Desk, event: AnalysisRequested) -> None:
     if not (models and instrument and _is_voted_on(desk, instrument)):
         desk.refuse(f"no model is asked about {event.instrument}: it is not traded, or has no price")
         return
+    # Here a request is the book's ordinary question, and its vote counts.
     if desk.book.analysts.when == "request":
         _ask(desk, [instrument.lead], "request", event if event.account else None)
         return
@@ -314,6 +320,7 @@ def _ask(desk: Desk, due: list[InstrumentState], trigger: Trigger, request: Anal
         for instrument in due:
             _ask_about_one(desk, instrument, trigger, request)
     elif due and desk.now >= state.answerable_until:
+        # The question covers every instrument, so it restarts the cooldown on news for all of them.
         state.answerable_until = desk.now + _deadline_ns(desk)
         state.news_asked_at = dict.fromkeys(desk.instruments, desk.now)
         draft = _draft(desk, PORTFOLIO, _parts_of_all(desk), trigger)
@@ -383,6 +390,7 @@ def _draft(desk: Desk, instrument: str, parts: Sequence[PromptPart], trigger: Tr
     settings = desk.book.analysts
     name = desk.book.name
     prompt = (desk.derived(_instruction), *parts)
+    # A scheduled question's id is derived from its time, and any other's from the record that has caused it.
     occasion = clock_id(name, desk.now) if trigger == "cadence" else desk.cause
     deadline_s = settings.screen_deadline_s if settings.screen else settings.deadline_s
     return QuestionAsked(

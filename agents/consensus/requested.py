@@ -22,6 +22,7 @@ def as_requested(
 ) -> Iterator[PromptPart]:
     """Yield a question's parts with the request's account, the state of the session, and exact times."""
     market = instrument.market
+    # If the last price is a tick's, the close of the last bar is shown beside it.
     is_between_bars = market.row is not None and market.row[0] != BAR
     last_close = market.close if is_between_bars and market.close > 0.0 else None
     delays_s = {each.id: each.delay_s for each in desk.texts.quoted}

@@ -28,12 +28,13 @@ def next_question(book: Book, calendar: Calendar | None, earliest: int) -> int:
     for session in range(next_session, len(calendar.opens)):
         # With an interval below a day, the session before this one may still have a question left.
         if every < NS_PER_DAY:
-            first = max(boundary, -(-calendar.opens.item(session - 1) // every) * every)
-            if first < calendar.closes.item(session - 1):
-                return first
+            in_session = max(boundary, -(-calendar.opens.item(session - 1) // every) * every)
+            if in_session < calendar.closes.item(session - 1):
+                return in_session
         elif not _begins_interval(calendar, session, every):
             continue
 
+        # Otherwise the next question is the one before this session's open.
         ask_at = _before_open(book, calendar, session)
         if ask_at >= earliest:
             return ask_at

@@ -67,6 +67,7 @@ def follow(predictions: Predictions, span: Span, clock: Clock) -> bool:
             _advance_call(call, span)
 
     running = [call for call in calls if not call.is_over]
+    # Note until when the shortcut above holds: until a call ends or a new day opens, and not while one waits to start.
     midnight = (span.began_at // NS_PER_DAY + 1) * NS_PER_DAY
     predictions.next_end = min((0 if call.awaits else min(call.until, midnight) for call in running), default=NEVER)
     predictions.last_start = max((call.started_at for call in running), default=0)
@@ -78,6 +79,7 @@ def _start_calls(waiting: Sequence[Prediction], span: Span, clock: Clock) -> Non
     if span.open <= 0.0:
         return
     starting = [call for call in waiting if span.began_at >= (call.tradable_from or call.made_at)]
+    # Of one voter's calls that start together, only the newest counts. Those of `MARKET` belong to no voter.
     newest = {call.model: call for call in starting}
     for call in starting:
         call.awaits = ""
@@ -99,6 +101,7 @@ def _advance_call(call: Prediction, span: Span) -> None:
     call.high = max(call.high, span.high if is_whole else span.close)
     call.low = min(call.low, span.low if is_whole else span.close)
 
+    # A call that only measures the price move also notes the return at each new day's open (UTC).
     if call.model == MARKET and len(call.opens) < MAX_ITEMS:
         last_at = call.opens[-1].at if call.opens else call.started_at
         if span.began_at // NS_PER_DAY > last_at // NS_PER_DAY:

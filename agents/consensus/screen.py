@@ -42,6 +42,7 @@ def record_answer(desk: Desk, event: VerdictGiven | VerdictFailed) -> None:
         _ask_others(desk, request)
         return
 
+    # No vote follows, so the answer that was kept for it is dropped.
     desk.voting.consensus.screening.pop(event.question, None)
     desk.emit(
         QuestionScreened,

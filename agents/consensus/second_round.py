@@ -57,12 +57,13 @@ def _ask_again_or_count(desk: Desk, question_id: str) -> Sequence[Result]:
         return ()
 
     book = desk.book
-    taken = [vote for vote in question.votes.values() if vote and takes_side(vote)]
-    again = book.hearers([vote.model for vote in taken])
-    if not (again and tally.is_disputed(desk, question, taken, again)):
+    sided = [vote for vote in question.votes.values() if vote and takes_side(vote)]
+    # Only a voter that reads the prompt, and may see another's reasoning, can be asked again.
+    again = book.hearers([vote.model for vote in sided])
+    if not (again and tally.is_disputed(desk, question, sided, again)):
         return tally.end_first_round(desk, question_id, ())
 
-    prompt = (*first.prompt, *(_shared_opinion(book, vote, question.verdicts[vote.model]) for vote in taken))
+    prompt = (*first.prompt, *(_shared_opinion(book, vote, question.verdicts[vote.model]) for vote in sided))
     draft = replace(
         first,
         models=again,
@@ -83,6 +84,7 @@ def _ask_again_or_count(desk: Desk, question_id: str) -> Sequence[Result]:
 def _shared_opinion(book: Book, vote: Vote, verdict: VerdictGiven) -> OpinionPart:
     """Return an answer as others see it. Its reasons are left out if they look like an injection, or lift the mask."""
     voter = book.models[vote.model]
+    # A voter that does not read the masked prompt may name the real instrument or prices in its reasons.
     is_unmasked = book.analysts.mask and not voter.reads_prompt
     is_withheld = is_unmasked or screen(verdict.reasoning).score >= FLAGGED_FROM
     return OpinionPart(

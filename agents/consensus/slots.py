@@ -64,6 +64,7 @@ def _source(slot: Slot, instruments: tuple[str, ...], bar_s: int) -> SlotSource 
     else:
         count, timeframe, name, *_ = *slot.format.split(","), "", ""  # the timeframe and the instrument are optional
         index = place_of(name, instruments) if name else None
+        # This asks for the shortest usual length that is at least `_LONGER_BY` of the book's bars.
         if timeframe == LONGER:
             longer = [
                 each for each in (*_LONGER_S, MONTH_S) if each >= _LONGER_BY * bar_s and _can_be_built(each, bar_s)
@@ -101,8 +102,9 @@ def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> SlotSour
             "`.every` and `.of` must come last in a prompt; use one slot for each timeframe and instrument"
         )
 
+    # The expression's graph shows what it reads. An external series stands alone in it, and needs no candles.
     graph = Graph(instruments[:1], bar_s)
-    read = graph.number(text, series, 0)
+    node_number = graph.number(text, series, 0)
     is_external_series = len(graph.nodes) == 1 and [*graph.series.values()] == [None]
     if is_external_series:
         return SlotSource(text, index, bar_s, 0, series=graph.nodes[0].name)
@@ -110,12 +112,12 @@ def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> SlotSour
         raise ValueError('an indicator in a prompt reads only its own candles; a series stands alone: {{series("pe")}}')
 
     # The indicator is computed anew for each question, so its whole warm-up must be kept.
-    (needed,) = bars_until_warm(Indicators(graph), [read], [0.0], 0)
+    (needed,) = bars_until_warm(Indicators(graph), [node_number], [0.0], 0)
     reads_clock = any(type(each) is Constants for node in graph.nodes for each in node.arguments)
-    day = (DAY_S + 3_600) // bar_s if reads_clock else 0  # a VWAP needs all of a day, which may have 25 hours
-    if max(needed, day) > MOST_CANDLES:
+    bars_in_day = (DAY_S + 3_600) // bar_s if reads_clock else 0  # a VWAP needs all of a day, which may have 25 hours
+    if max(needed, bars_in_day) > MOST_CANDLES:
         raise ValueError(f'it needs more than {MOST_CANDLES:,} bars; compute it on longer ones, as with .every("1h")')
-    candles = min(max(FEWEST_CANDLES, SETTLED * needed, day), MOST_CANDLES)
+    candles = min(max(FEWEST_CANDLES, SETTLED * needed, bars_in_day), MOST_CANDLES)
     return SlotSource(text, index, bar_s, candles, series)
 
 

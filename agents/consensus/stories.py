@@ -72,6 +72,7 @@ def stories_of(desk: Desk, instrument: InstrumentState) -> tuple[list[TextPart],
 
     parts: list[TextPart] = []
     tokens = 0
+    # All unread texts count as left out, until their story is shown. The first story may exceed `max_tokens`.
     left_out = bookmark.unread
     for story in stories[: settings.max_texts]:
         part = _part_of(desk, story, bookmark)
@@ -131,6 +132,7 @@ def _ranked(desk: Desk, instrument: InstrumentState, stories: list[Story], bookm
         return each.rank, points, len(each.sources), each.story[-1].number
 
     ranked.sort(key=importance, reverse=True)
+    # Joining topics changes ranks and sources, so the stories are sorted again.
     if len(ranked) > FEW_STORIES:
         _join_topics([each for each in ranked if each.rank == Rank.NEW and each.story[0].is_article])
         ranked.sort(key=importance, reverse=True)
@@ -160,6 +162,7 @@ def _join_topics(articles: list[Ranked]) -> None:
 
 
 def _rank(desk: Desk, first: SeenText, bookmark: Bookmark) -> Rank:
+    """Return the rank of the story that begins with `first`. Texts up to `bookmark` predate the last question."""
     is_old = first.number <= bookmark.number
     if first.is_filing and not is_foreign(desk, first.key):
         return Rank.REPEAT if is_old else Rank.FILING

@@ -65,7 +65,7 @@ def _screen_has_vote(desk: Desk) -> bool:
 
 
 def expect_votes(desk: Desk, event: QuestionAsked) -> None:
-    """Start collecting votes on a question, unless it has so far been sent only to the screening model."""
+    """Start collecting votes on a question. While only the screening model is asked, keep a place for its vote."""
     if desk.book.analysts.screen not in event.models:
         _open_question(desk, event).votes |= {model: None for model in event.models if model not in event.shadows}
     elif _screen_has_vote(desk):
@@ -197,6 +197,7 @@ def is_disputed(desk: Desk, question: OpenQuestion, sided: list[Vote], again: Se
     """
     differ = any((vote.action, vote.weights) != (sided[0].action, sided[0].weights) for vote in sided)
     standing = [vote for vote in sided if vote.model not in again]
+    # The other votes never settle a portfolio, because every answer may change its weights.
     is_settled = not question.universe and _agreeing(desk, standing)
     return differ and _are_enough(desk, sided) and not is_settled
 
@@ -240,14 +241,15 @@ def _conclude(desk: Desk, question_id: str, question: OpenQuestion, *, time_is_u
     has_quorum = _are_enough(desk, sided)
     is_waiting = not (time_is_up or all(question.votes.values()))
 
+    # Only a question about the portfolio has a `universe`.
     if has_quorum and question.universe:
         if is_waiting:  # every answer may change the weights
             return ()
         result = _reached_on_portfolio(desk, question_id, question, sided)
     elif has_quorum and (agreeing := _agreeing(desk, sided)):
         result = _reached(desk, question_id, question, agreeing, is_fallback=False)
-    elif desk.book.consensus.fallback and (only := _fallback(desk, question, sided, time_is_up=time_is_up)):
-        result = _reached(desk, question_id, question, only, is_fallback=True)
+    elif desk.book.consensus.fallback and (fallback_votes := _fallback(desk, question, sided, time_is_up=time_is_up)):
+        result = _reached(desk, question_id, question, fallback_votes, is_fallback=True)
     elif is_waiting:
         return ()
     else:
@@ -306,6 +308,7 @@ def _fallback(desk: Desk, question: OpenQuestion, sided: list[Vote], *, time_is_
     waiting = [vote for vote in missing if not time_is_up and question.votes[vote.model] is None]
     down = [vote for vote in missing if vote not in waiting]
 
+    # The fallback is needed if those still awaited cannot make a quorum, but those that are down would have.
     is_needed = not _are_enough(desk, sided + waiting) and _are_enough(desk, sided + down)
     return [vote for vote in sided if is_needed and vote.model == desk.book.consensus.fallback]
 
@@ -402,6 +405,7 @@ def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, 
     present = expected_weights(desk)
     agree = desk.book.consensus.agree
     asked = {key: present.get(key, 0.0) for key in question.universe}
+    # `keeps` has the instruments on which a voter abstains. It counts as voting for their present weights.
     answers = [(vote.weights or {}) | {key: asked.get(key, 0.0) for key in vote.keeps} for vote in sided]
     weights = present | agreed(asked, answers, agree)
 

@@ -49,6 +49,7 @@ def agreed(present: Weights, answers: Sequence[Weights], agree: int) -> dict[str
 
 def _agreed_weight(now: float, weights: Sequence[float], agree: int) -> float:
     """Return the weight `now`, raised or lowered as far as at least `agree` of the voters' `weights` go."""
+    # `agree` voters want at least `ranked[-agree]`, and `agree` voters want at most `ranked[agree - 1]`.
     ranked = sorted(weights)
     return min(max(now, ranked[-agree]), ranked[agree - 1])
 

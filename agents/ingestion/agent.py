@@ -66,11 +66,15 @@ def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -
 
 
 def _warm_up(desk: Desk, history: HistoryGiven) -> None:
-    """Start an instrument's indicators from past bars, unless the book has already seen as many bars, or enough."""
+    """Start an instrument's indicators from past bars, unless the book has already seen as many bars, or enough.
+
+    A history that `revises` corrects the daily bars that the book has seen, and the indicators are computed again.
+    """
     instrument = desk.instruments.get(history.instrument)
     if instrument is None or history.interval_ns != desk.bar_s * NS_PER_S:
         return
     market = instrument.market
+    # Before the first price, the history says up to when corporate actions are already in its bars.
     if not market.seen_at:
         market.adjusted_until = market.adjusted_until or history.adjusted_until
     if history.revises:

@@ -78,6 +78,7 @@ def extend(
     else:
         forming = Candle(start, end, part.open, part.high, part.low, part.close, part.volume)
 
+    # A part that reaches the bar's end completes it.
     if part.end < forming.end:
         return forming
     closed.append(forming)

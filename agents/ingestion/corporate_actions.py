@@ -28,6 +28,8 @@ def on_corporate_action(
     instrument. A rename, or an action that cannot be applied, also gives None and raises an alert.
     """
     market = instrument.market
+    # An action is new only on a later day than the last of its kind. It is history if the warm-up bars include it,
+    # or, without those, if it is from before a live book began.
     is_new = event.occurred_at // NS_PER_DAY > market.actions.get(event.action, 0) // NS_PER_DAY
     is_history = event.occurred_at <= (market.adjusted_until or desk.began_at - 1)
     if not is_new or is_history or instrument.spec.kind != "spot" or is_delisted(instrument):
@@ -72,6 +74,7 @@ def _adjust_prices(market: MarketState, action: CorporateActionApplied) -> None:
 
 def _problem(instrument: InstrumentState, event: CorporateActionTaken) -> str:
     """Return why a corporate action cannot be applied, or an empty string if it can."""
+    # An action is late if a price from after it has already arrived.
     is_late = instrument.market.priced_at > event.occurred_at
     if event.action in ("split", "dividend") and is_late and instrument.filled_at > event.occurred_at:
         return "the book has traded since it took effect"

@@ -67,8 +67,9 @@ def swings(start: float, high: float, low: float, price: float) -> tuple[float, 
 
 
 def _measure(market: MarketState, bar: Candle | Bar, count: int, periods: FeatureSettings) -> None:
-    """Add the bar after `count` others. The first has no true range, so its range stands in until the second."""
+    """Update the EMAs, RSI, ATR and variance with the bar after `count` others. The first bar's range is its ATR."""
     close = bar.close
+    # The anchors are the earlier closes from which `regime_of` measures a trend.
     if not count % ANCHOR_BARS:
         market.anchor_before = market.anchor if count else close
         market.anchor = close
@@ -111,7 +112,7 @@ def learn(desk: Desk, market: MarketState, bars: Iterable[Candle]) -> None:
 
     The last price is left alone, so no order uses an old price.
     """
-    scale(market, 0.0)
+    scale(market, 0.0)  # resets all that are in price units
     market.bars = 0
     market.closed_at = 0
     market.variance = 0.0

@@ -49,14 +49,15 @@ def are_bars_due(desk: Desk, instruments: Iterable[str]) -> bool:
     There is no wait for a feed that also missed the previous bar, or whose last bar has only just ended. Right after a
     downtime, though, every feed gets time to catch up.
     """
+    # This is the newest live bar of any instrument. A book that has had none never waits.
     ended_at, observed_at = desk.live_bar
     if not ended_at:
         return False
 
     bar_ns = desk.bar_s * NS_PER_S
     has_peer_just_come = desk.now - observed_at < grace_ns(desk.bar_s)
-    back_at = desk.breakers.catching_up_until
-    is_just_back = 0 <= desk.now - back_at < grace_ns(desk.bar_s)
+    caught_up_at = desk.breakers.catching_up_until
+    is_just_back = 0 <= desk.now - caught_up_at < grace_ns(desk.bar_s)
 
     for name in instruments:
         instrument = desk.instruments[name]
@@ -64,9 +65,10 @@ def are_bars_due(desk: Desk, instruments: Iterable[str]) -> bool:
         age = instrument.clock.age
 
         # The feed has yet to deliver a bar that ended during the downtime.
-        if is_just_back and market.closed_until and age(market.closed_until * NS_PER_S, back_at) >= bar_ns:
+        if is_just_back and market.closed_until and age(market.closed_until * NS_PER_S, caught_up_at) >= bar_ns:
             return True
 
+        # A feed is alive if its last price came with a live bar, less than two bars of trading time ago.
         is_alive = market.bar_delay and age(market.priced_at, desk.now) < 2 * bar_ns
         if not is_alive:
             continue

@@ -136,6 +136,7 @@ def record_bars(desk: Desk, stretch: Stretch) -> None:
     rows = stretch.frame.rows(stretch.hi - len(stretch.indexes), stretch.hi)
     now = stretch.times.item(-1)
 
+    # Only the last bar sets the prices. `record_regular_bar` takes the close before it from `market.price`.
     for index, prices, row in zip(stretch.indexes, columns, rows, strict=True):
         market = desk.listed[index].market
         market.bars += unseen
@@ -173,7 +174,7 @@ def record_ticks(market: MarketState, frame: Frame, rows: Ints, prices: Floats) 
 
 
 def _note_spreads(desk: Desk, instrument: InstrumentState) -> None:
-    """Compare a future with the contracts before and after it. Prices of different times would include a move."""
+    """Note a future's spreads to the contracts before and after it, if their prices are of nearly the same time."""
     for old in instrument, desk.predecessors.get(instrument.name):
         if old and old.spec.roll_to and desk.now <= old.spec.closes_at:
             new = desk.instruments[old.spec.roll_to]

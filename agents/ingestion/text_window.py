@@ -66,6 +66,7 @@ def _is_too_old(desk: Desk, observed_at: int, minutes: int) -> bool:
 def keep_wording(desk: Desk, event: Event, source: str, text: str) -> None:
     """Store the wording of a news item or a tweet, so that prompts can quote it once it has passed the filters."""
     texts = desk.texts.quoted
+    # Old texts go first. If there is still no room, so does the oldest about the subject that has the most.
     while texts and _is_too_old(desk, texts[0].observed_at, unread_min(desk)):
         texts.pop(0)
 
@@ -75,6 +76,7 @@ def keep_wording(desk: Desk, event: Event, source: str, text: str) -> None:
         places = (n for n, each in enumerate(texts) if each.key == busiest and not each.is_filing)
         del texts[next(places, 0)]
 
+    # Some feeds repeat the title as the body. It is then quoted once.
     title = event.title if isinstance(event, NewsPublished) else ""
     repeats_title = text == f"{title}. {title}"
     seen = SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text="")
@@ -104,6 +106,7 @@ def _mark_unread(desk: Desk, seen: SeenText) -> None:
     """Make a text new to the next question about each instrument, which must then show it or count it."""
     for name in concerned(desk, seen.key):
         bookmark = desk.texts.bookmarks.setdefault(name, Bookmark())
+        # A text that had to wait is marked twice. It counts again only if a question has come in between.
         if seen.number <= bookmark.number:
             bookmark.unread += 1
 
@@ -124,6 +127,7 @@ def include(desk: Desk, event: NewsVetted) -> None:
     while tones and (_is_too_old(desk, tones[0].observed_at, desk.book.text.window_min) or len(tones) > MAX_TEXTS):
         tones.pop(0)
 
+    # `event.text` is the id of a text that has waited. For any other text, `event.cause` is.
     for seen in reversed(desk.texts.quoted):
         if seen.id == (event.text or event.cause):
             if event.text:  # it has waited

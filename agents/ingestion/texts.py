@@ -50,9 +50,10 @@ def vet(desk: Desk, event: TweetPosted | NewsPublished) -> list[NewsVetted]:
         headline = event.title
         text = f"{event.title}. {event.text}"
 
-    on_timer(desk)  # this text may cause a question
+    on_timer(desk)  # this text may cause a question, which must not show texts that prices have refuted
     decisions = [*_vet(desk, event, source, text, headline=headline)]
     answer = decisions[-1]
+    # A flagged text is kept too, since it may yet be vetted. A duplicate article adds a source to its original.
     if desk.has_voters and not isinstance(answer, NewsDiscarded):
         text_window.keep_wording(desk, event, source, text if event.text else headline)
     elif isinstance(answer, NewsDiscarded) and answer.reason == "duplicate" and isinstance(event, NewsPublished):
@@ -189,6 +190,7 @@ def _is_duplicate(desk: Desk, compared: ComparedText, *, worded_before: bool, co
     if confirms:
         return False
 
+    # A text also repeats a waiting one with the same claims, if their wording is alike.
     waiting = [each for each in desk.texts.waiting.values() if _has_same_claims(each, compared)]
     if not compared.is_repost:  # a waiting repost cannot be confirmed, so its original must wait too
         same_words = [each for each in (*waiting, *desk.texts.vetted) if each.fingerprint == compared.fingerprint]
@@ -327,7 +329,7 @@ def _claiming_the_same(desk: Desk, compared: ComparedText, others: Iterable[Comp
         return []
 
     oldest = compared.observed_at - desk.book.text.corroborate_min * NS_PER_MIN
-    near = [
+    candidates = [
         each
         for each in others
         if each.observed_at >= oldest
@@ -339,18 +341,21 @@ def _claiming_the_same(desk: Desk, compared: ComparedText, others: Iterable[Comp
     ]
 
     # Both texts will be vetted, so neither may add anything.
-    near = [
+    candidates = [
         each
-        for each in near
+        for each in candidates
         if each.features and adds_nothing(each.features, features) and adds_nothing(features, each.features)
     ]
 
+    # The two must also be alike: in meaning if the book compares that, and otherwise in wording.
     if desk.book.text.meaning_pct:
         return [
-            each for each in near if each.features and is_retelling(each.features, features, desk.book.text.meaning_pct)
+            each
+            for each in candidates
+            if each.features and is_retelling(each.features, features, desk.book.text.meaning_pct)
         ]
-    alike = similar(compared.wording, [each.wording for each in near], CLAIM_SIMILAR_PCT)
-    return [each for each, is_alike in zip(near, alike, strict=True) if is_alike]
+    alike = similar(compared.wording, [each.wording for each in candidates], CLAIM_SIMILAR_PCT)
+    return [each for each, is_alike in zip(candidates, alike, strict=True) if is_alike]
 
 
 # Answers
@@ -399,6 +404,7 @@ def _flag(
         if reason == "injection" and _is_copy(desk, compared, alike):
             return desk.emit(NewsDiscarded, compared.key, compared.id, source=compared.source, reason="duplicate")
 
+        # A text that is flagged after it was vetted waits from now, and any other from its arrival.
         compared.expires_at = (desk.now if was_vetted else compared.observed_at) + wait_ns
         compared.reason = reason
         desk.texts.waiting[compared.id] = compared

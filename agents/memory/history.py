@@ -75,6 +75,7 @@ class TradeHistory:
         The nearest comes first. Trades that closed before `since`, in ns, or whose squared distance is above `within`,
         are left out.
         """
+        # `nearest` works with places in the buffer, which may still begin with trades that were dropped.
         oldest = self._end - len(self)
         first = self._end - self.count_since(since)
         found = nearest(self._columns, first, self._end, np.frombuffer(vector, np.int8), most, within)
@@ -97,6 +98,7 @@ class TradeHistory:
         situation = Situation(
             regime=regime, hour=hour, weekday=weekday, models=models, patterns=patterns, vector=vector
         )
+        # Trades are numbered from 1, including those that were dropped. The index may be negative.
         number = stored.count - len(self) + index % len(self) + 1
         return PastTrade(number, instrument, side, opened_at, closed_at, pnl, return_pct, situation)
 

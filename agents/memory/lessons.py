@@ -31,9 +31,8 @@ NEW_TRADES_PCT = 10
 
 
 def adapt(desk: Desk, before: Book) -> None:
-    """Update the schedule of trade reviews after a change of settings: allow one at once, or cancel one no longer
-    wanted.
-    """
+    """Adapt the reviews of closed trades to new settings, and end all lessons if learning is off."""
+    # With other settings, a search need not wait for new trades.
     if before.lessons != desk.book.lessons:
         desk.memory.lessons.missing = 0
     if not desk.book.lessons.learn or before.lessons.every_hours != desk.book.lessons.every_hours:
@@ -55,7 +54,7 @@ def cases(desk: Desk) -> list[TradeCase]:
 
 
 def schedule_review(desk: Desk) -> None:
-    """Schedule the next search of the closed trades for losing patterns, at the end of the current review interval."""
+    """Count a closed trade towards the next search for losing patterns, and schedule that for the interval's end."""
     state = desk.memory.lessons
     if not desk.book.lessons.learn:
         return
@@ -100,6 +99,7 @@ def _review(desk: Desk) -> None:
 def _search(desk: Desk, trades: list[TradeCase]) -> None:
     """Search closed trades for losing patterns, and propose a lesson against each that passes the test."""
     state = desk.memory.lessons
+    # This many trades must close before the next search.
     state.missing = len(trades) * NEW_TRADES_PCT // 100
 
     # What is already avoided, proposed or dismissed is not proposed again.

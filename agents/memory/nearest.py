@@ -19,6 +19,7 @@ def nearest(columns: NDArray[np.int8], lo: int, hi: int, query: NDArray[np.int8]
     """
     gaps = columns[:, lo:hi].astype(np.int32) - query[:, None]
     squared = (gaps * gaps).sum(axis=0)
+    # The indices are reversed, so that the stable sort puts the later of two equal ones first.
     near = np.flatnonzero(squared <= within)[::-1]
     near = near[squared[near].argsort(kind="stable")[:most]]
     return np.column_stack((lo + near, squared[near]))

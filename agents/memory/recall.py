@@ -74,13 +74,13 @@ def is_unfamiliar(desk: Desk, instrument: InstrumentState) -> bool:
 
 
 def _is_gathering(desk: Desk, rag: RagSettings) -> bool:
-    """Return whether the book still collects its first trades. It does so again once they have aged."""
+    """Return whether unfamiliar entries are allowed: by the settings, or while the book has too few recent trades."""
     known = history_of(desk).count_since(desk.now - int(rag.max_age_days * NS_PER_DAY))
     return not rag.holds_unfamiliar or known < (rag.first_trades or 0)
 
 
 def check_entry(desk: Desk, instrument: InstrumentState, side: int, passed: list[Checked]) -> Denial | None:
-    """Return a denial if similar past trades argue against a new position.
+    """Return a denial if similar past trades, or a lesson about losing entries, argue against a new position.
 
     Checks that pass are appended to `passed`.
     """

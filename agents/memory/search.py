@@ -73,12 +73,12 @@ def search(
     tried, candidates = _candidates(without(cases[:split], known), settings.min_trades)
 
     findings = []
-    taken = list(known)
-    for conditions, found in candidates:
-        period = _Period(without(later, taken))
+    lessons = list(known)
+    for conditions, picked_on in candidates:
+        period = _Period(without(later, lessons))
         group = [case for case in period.cases if matches(conditions, case.conditions)]
         if not period.supports(group, settings.min_trades):
-            findings.append(LosingPattern(conditions, (found,), 1.0, "too few later trades can test it"))
+            findings.append(LosingPattern(conditions, (picked_on,), 1.0, "too few later trades can test it"))
             continue
 
         # Each candidate is another chance of a false finding, so the p-value is multiplied by their number.
@@ -88,12 +88,12 @@ def search(
             objection = "the later trades did not lose"
         elif p_value > settings.max_p_value:
             objection = "it may be chance"
-        elif len(without(cases, [*taken, conditions])) < (1 - MAX_REFUSED_SHARE) * len(cases):
+        elif len(without(cases, [*lessons, conditions])) < (1 - MAX_REFUSED_SHARE) * len(cases):
             objection = "lessons would refuse too many trades"
         else:
             objection = ""
-            taken.append(conditions)
-        findings.append(LosingPattern(conditions, (found, tested), p_value, objection))
+            lessons.append(conditions)
+        findings.append(LosingPattern(conditions, (picked_on, tested), p_value, objection))
     return tried, findings
 
 

@@ -30,6 +30,7 @@ def vector_of(side: int, market: MarketState, regime: str, tone: tuple[int, floa
     price = market.price
     atr = market.atr
     text_count, sentiment = tone
+    # Each factor sets a feature's weight in the distance between two situations.
     values = (
         LIMIT * side,  # so far apart that a long is never similar to a short
         16 * _ratio(market.ema_fast - market.ema_slow, atr),

@@ -44,6 +44,7 @@ def note_proposal(desk: Desk, instrument: InstrumentState, side: int, proposal: 
 def note_approval(desk: Desk, instrument: InstrumentState, approval: TradeApproved) -> None:
     """Store the market conditions of an approved entry until it fills, for the memory of past trades."""
     note_proposal(desk, instrument, SIGN[approval.side], approval.proposal)
+    # A fill names its approval and not its proposal, so the entry is now kept under that id.
     desk.memory.pending[approval.id] = desk.memory.pending.pop(approval.proposal)
 
 
@@ -66,6 +67,7 @@ def note_fill(desk: Desk, instrument: InstrumentState, order: str) -> None:
 
     desk.memory.open[instrument.name] = opening
     opening.opened_at = opening.opened_at or desk.now
+    # The trade's return is measured against the largest cost that its position has had.
     cost = abs(converted(instrument.position.cost, valuation.exchange_rate(desk, instrument)))
     opening.notional = max(opening.notional, cost)
 

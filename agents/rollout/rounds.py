@@ -51,13 +51,14 @@ def record_verdict(desk: Desk, event: VerdictGiven) -> None:
 
     Call this once the answer is recorded as a call.
     """
-    for name, asked, question in _places_of(desk, event.question):
-        is_rival = event.model in (name, asked.incumbent)
+    for name, round_, question in _places_of(desk, event.question):
+        is_rival = event.model in (name, round_.incumbent)
         if not is_rival or event.observed_at > question.deadline_at or event.model in question.sides:
             continue
 
         action, _ = desk.voting.consensus.counted(event, desk.book)
         question.sides[event.model] = SIDES[action]
+        # The round waits for the outcome of a BUY or a SELL. An answer that was used again has no new call.
         calls = desk.voting.outcomes.of.get(question.instrument, Predictions()).open
         if action != "HOLD" and calls and calls[-1].id == event.id:
             question.running[event.id] = event.model
@@ -76,9 +77,9 @@ def record_outcome(desk: Desk, call: Prediction) -> None:
 def _places_of(desk: Desk, question_id: str) -> Iterator[tuple[str, Round, TrialQuestion]]:
     """Yield each model on trial that was asked a question, with the round and its record of the question."""
     for name, trial in desk.rollout.trials.items():
-        for asked in trial.rounds:
-            if question_id in asked.questions:
-                yield name, asked, asked.questions[question_id]
+        for round_ in trial.rounds:
+            if question_id in round_.questions:
+                yield name, round_, round_.questions[question_id]
 
 
 def on_timer(desk: Desk) -> Iterator[ModelStageChanged]:
@@ -122,6 +123,7 @@ def _close(desk: Desk, name: str, trial: Trial, ended: Round) -> Iterator[ModelS
     )
 
     settings = desk.book.rollout
+    # A voting model that gets worse or falls silent loses its vote. Any that is clearly too inaccurate is stopped.
     if trial.stage in VOTING and (worse := deterioration(record, settings)):
         yield from _demote(desk, name, "shadow", worse)
         trial.record = TrackRecord()  # its good past says nothing about what it has become

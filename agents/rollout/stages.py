@@ -95,6 +95,7 @@ def incumbent_of(desk: Desk, model: str) -> str:
     would take over.
     """
     replaces = desk.derived(_replaces)
+    # A candidate listed earlier for the same vote may already have won it. The last such one is the incumbent.
     earlier = [name for name in takewhile(model.__ne__, replaces) if replaces[name] == replaces[model]]
     return next((name for name in reversed(earlier) if desk.rollout.trials[name].stage == "full"), replaces[model])
 
@@ -149,6 +150,7 @@ def on_event(desk: Desk, event: PromotionRequested | DemotionRequested) -> Itera
 
     stage: Stage = NEXT[trial.stage] if is_promotion else "shadow"
     yield move(desk, event.model, stage, event.reason, event.operator)
+    # After an operator's demotion, only an operator promotes it again.
     trial.is_held_back = not is_promotion
 
 

@@ -37,6 +37,7 @@ class Purchase(Struct, frozen=True, gc=False):
         exchanged = converted(subtract(cost, self.cost), rate)
         if magnitude(cost) >= magnitude(self.cost):
             return Purchase(cost, add(self.paid, exchanged)), ZERO
+        # What remains keeps its average rate. The gain is the part sold at today's rate, less what it had cost.
         paid = converted(cost, divide(self.paid, self.cost))
         return Purchase(cost, paid), subtract(subtract(paid, self.paid), exchanged)
 

@@ -36,6 +36,7 @@ class Accuracy(msgspec.Struct):
     def add(self, measured: OutcomeMeasured, *, was_correct: bool | None = None) -> None:
         """Count a scored verdict in the bin of its confidence. `was_correct` is the outcome that this one revises."""
         k = bin_of(measured.confidence)
+        # A revision adds no outcome, and takes back the hit of the one that it replaces.
         self.outcomes[k] += was_correct is None
         self.hits[k] += measured.correct - bool(was_correct)
 
@@ -51,11 +52,14 @@ def weights_of(models: Sequence[str], known: Mapping[str, Accuracy], prior: int)
     first.
     """
     records = [known.get(model, NO_OUTCOMES) for model in models]
-    below = [2 * (sum(one.outcomes, INT_ZERO) + prior) for one in records]
+    # The hit rates are put over a common denominator, so that all arithmetic is exact.
+    denominators = [2 * (sum(one.outcomes, INT_ZERO) + prior) for one in records]
     common = 1
-    for part in below:
+    for part in denominators:
         common *= part
-    shares = [(2 * sum(one.hits, INT_ZERO) + prior) * common // part for one, part in zip(records, below, strict=True)]
+    shares = [
+        (2 * sum(one.hits, INT_ZERO) + prior) * common // part for one, part in zip(records, denominators, strict=True)
+    ]
     rest = (EQUAL - 1) * len(models)
     total = sum(shares, INT_ZERO)
     whole = [rest * share // total for share in shares]

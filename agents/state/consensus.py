@@ -173,7 +173,7 @@ class Prediction(msgspec.Struct, kw_only=True):
     """The highest price since, except for `Predictions.high`. So is `low`."""
     low: float = 0.0
     opens: tuple[DayOpen, ...] = ()
-    """Only for a call of the market."""
+    """The return at each later day's open. It is kept only if `model` is `MARKET`."""
     ended_at: int = 0
     end_price: float = 0.0
 
@@ -272,6 +272,7 @@ def next_deadline(questions: Iterable[OpenQuestion | QuestionAsked], known: int 
 
 def voting_setup(book: Book) -> tuple[object, ...]:
     """Return who votes in a book, and by which rules. If either changes, earlier votes no longer count."""
+    # The interval between alerts changes no result, so it is left out.
     method = msgspec.structs.replace(book.consensus, disagreement_alert_min=None)
     without_news = sorted([name for name in book.analysts.models if "news" not in book.models[name].inputs])
     return sorted(book.analysts.models), without_news, book.analysts.screen, method, book.votes_on_weights

@@ -55,6 +55,7 @@ class Scorecards(msgspec.Struct):
         """Add a scored prediction to its model's weekly totals. One without a timeframe or a regime is ignored."""
         if outcome.timeframe is None or outcome.regime is None:
             return
+        # A week ends on Monday at 00:00 UTC. The first Monday was four days after 1 January 1970.
         until = outcome.observed_at + (FIRST_MONDAY_NS - outcome.observed_at) % (7 * NS_PER_DAY)
         cell = until, outcome.model, outcome.instrument, outcome.timeframe, outcome.regime
         tally = self.tallies.get(cell)
@@ -74,9 +75,9 @@ class Scorecards(msgspec.Struct):
     def close(self, now: int) -> list[PredictionsScored]:
         """Remove the prediction totals of finished weeks, and return them as events to publish."""
         ended = sorted(cell for cell in self.tallies if cell[0] <= now)[:MAX_AT_ONCE]
-        drafts = [_draft(cell, self.tallies.pop(cell)) for cell in ended]
+        summaries = [_draft(cell, self.tallies.pop(cell)) for cell in ended]
         self.due = min((cell[0] for cell in self.tallies), default=NEVER)
-        return drafts
+        return summaries
 
 
 def _draft(cell: Cell, tally: PredictionTotals) -> PredictionsScored:

@@ -71,6 +71,7 @@ class TrackRecord(msgspec.Struct, kw_only=True):
         """
         called = [each for each in results if each.side and each.move]
         share = weight / len(results)
+        # `side * move` is 1 for a hit and -1 for a miss, so the gain is the weight of the hits less that of the misses.
         gain = share * sum([each.side * each.move for each in called], INT_ZERO)
         added = share * len(called)
         self.outcomes += added
@@ -99,9 +100,10 @@ class TrackRecord(msgspec.Struct, kw_only=True):
 
     def performance(self) -> Performance:
         """Return the summary of the track record for events, including the accuracy and its confidence interval."""
-        constant = (self.outcomes + fsum(map(abs, self.drift.values()))) / 2
+        # The hits of a baseline that always answers BUY or always SELL, whichever did better in each instrument.
+        constant_hits = (self.outcomes + fsum(map(abs, self.drift.values()))) / 2
         accuracy, one_sided = (
-            min(1.0, hits / self.outcomes) if self.outcomes else 0.5 for hits in (self.hits, constant)
+            min(1.0, hits / self.outcomes) if self.outcomes else 0.5 for hits in (self.hits, constant_hits)
         )
         margin = margin_of(self.outcomes)
         return Performance(

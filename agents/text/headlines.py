@@ -172,6 +172,7 @@ def numbers_in(headline: str) -> list[str]:
 
 def doubts_in(text: str) -> tuple[str, ...]:
     """Return the kinds of claims that share a sentence with a denial or a doubt, sorted, as in `not hack`."""
+    # "Isn't" counts as "not", and a question as a doubt.
     text = _NOT.sub("not", text.lower()).replace("?", " might. ")
     is_refuted = _REFUTES.search(text)
 

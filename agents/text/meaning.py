@@ -31,9 +31,11 @@ def embed(text: str) -> bytes:
     embedding.
     """
     rows = [row for word in _WORD.findall(normalized(text))[:MAX_WORDS] for row in _pieces(word)]
+    # The table has two components in each byte, each raised by `LARGEST`.
     packed = np.frombuffer(table().vectors, np.uint8).reshape(-1, DIMENSIONS // 2)[rows]
     vectors = np.stack([packed >> 4, packed & 15], axis=2).reshape(-1, DIMENSIONS).astype(np.int64) - LARGEST
     total = (vectors * np.frombuffer(table().weights, np.uint8)[rows, None]).sum(axis=0)
+    # The sum is scaled so that its largest component is 127, and rounded.
     peak = max(int(np.abs(total).max()), 1)
     return bytes(((127 * total + peak // 2) // peak).astype(np.int8))
 
@@ -43,6 +45,7 @@ def _pieces(word: str) -> tuple[int, ...]:
     """Return the rows of a word, taking the longest piece first (WordPiece). Every letter and digit has a row."""
     rows = table().rows
     found = []
+    # In the table, a piece that continues a word begins with "##".
     mark = ""
     while word:
         end = next(end for end in range(len(word), 0, -1) if mark + word[:end] in rows)

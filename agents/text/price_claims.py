@@ -66,6 +66,7 @@ def price_claim(text: str, instrument: str, name: str = "", *, is_company: bool 
     for number, sentence in enumerate(_SENTENCE_END.split(folded(cleaned(text))[:MAX_READ_CHARS])):
         for found in pattern.finditer(sentence):
             size = _SIZE.match(sentence, found.end())
+            # A stated percentage shows that the verb is about the price.
             is_price = size or _is_about_price(found, is_company=is_company)
             if is_price and _is_present(found, is_headline=number == 0):
                 words = found["words"] + (size[0] if size else "")
@@ -98,6 +99,7 @@ def _is_about_price(found: re.Match[str], *, is_company: bool) -> bool:
 def _is_present(found: re.Match[str], *, is_headline: bool) -> bool:
     """Return whether a move is stated as a fact of today. Below the headline, the past tense usually tells history."""
     sentence = found.string
+    # The clause ends where a cause or another clause begins. A date after that is not the move's.
     before = sentence[: found.end()]
     after = _CAUSE.split(sentence[found.end() :], maxsplit=1)[0]
     if "?" in after or _UNSURE.search(before + after) or _ANOTHER_TIME.search(before + after):

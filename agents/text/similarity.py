@@ -52,6 +52,7 @@ def similar(one: bytes, others: Sequence[bytes], at_least_pct: int) -> list[bool
     rows = np.frombuffer(b"".join(others), np.int8).reshape(-1, len(one)).astype(np.int64)
     product = (rows * vector).sum(axis=1)
     lengths = (rows * rows).sum(axis=1) * (vector * vector).sum()
+    # Both sides of the comparison are squared, so that it needs no root and stays in integers.
     alike = (product > 0) & (10_000 * product * product >= at_least_pct * at_least_pct * lengths)
     return [bool(each) for each in alike.tolist()]
 
@@ -64,6 +65,7 @@ def contained(one: bytes, others: Sequence[bytes], at_least_pct: int) -> list[bo
         return []
     vector = np.frombuffer(one, np.int8).astype(np.int64)
     rows = np.frombuffer(b"".join(others), np.int8).reshape(-1, DIMENSIONS).astype(np.int64)
+    # A dimension counts only if both have the same sign in it, and then by the smaller amount.
     shared = np.where(rows * vector > 0, np.minimum(np.abs(rows), np.abs(vector)), 0).sum(axis=1)
     whole = int(np.abs(vector).sum())
     return [whole > 0 and 100 * each >= at_least_pct * whole for each in shared.tolist()]

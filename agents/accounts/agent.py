@@ -82,7 +82,10 @@ def _settle(
     fee: Decimal,
     reason: Booked | None,
 ) -> Decimal | None:
-    """Book what an event has paid and realized in the quote currency, and publish the position and the accounts."""
+    """Book cash, PnL and fee, and emit `PositionChanged`. If that ends a round trip, return its PnL after fees.
+
+    `paid`, `realised` and `fee` are in the instrument's quote currency, unless a payment names its own.
+    """
     accounts = desk.accounts
     if type(event) is FundingPaid and event.currency:
         currency = event.currency
@@ -100,6 +103,7 @@ def _settle(
     accounts.realised += realised
     accounts.fees += fee
 
+    # Equity counts only active instruments, and must be marked anew after any booking.
     agenda.activate(desk, instrument)
     request_mark(desk)
 
@@ -133,7 +137,7 @@ def _pay_abroad(
     realised: Decimal,
     fee: Decimal,
 ) -> tuple[Decimal, Decimal]:
-    """Pay from a foreign balance. Return the PnL and the fee in the book's currency."""
+    """Book a payment in a foreign currency at `rate`. Return the PnL and the fee in the book's currency."""
     accounts = desk.accounts
     before = desk.accounts.balances[currency]
     exchanged, gain = _exchange(desk, instrument, rate)
@@ -142,6 +146,9 @@ def _pay_abroad(
 
     realised = converted(realised, rate) + gain
     fee = converted(fee, rate)
+
+    # With `foreign_cash: exchange`, the net PnL moves to the book's currency at once. Otherwise it stays abroad, and
+    # the balance notes it in both currencies: as `earned` in the foreign one, and as `booked` in the book's.
     if desk.rates.exchanges:
         accounts.cash += realised - fee
         accounts.balances[currency] = Balance(cash - earned)
@@ -151,7 +158,10 @@ def _pay_abroad(
 
 
 def _exchange(desk: Desk, instrument: InstrumentState, rate: Decimal) -> tuple[Decimal, Decimal]:
-    """Exchange cash for the change in a position's cost. Return the foreign amount, and the gain on the rate."""
+    """Exchange cash for the change in a foreign position's cost, unless that is financed in its own currency.
+
+    Return the foreign amount bought (negative if sold), and the realized gain on the rate in the book's currency.
+    """
     if instrument.index not in desk.rates.bought_outright:
         return ZERO, ZERO
     before = desk.accounts.purchases.pop(instrument.name, Purchase())
@@ -215,7 +225,10 @@ def on_settings(desk: Desk, old: Book) -> None:
 
 
 def _mark_equity(desk: Desk) -> None:
-    """Publish the account's equity. The very first call publishes nothing."""
+    """Emit the account's equity, and set the time of the next mark.
+
+    While `mark_at` is 0, as at the first clock event or after a change of the interval, only that time is set.
+    """
     accounts = desk.accounts
     if accounts.mark_at:
         cash = valuation.cash(desk)

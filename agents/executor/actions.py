@@ -35,7 +35,7 @@ CLEAR_JUMP = Decimal("1.15")
 
 
 def awaits_split(state: ExecutorState, instrument: TradedInstrument, placed: Placed, seen: Sighting) -> bool:
-    """Return whether to delay booking a stop's fill, because it looks like post-split shares and no split is known yet.
+    """Return whether to delay booking a stop's fill, because it looks like new shares of a split not yet applied.
 
     After a downtime the data feed may be behind, so an old fill far from its trigger waits a minute for news of a
     split.
@@ -65,7 +65,7 @@ def _is_at_rest(state: ExecutorState, instrument: TradedInstrument) -> bool:
         return False
 
     # Only trades in new shares may be left, since they are booked after the split.
-    ended = {number: each for each in live for number in each.venue_orders}
+    ended = {venue_order: each for each in live for venue_order in each.venue_orders}
     waiting = [(ended.get(seen.trade.venue_order), seen) for seen in instrument.unbooked.values()]
     if not waiting:
         return not instrument.live
@@ -94,7 +94,7 @@ def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
     if instrument.is_listed and (instrument.position or instrument.orders) and not is_ready:
         return
 
-    if instrument.position != action.held:
+    if instrument.position != action.held:  # the desk has applied it to another position
         text = (
             f"the book applied a {action.action} to {action.held}, but the position is now {plain(instrument.position)}"
         )

@@ -48,6 +48,7 @@ def may_join(state: ExecutorState, instrument: TradedInstrument, order: Requeste
     if left_ns < 2 * SEND_WITHIN_NS or not has_auctions or state.is_stopping:
         return False
 
+    # A placement that was lost or put off does not count as the attempt.
     was_tried = order.placements > order.unplaced
     expires_first = 0 < request.expires_at <= request.auction_at
     if order.skips_auction or was_tried or expires_first:
@@ -62,6 +63,8 @@ def _is_in_the_way(instrument: TradedInstrument, order: RequestedOrder) -> bool:
     """Return whether an order in the auction would hold up a stop, a take-profit or the other half of a reversal."""
     side = order.request.side
     others = [each for each in instrument.orders.values() if each is not order and each.is_wanted]
+
+    # Only the stops and take-profits of a position count, and only once their entry has ended.
     protective = [
         each for each in others if each.role in PROTECTIVE and each.lot not in instrument.orders and instrument.position
     ]

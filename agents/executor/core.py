@@ -124,7 +124,7 @@ def step(state: ExecutorState, given: m.Input) -> tuple[ExecutorState, list[Even
         if isinstance(given, m.Tick):
             state.now = given.now
             state.asked_at = given.now
-            for key in given.pushed:
+            for key in given.pushed:  # the instruments in which the venue's stream has announced a trade
                 trades.on_push(state.instruments[key])
             commands = _on_tick(state)
         elif isinstance(given, m.VenueAnswer):
@@ -167,6 +167,7 @@ def _on_tick(state: ExecutorState) -> list[m.Command]:
     tasks = [VenueCall(Rank.POLL, read, state.reconcile_at) for read in state.round[:1]]
     tasks.append(markets.task(state))
 
+    # A stray is an order for this venue in an instrument that the executor may not trade.
     for order in list(state.strays.values()):
         log.end(state, order, OrderRejected, "the executor's book file does not list this instrument")
 
@@ -225,7 +226,10 @@ def _lapsed_cancels(state: ExecutorState, instrument: TradedInstrument) -> list[
 
 
 def _settle(state: ExecutorState, instrument: TradedInstrument) -> None:
-    """Write what follows from the state and the time. No order ends while one of its placements may still trade."""
+    """End, accept or trigger an instrument's orders as the state and the time require, without calling the venue.
+
+    No order ends while one of its placements may still trade.
+    """
     # A pending split, delisting or write-off holds up everything else in the instrument.
     if instrument.actions:
         actions.settle(state, instrument)
@@ -255,7 +259,7 @@ def _is_over(state: ExecutorState, order: RequestedOrder) -> bool:
 
 def _changes(state: ExecutorState, instrument: TradedInstrument) -> list[VenueCall]:
     """Return what to place and to cancel. An entry waits until nothing else in its instrument needs doing."""
-    if not (instrument.opened_at and instrument.is_listed):
+    if not (instrument.opened_at and instrument.is_listed):  # book and venue must have agreed once
         return []
 
     # A split, a delisting, a write-off or a doubt about the number of shares suspends normal trading.
@@ -283,7 +287,10 @@ def _changes(state: ExecutorState, instrument: TradedInstrument) -> list[VenueCa
 
 
 def _needs_open_orders(state: ExecutorState, read: m.ReadOrders, task: VenueCall) -> bool:
-    """Return whether a task depends on the owner's open orders. Only an entry waits for a list that fails."""
+    """Return whether a task must wait for `read`, a fresh list that may show an order of the account's owner.
+
+    An entry always waits. A closing order that is retried and the cancel of a stop wait unless that read has failed.
+    """
     what = task.what
     has_failed = pacing.endpoint_of(state, read) in state.backoffs
     if isinstance(what, list):
@@ -327,7 +334,10 @@ def _reads(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Venue
 
 
 def _place(state: ExecutorState, drafts: list[PlannedOrder]) -> m.Place:
-    """Record placements, each under a client order id that the venue has never taken."""
+    """Log one planned order, or both legs of an OCO order, and return the command that sends them.
+
+    Each gets a client order id that the venue has never taken.
+    """
     order = drafts[0].order
     instrument = state.instruments[order.request.instrument]
     names = [
@@ -352,12 +362,15 @@ def _place(state: ExecutorState, drafts: list[PlannedOrder]) -> m.Place:
 
 
 def _cancel(state: ExecutorState, placed: Placed) -> m.Cancel:
-    """Record a cancel, so that an executor that has been replaced cannot start one. It ends both legs of an OCO."""
+    """Mark a placement and its OCO partner as canceling, and return the command that cancels both.
+
+    The cancel is logged first, so an executor that has been replaced, and cannot write to the log, cannot send it.
+    """
     partner = state.instruments[placed.placement.instrument].live.get(placed.partner)
     for leg in (placed, partner):
         if leg:
             log.signal(state, leg, "cancel")
-            leg.find_at = 0
+            leg.find_at = 0  # only a lookup shows whether the cancel has worked
             leg.amendment = None
     return m.Cancel(placed.placement, placed.venue_orders[-1] if placed.venue_orders else "")
 
@@ -368,7 +381,10 @@ def _may_amend(state: ExecutorState, placed: Placed) -> bool:
 
 
 def _amend(state: ExecutorState, placed: Placed, new: Amendment) -> m.Amend:
-    """Record a cancel, but first ask for the terms that make it unnecessary."""
+    """Return the command that gives a resting stop new terms, in place of a cancel and a new order.
+
+    The stop is logged as canceling, so it is canceled after all unless a lookup shows the new terms.
+    """
     log.signal(state, placed, "cancel", quantity=plain(max(new.quantity, placed.placement.quantity)))
     placed.find_at = 0
     placed.amendment = new
@@ -389,6 +405,7 @@ def _on_answer(state: ExecutorState, answer: m.VenueAnswer) -> None:
     if isinstance(command, m.Cancel | m.Amend):
         reports.on_asked(state, command)
 
+    # An answer also advances the reconciliation if it is for the read that the round needs next.
     is_reconciling = bool(state.round) and pacing.endpoint_of(state, state.round[0]) == pacing.endpoint_of(
         state, command
     )
@@ -401,6 +418,7 @@ def _on_answer(state: ExecutorState, answer: m.VenueAnswer) -> None:
             reconcile.on_failure(state)
         return
 
+    # Any answer may reveal whose a waiting trade is, so booking is tried again in every instrument.
     _apply_result(state, answer)
     if is_reconciling:
         reconcile.on_read(state, result)
@@ -409,7 +427,10 @@ def _on_answer(state: ExecutorState, answer: m.VenueAnswer) -> None:
 
 
 def _on_unreadable(state: ExecutorState, command: m.Command, failure: m.VenueFailure) -> None:
-    """Rule out entries, and go on protecting the position. Such an answer never proves that something is absent."""
+    """Handle an answer that the adapter did not understand: block entries, and go on protecting the position.
+
+    Such an answer never proves that an order or a trade is absent.
+    """
     markets.on_unreadable(state, m.instrument_of(command), failure.unreadable)
 
     match command:
@@ -419,6 +440,7 @@ def _on_unreadable(state: ExecutorState, command: m.Command, failure: m.VenueFai
             for placed in state.instruments[key].live.values():
                 placed.find_at = min(placed.find_at, placed.found_at + POLL_NS)
         case m.Place((first, *_)) if first.order_type == "stop":
+            # The stop may have been refused. Where a duplicate is harmless, one lookup that misses it settles that.
             instrument = state.instruments[first.instrument]
             placed = instrument.live[first.id]
             is_move = placed.order.request.replaces and not placed.order.is_accepted  # it falls back on the old stop

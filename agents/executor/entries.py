@@ -78,8 +78,8 @@ def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
         was_placed = order.has_reached_venue if order.request.is_stop_entry else order.is_accepted
         is_late = order.place_by < state.now
         if was_placed:
-            cut = NO_POWER if order.lacks_power else "the rest would exceed max_notional or the balance"
-            end(state, order, OrderCanceled, order.last_reason or cut)
+            cut_reason = NO_POWER if order.lacks_power else "the rest would exceed max_notional or the balance"
+            end(state, order, OrderCanceled, order.last_reason or cut_reason)
         elif is_late and order.lacks_power and buying_power.will_grow(state):
             end(state, order, OrderCanceled, AWAITS_SALE)
         elif is_late:
@@ -92,12 +92,13 @@ def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
 
 
 def _why_withdrawn(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> str:
-    """Return why an entry must leave the venue, or an empty string."""
+    """Return why an entry that is at the venue must be canceled, or an empty string."""
     if state.now < instrument.unreadable_until:  # its fill might go unnoticed
         return UNREADABLE
     if state.is_stopping and _stops_of(instrument, order):
         return "the executor was stopped, and a fill would have had no stop"
 
+    # In a one-sided market, an open entry can make the venue refuse the position's stop or exit.
     blocking = in_the_way(instrument, stops_wait=stops_wait_for_add(state, instrument))
     if any(placed.order is order and placed.is_steady for placed in blocking):
         return BESIDE_OWNER if instrument.foreign else "the venue takes no stop or exit while an entry is open"
@@ -119,7 +120,7 @@ def exposed(instrument: TradedInstrument) -> list[Placed]:
 def in_the_way(instrument: TradedInstrument, *, stops_wait: bool = False) -> list[Placed]:
     """Return the entries to cancel before a stop or an exit, at a venue that forbids open buys and sells at once.
 
-    While the `stops_wait`, only exits count.
+    `stops_wait` says that the stops are off the venue for an add. A stop then counts only if it has triggered.
     """
     if not instrument.market.is_one_sided:
         return []
@@ -206,11 +207,14 @@ def _unit_notional(instrument: TradedInstrument, order: RequestedOrder, price: D
 def _placement_at(
     state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder, price: Decimal
 ) -> Iterator[VenueCall]:
-    """Yield an entry's placement. End it if the price or the position rules it out, unless its time has yet to come."""
+    """Size an entry at `price` and yield its placement, unless it must wait or is ruled out.
+
+    An entry that the price, the position or a limit rules out is ended, or only skips its auction if that is ahead.
+    """
     request = order.request
     auction = request.auction if state.now < request.place_from else None
 
-    # The entry is cut to what the cash and its `max_notional` allow.
+    # The entry is cut to what the cash and its `max_notional` allow. `held` includes the entries that are still open.
     unit = _unit_notional(instrument, order, price, AUCTION_MARGIN if auction else PRICE_MARGIN)
     ordered = total(placed.left for placed in instrument.live.values() if placed.order.role == "entry")
     held = abs(instrument.position) + ordered
@@ -230,9 +234,8 @@ def _placement_at(
             draft = PlannedOrder(order, "limit" if limit else "market", quantity, limit, time_in_force=auction)
             yield VenueCall(Rank.ENTER, [draft], order.arrival)
     elif request.is_stop_entry and instrument.position * SIGN[request.side] < ZERO:
-        if not any(
-            protector.order.passed_at or protector.order.is_triggered for protector in protectors(instrument)
-        ):  # those go first
+        # A stop entry never reverses a position. It waits only if a stop or a take-profit is about to close that.
+        if not any(protector.order.passed_at or protector.order.is_triggered for protector in protectors(instrument)):
             end(state, order, OrderCanceled, OPPOSED)
     elif _passed_level(state, instrument, order, price):
         end(state, order, OrderCanceled, PASSED)
@@ -273,7 +276,10 @@ def _is_blocked_by_stop(instrument: TradedInstrument, order: RequestedOrder) -> 
 
 
 def _make_way(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder, price: Decimal) -> None:
-    """Have the stops make way for an entry, or end it. They do so once, and only for an add that can fill at once."""
+    """Have the stops leave a one-sided market for a few seconds so that an add can be sent, or else end the add.
+
+    The position is unprotected meanwhile, so they leave only once, and only for an add that can fill at once.
+    """
     request = order.request
     would_rest = request.limit_price and (price - request.limit_price) * SIGN[request.side] > ZERO
     if would_rest or request.post_only:
@@ -298,7 +304,10 @@ def _auction_limit(
     price: Decimal,
     held: Decimal,
 ) -> Decimal | None:
-    """Return the highest price at which a purchase keeps all limits. No order type caps the price of a short sale."""
+    """Return the limit price for a purchase in an auction: the highest that keeps it within all limits on notional.
+
+    Return None for a short sale, since no order type caps its price. `held` includes the open entries.
+    """
     if order.request.side == "sell":
         return None
 
@@ -394,13 +403,17 @@ def _must_wait(state: ExecutorState, instrument: TradedInstrument, order: Reques
     if instrument.has_shares and instrument.unexplained:  # beside a position, the change would halt the instrument
         return True
 
+    # A one-sided market takes no entry beside a limit exit, so that must be canceled first.
     if instrument.market.is_one_sided and any(placed.order.is_limit_exit for placed in instrument.live.values()):
         return True
     return _awaits_exit(state, instrument, order)
 
 
 def _awaits_exit(state: ExecutorState, instrument: TradedInstrument, entry: RequestedOrder) -> bool:
-    """Return whether a market exit goes before an entry. One in another instrument holds it up only briefly."""
+    """Return whether an entry must wait for a market exit: an earlier one, or for a stop entry any.
+
+    An exit in another instrument counts only for `POLL_NS` after it was requested or became due.
+    """
     for each in state.instruments.values():
         for order in each.orders.values():
             request = order.request
@@ -431,7 +444,7 @@ def _passed_level(state: ExecutorState, instrument: TradedInstrument, entry: Req
 
 
 def _is_unsellable(instrument: TradedInstrument, entry: RequestedOrder, quantity: Decimal, price: Decimal) -> bool:
-    """Return whether the coins would be dust at their stop, which would then lose all of them."""
+    """Return whether a spot entry, less fees, would be below the venue's minimum at its stop, and so unsellable."""
     if instrument.market.kind != "spot":
         return False
 
@@ -469,7 +482,7 @@ def _objection(state: ExecutorState, instrument: TradedInstrument, order: Reques
 
 
 def _venue_ban(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder) -> str:
-    """Return why the venue or the account's owner leaves no room for an entry, or an empty string."""
+    """Return why the venue, a mismatch with it, or the account's owner rules out an entry, or an empty string."""
     if instrument.market.status != "trading":
         return f"the venue has {instrument.market.status} the instrument"
     if state.now < instrument.unreadable_until:
@@ -493,7 +506,10 @@ def _broken_limit(
     unit: Decimal,
     held: Decimal,
 ) -> str:
-    """Return the limit that an entry would break, or an empty string. `unit` is the notional of one unit."""
+    """Return the rule of the venue or limit of the account that an entry would break, or an empty string.
+
+    `unit` is the notional of one unit. `held` is the position plus the open entries, without a sign.
+    """
     account = state.account
     market = instrument.market
     if instrument.position * SIGN[order.request.side] < ZERO:

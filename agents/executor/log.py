@@ -127,7 +127,10 @@ def end(
 def signal(
     state: ExecutorState, placed: Placed, what: Signal, venue_order: str = "", reason: str = "", **terms: object
 ) -> None:
-    """Advance the status of an order at the venue by its state machine, and log any new status or venue order id."""
+    """Advance a placement's status by the table in `life.py`, and log any new status or venue order id.
+
+    `terms` are further fields of that event, such as an amended quantity.
+    """
     status = TRANSITIONS.get((placed.status, what), placed.status)
     name = placed.placement.id
     if venue_order in placed.venue_orders:
@@ -169,9 +172,10 @@ def report(state: ExecutorState, found: VenueMismatch) -> None:
 
 
 def take(state: ExecutorState, request: Request) -> None:
-    """Add an order request or a cancel request from the topic `orders` to the executor's state."""
+    """Add a record of the topic `orders` to the state: an order, a cancel, a write-off or a corporate action."""
     instrument = state.instruments.get(request.instrument)
 
+    # A cancel may come before its order, if that was lost and is published again.
     if isinstance(request, CancelRequested):
         if instrument and request.order in instrument.orders:
             instrument.orders[request.order].cancel_reason = request.reason or "requested"
@@ -222,13 +226,13 @@ def _venue_of(instrument_id: str) -> str:
 def apply(state: ExecutorState, event: Event) -> None:
     """Update the executor's state with one of its own events, such as a fill or a change of an order's status."""
     instrument = state.instruments.get(event.key)
-    if instrument is None:
+    if instrument is None:  # the event may end a stray: an order in an instrument that the executor does not trade
         state.strays.pop(getattr(event, "order", ""), None)
         return
 
     turn_day(state, event.observed_at)
     if isinstance(event, PlacementStarted | PlacementChanged | OrderFilled):
-        state.buying_power_at = 0
+        state.buying_power_at = 0  # the broker's figure is out of date
 
     pnl_before = state.pnl_today
     _apply_to_instrument(state, instrument, event)
@@ -242,7 +246,7 @@ def _apply_to_instrument(state: ExecutorState, instrument: TradedInstrument, eve
         case OrderAccepted() if event.order in instrument.orders:
             instrument.orders[event.order].is_accepted = True
         case OrderAccepted():
-            instrument.has_lost_orders = True
+            instrument.has_lost_orders = True  # the log has its acceptance, but not its request
         case OrderCanceled() | OrderRejected() | OrderExpired():
             _remove_order(state, instrument, event.order)
         case PlacementStarted():
@@ -268,6 +272,7 @@ def _apply_to_instrument(state: ExecutorState, instrument: TradedInstrument, eve
         case AccountReconciled():
             _apply_agreement(state, instrument, event)
 
+    # Lost orders matter only until the position is flat. Any event may change the book's share of the funding.
     instrument.has_lost_orders &= bool(instrument.position)
     _note_share(instrument, event.occurred_at)
 
@@ -296,6 +301,8 @@ def _apply_agreement(state: ExecutorState, instrument: TradedInstrument, event: 
     instrument.may_lack_trades = False
     instrument.trades_until = max(instrument.trades_until, at)
     instrument.funding_until = max(instrument.funding_until, at)
+
+    # While the book has shares, a change of the holding without a trade may be a split. Otherwise it is the owner's.
     instrument.leeway = ZERO if instrument.position else UNLIMITED
 
     if event.balance is not None:
@@ -323,6 +330,7 @@ def _remove_order(state: ExecutorState, instrument: TradedInstrument, order_id: 
         if order.role == "stop":
             instrument.ended_stops[order_id] = order
             if order.lot in instrument.inherited and instrument.market.has_harmless_stops:
+                # An earlier executor may still be sending it, so the venue is searched once more after that time.
                 instrument.bygone[order] = state.now + SEND_WITHIN_NS
                 order.unsought = []
         if len(instrument.ended_stops) > MAX_PAST:
@@ -415,7 +423,10 @@ def _update_placement(instrument: TradedInstrument, event: PlacementChanged) -> 
 
 
 def _count_outcome(instrument: TradedInstrument, placed: Placed, event: PlacementChanged) -> None:
-    """Count a placement that was found or missed. Either way its id is used up: the venue may have forgotten it."""
+    """Update an order's count of placements in a row that never arrived, now that one was found or missed.
+
+    Either way, an unlogged stop's id is used up: the venue may have had the order and forgotten it.
+    """
     instrument.pass_over(event.book, placed)
     if placed.status == "sent" and event.status == "missing":
         placed.order.unplaced += not placed.is_overtaken
@@ -430,6 +441,7 @@ def _count_outcome(instrument: TradedInstrument, placed: Placed, event: Placemen
 
 def _book_fill(state: ExecutorState, instrument: TradedInstrument, event: OrderFilled) -> None:
     """Book a fill: update its placement and its order, the position and the balance."""
+    # A fill's `cause` is the id of its placement. It has none if no known order has made the trade.
     if not (event.cause or event.order in instrument.orders or event.order.startswith(EXTERNAL)):
         return  # no executor writes this
     instrument.booked[event.id] = event.occurred_at
@@ -452,7 +464,7 @@ def _book_fill(state: ExecutorState, instrument: TradedInstrument, event: OrderF
             instrument.lots.setdefault(event.order, VenueLot(event.price))
             if state.now and state.now < event.occurred_at + RECONCILE_NS and instrument.count == "due":
                 instrument.count = "agrees"  # holdings may lag behind a fresh fill, and its stop must not wait for them
-    elif event.cause:
+    elif event.cause:  # a placement of the book's has filled, but the log lacks its order
         instrument.has_lost_orders = True
 
     # A fee in a third currency is a loss, but does not come out of the balance.
@@ -479,7 +491,10 @@ def _book_adjustment(state: ExecutorState, instrument: TradedInstrument, event: 
 
 
 def _restate_after_action(instrument: TradedInstrument, cause: str) -> None:
-    """Restate the position, and the orders from before a corporate action. A restart has read the later ones too."""
+    """Restate the position and its orders after the split or delisting with the id `cause`, if that is pending.
+
+    Orders that came after the action are in new shares already, and stay as they are.
+    """
     if cause not in instrument.actions:
         return
     action, last_arrival = instrument.actions.pop(cause)
@@ -509,7 +524,10 @@ def _restate_after_action(instrument: TradedInstrument, cause: str) -> None:
 def _change_position(
     state: ExecutorState, instrument: TradedInstrument, change: Decimal, price: Decimal, own_lot: str
 ) -> None:
-    """Change the position. What it closes comes out of `own_lot` first, then out of the oldest lots."""
+    """Change the position by a signed quantity at `price`, and book the cash and the realized PnL.
+
+    A lot is the part that one entry has opened. What is closed comes out of `own_lot` first, then out of the oldest.
+    """
     closed = min(abs(change), abs(instrument.position)) if change * instrument.position < ZERO else ZERO
     opened = abs(change) - closed
 

@@ -77,7 +77,7 @@ def on_markets(state: ExecutorState, listed: Sequence[Market]) -> None:
             advice = "Stops and exits follow it. Run `quorum venue check BOOK.yaml`, or entries may be rejected."
             report(state, VenueMismatch("market", key, f"the venue now has {', '.join(changes)}", advice, halts=False))
         if not instrument.is_listed:
-            instrument.forgotten = None
+            instrument.forgotten = None  # it is listed again, and its open orders have yet to be read
         instrument.market = new
 
         # The position is compared anew, and orders that failed under the old rules get another try.

@@ -69,7 +69,10 @@ def _in_turn(state: ExecutorState, tasks: list[VenueCall]) -> list[VenueCall]:
 
 
 def _awaits_lookup(state: ExecutorState, placed: Placed) -> bool:
-    """Return whether repeating a cancel that the venue has served would only take the turn of its lookup."""
+    """Return whether a cancel is not repeated for now, because that would use up the rate limit of its lookup.
+
+    That is so once the venue has answered the cancel, and keeps putting off the lookup that would show its effect.
+    """
     name = placed.placement.id
     instrument = state.instruments[placed.placement.instrument]
     enough_cancels = protection.MAX_CANCELS if instrument.is_guarded else 1  # so many let an exit go ahead
@@ -127,6 +130,8 @@ def _back_off(state: ExecutorState, command: m.Command, result: m.VenueFailure |
         others_go_on = is_urgent and is_close and not (asked_s or state.pause.failures)
     else:
         others_go_on = state.is_known_to_fail(command)
+
+    # The call itself waits twice as long as the others, so that one broken endpoint does not starve them.
     waits = [(own_backoff, 2)]
     if not others_go_on:
         waits.append((state.pause, 1))
@@ -145,14 +150,17 @@ def _back_off(state: ExecutorState, command: m.Command, result: m.VenueFailure |
 
 
 def _queue(state: ExecutorState, backoff: CallBackoff, result: m.VenueFailure | Refusal) -> None:
-    """Have calls queue when one is first put off, and again whenever one that goes ahead of it fares no better."""
+    """Note a call that was put off by a rate limit or a busy venue, and have less urgent calls queue behind it.
+
+    They queue when it is first put off, and again whenever a call that goes ahead of it fares no better.
+    """
     is_put_off = result.is_throttled if isinstance(result, m.VenueFailure) else result.kind == "busy"
     if not is_put_off:
         backoff.put_off_at = 0
         return
 
     backoff.put_off_at = backoff.put_off_at or state.now
-    if isinstance(result, m.VenueFailure):
+    if isinstance(result, m.VenueFailure):  # a read or a cancel has met the limit, so all calls may share it
         state.throttled_until = state.now + RECONCILE_NS
     if backoff.failures == 1 or state.has_jumped_queue:
         state.queue_until = state.now + _queue_ns(state)
@@ -169,7 +177,7 @@ def _first_leg(state: ExecutorState, command: m.Place) -> Placed:
 
 
 def endpoint_of(state: ExecutorState, command: m.Command) -> tuple[type, str]:
-    """Return what repeats of a command have in common."""
+    """Return the key under which a command's failures are counted: its type, and its order, placement or instrument."""
     if isinstance(command, m.Place):
         return m.Place, _first_leg(state, command).order.request.id
     if isinstance(command, m.Find | m.Cancel):

@@ -85,7 +85,7 @@ def protectors(instrument: TradedInstrument) -> list[Protector]:
             held = lot.quantity
         elif request.protects:  # its entry holds nothing
             held = ZERO
-        else:
+        else:  # it is tied to no entry
             held = order.left
 
         # All stops together, and all take-profits together, may close no more than the position.
@@ -127,7 +127,7 @@ def keep_stops(instrument: TradedInstrument) -> None:
 
 
 def obey_halts(state: ExecutorState, instrument: TradedInstrument) -> None:
-    """Cancel the entries from before a pause or a kill, and carry out a kill if the desk sends no exits for it."""
+    """Mark the entries from before a pause or a kill for canceling. Carry out a kill if the desk sends no exits."""
     halted_at, reason = max((state.killed_at, "kill switch"), (state.paused_at, "paused"))
     for order in instrument.orders.values():
         if order.role == "entry" and order.request.observed_at <= halted_at:
@@ -171,6 +171,7 @@ def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
         instrument.watch(order, order.request.limit_price or ZERO, state.now)
     _settle_small_lots(state, instrument, active)
 
+    # The desk cancels the old stop once its replacement is accepted, so a replacement must rest at the venue first.
     for order in list(instrument.orders.values()):
         if order.role in PROTECTIVE:
             must_rest_first = any(
@@ -231,17 +232,24 @@ def _awaits_venue(instrument: TradedInstrument, protector: Protector) -> bool:
 
 
 def _stands_in(instrument: TradedInstrument, old: RequestedOrder, protector: Protector) -> bool:
-    """Return whether a replaced stop stays at the venue for now. Only with reduce-only may both rest at once."""
+    """Return whether the stop `old` stays at the venue until `protector`, which replaces it, rests there.
+
+    It stays if reduce-only lets both rest at once, or if the new stop could not be placed now.
+    """
     is_replaced = protector.order.request.replaces == old.request.id and _awaits_venue(instrument, protector)
     return is_replaced and (instrument.is_guarded or not instrument.may_close or _is_pinned(instrument))
 
 
 def _trigger_if_needed(state: ExecutorState, instrument: TradedInstrument, protector: Protector) -> None:
-    """Trigger a stop or a take-profit if the venue cannot do its job: it is not placed, or its price has passed."""
+    """Have a stop or a take-profit close at the market if the venue does not do that.
+
+    That is so if its price has passed and it has not filled, or if a stop cannot be placed at all.
+    """
     order = protector.order
     if order.is_triggered:
+        # Its market order may be waiting so that the stop can rest again. Past the trigger, that wait is cut short.
         if order.role == "stop" and instrument.watch(order, protector.trigger, state.now) and order.unplaced:
-            order.retry_at = min(order.retry_at, state.now + WATCH_NS)  # it has given way to a stop that cannot help
+            order.retry_at = min(order.retry_at, state.now + WATCH_NS)
         return
 
     # A stop that keeps failing closes its position. But if the account may hold too little, the stop is too large, and
@@ -270,7 +278,8 @@ def _trigger_if_needed(state: ExecutorState, instrument: TradedInstrument, prote
 def _settle_small_lots(state: ExecutorState, instrument: TradedInstrument, active: list[Protector]) -> None:
     """Deal with triggered lots that are below the venue's minimum, once no larger lot is left.
 
-    A stop may not trade more than its own entry, so closing several lots together takes an exit from the desk.
+    A stop may not trade more than its own entry. If the lots can trade together, it is canceled, and the desk sends one
+    exit for all. Otherwise the position is written off if it is dust, or else reported for closing by hand.
     """
     due = [protector.order for protector in active if protector.order.is_triggered]
     if not due or not instrument.is_steady or _is_closing(instrument):
@@ -278,8 +287,8 @@ def _settle_small_lots(state: ExecutorState, instrument: TradedInstrument, activ
 
     order = due[0]
     held = instrument.closable(order.request.side)
-    lots = {protector.order.lot: protector.quantity for protector in active}.values()
-    if any(_tradable_part(instrument, quantity) for quantity in (*lots, held - total(lots))):
+    lot_quantities = {protector.order.lot: protector.quantity for protector in active}.values()
+    if any(_tradable_part(instrument, quantity) for quantity in (*lot_quantities, held - total(lot_quantities))):
         return
 
     if _tradable_part(instrument, held):
@@ -289,9 +298,9 @@ def _settle_small_lots(state: ExecutorState, instrument: TradedInstrument, activ
             _write_off(state, instrument, order, held)
     elif not any(each.is_reported_small for each in due):
         order.is_reported_small = True
-        least = plain(instrument.market.min_quantity or instrument.market.min_notional)
+        minimum = plain(instrument.market.min_quantity or instrument.market.min_notional)
         role = role_name(order.role)
-        text = f"the position of {plain(held)} has reached its {role}, but the venue's minimum order is {least}"
+        text = f"the position of {plain(held)} has reached its {role}, but the venue's minimum order is {minimum}"
         report(state, VenueMismatch("stop", instrument.market.instrument, text, CLOSE_BY_HAND))
 
 
@@ -329,7 +338,10 @@ def _is_closing(instrument: TradedInstrument) -> bool:
 
 
 def _is_dust(instrument: TradedInstrument, quantity: Decimal) -> bool:
-    """Return whether coins are a remainder that cannot be sold. A whole entry below a new minimum is not."""
+    """Return whether a spot quantity is a remainder that is too small to sell.
+
+    A whole entry is not dust, even if the venue has since raised its minimum above it.
+    """
     if not (quantity and instrument.market.kind == "spot" and instrument.is_steady) or _tradable_part(
         instrument, quantity
     ):
@@ -341,7 +353,7 @@ def _is_dust(instrument: TradedInstrument, quantity: Decimal) -> bool:
 
 
 def _write_off(state: ExecutorState, instrument: TradedInstrument, order: RequestedOrder, quantity: Decimal) -> None:
-    """Write off a whole position that should be sold and is below the venue's minimum."""
+    """Book a position of dust as lost, at a price of 0, and alert if it is worth a notable amount."""
     market = instrument.market
     worth = to_cent(quantity * instrument.last_price)
     if worth > max(2 * market.min_notional, state.account.max_order_notional * NOTABLE_DUST):
@@ -355,7 +367,10 @@ def _write_off(state: ExecutorState, instrument: TradedInstrument, order: Reques
 
 
 def _tradable_part(instrument: TradedInstrument, quantity: Decimal, price: Decimal | None = None) -> Decimal:
-    """Return the part of a quantity that the venue lets one order close. Only spot markets insist on a notional."""
+    """Return the part of a quantity that the venue lets one order close; 0 if that is below its minimum.
+
+    Only spot markets insist on a notional. By default it is taken at the last price, but at least half the entry price.
+    """
     market = instrument.market
     quantity = floor_to_step(min(quantity, market.max_quantity or quantity), market.lot_size)
     if price is None:  # one absurd quote must not turn a position into dust
@@ -384,16 +399,17 @@ def lacks_stop(instrument: TradedInstrument) -> bool:
 
 
 def _awaits_entry(instrument: TradedInstrument, order: RequestedOrder) -> bool:
-    """Return whether an earlier entry is about to end. One that stands until its price comes delays no exit.
+    """Return whether an exit must wait for an earlier entry that is about to fill or be canceled.
 
-    Nor does an add that waits in an auction, unless the venue would refuse the exit beside it.
+    A limit or stop entry that is still wanted delays no exit. Nor does an add that waits in an auction, unless the
+    venue would refuse the exit beside it.
     """
-    may_pass = bool(instrument.position) and not instrument.market.is_one_sided
+    may_pass_auction = bool(instrument.position) and not instrument.market.is_one_sided
     return any(
         other.role == "entry" and other.arrival < order.arrival and other.request.side != order.request.side
         for other in instrument.orders.values()
         if other.request.order_type == "market" or not other.is_wanted
-        if not (may_pass and any(placed.is_in_auction for placed in instrument.placed(other)))
+        if not (may_pass_auction and any(placed.is_in_auction for placed in instrument.placed(other)))
     )
 
 
@@ -402,6 +418,7 @@ def _awaits_entry(instrument: TradedInstrument, order: RequestedOrder) -> bool:
 
 def tasks(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueCall]:
     """Yield the venue calls that bring an instrument's stops, take-profits and exits closer to what they should be."""
+    # `closer` is the one order that is to reduce the position now, if any. Stops may have to make room for it.
     active = protectors(instrument)
     closer, quantity = _next_close(state, instrument, active)
     stops = _wanted_stops(state, instrument, active, closer)
@@ -468,7 +485,7 @@ def stops_wait_for_add(state: ExecutorState, instrument: TradedInstrument) -> bo
 
 
 def _amendment_for(instrument: TradedInstrument, placed: Placed, stops: list[Protector]) -> Amendment | None:
-    """Return the terms under which a placement would serve the stop that replaces its own."""
+    """Return new terms that turn a resting stop into its replacement, which saves a cancel; None if there are none."""
     if not instrument.may_close or instrument.is_guarded:  # with reduce-only, the new stop is placed beside the old one
         return None
 
@@ -492,6 +509,7 @@ def _closing_calls(
             yield from _resend(state, instrument, placed)
 
     if closer and quantity and _has_room(instrument, closer, quantity):
+        # If another closing order or the stop may trade as well, the position is checked just before this is sent.
         task = VenueCall(Rank.PROTECT, [_closing_draft(state, closer, quantity)], _blocked_until(instrument))
         overlaps = any(_may_overlap(instrument, order) for order in instrument.lost_closers)
         overlaps |= _may_overlap(instrument, closer) and closer.unplaced < MAX_LOOKS
@@ -502,7 +520,10 @@ def _closing_calls(
 
 
 def _after_fresh_reads(state: ExecutorState, instrument: TradedInstrument, task: VenueCall) -> Iterator[VenueCall]:
-    """Yield an order that overlaps another, or first a read: that one may have filled, or the owner may have bought."""
+    """Yield `task`, an order that overlaps another, once fresh reads show the position unchanged; or the next read.
+
+    The other order may have filled, or the account's owner may have bought. After such a change, nothing is yielded.
+    """
     key = instrument.market.instrument
 
     # Coins also come without trades, so on spot they are counted first.
@@ -540,18 +561,21 @@ def _rest_limits(
     closer: RequestedOrder | None,
     needed: Decimal,
 ) -> Iterator[VenueCall]:
-    """Rest limit exits while nothing else needs the position, and take them down when something does."""
+    """Rest limit exits while nothing else needs the position, and take them down when something does.
+
+    `closer` is the order that closes now, if any, and `needed` is the quantity that must be free for it.
+    """
     # A stop needs the position. In a one-sided market, an entry that is due cannot be open beside a limit exit either.
-    is_needed = any(protector.order.role == "stop" or protector.order.is_triggered for protector in active)
+    must_make_room = any(protector.order.role == "stop" or protector.order.is_triggered for protector in active)
     orders = instrument.orders.values()
     due = (order for order in orders if order.passed_at or instrument.placed(order) or not order.request.is_stop_entry)
-    is_needed |= instrument.market.is_one_sided and any(order.role == "entry" for order in due)
+    must_make_room |= instrument.market.is_one_sided and any(order.role == "entry" for order in due)
 
     for placed in instrument.live.values():
         is_resting = placed.order.is_limit_exit and not placed.is_immediate
-        if is_resting and (is_needed or _unreserved(instrument, placed.placement.side) < needed):
+        if is_resting and (must_make_room or _unreserved(instrument, placed.placement.side) < needed):
             yield VenueCall(Rank.CANCEL, placed)
-    if is_needed or closer or not instrument.may_close or instrument.market.status != "trading":
+    if must_make_room or closer or not instrument.may_close or instrument.market.status != "trading":
         return
 
     for order in _held_limits(state, instrument):
@@ -624,20 +648,21 @@ def _due_closes(
 
 
 def _may_overtake(instrument: TradedInstrument, stop: RequestedOrder, sent: list[Placed]) -> bool:
-    """Return whether a triggered stop closes without waiting for orders that may be lost, since it may not rest.
+    """Return whether a triggered stop may send its market order while the closing orders `sent` seem to be lost.
 
-    That is safe wherever it could rest beside them. Its own is repeated once, if no other entry can fill meanwhile.
+    Past its trigger the stop cannot rest, so waiting would leave the position unprotected. It may go wherever it could
+    rest beside them. If its own market order is lost, that is repeated once, provided no entry can fill meanwhile.
     """
     if stop.role != "stop" or not stop.is_triggered or _is_pinned(instrument):
         return False
-    if own := sum(placed.order is stop for placed in sent):
+    if own_closes := sum(placed.order is stop for placed in sent):
         is_alone = all(placed.is_lost_close or placed.may_be_lost for placed in instrument.live.values())
-        return own < MAX_LOST and is_alone and instrument.may_repeat_stop
+        return own_closes < MAX_LOST and is_alone and instrument.may_repeat_stop
     return all(placed.is_lost_close and not _displaces(instrument, placed.order, stop) for placed in sent)
 
 
 def _is_pinned(instrument: TradedInstrument) -> bool:
-    """Return whether a stop rests that could not be placed again."""
+    """Return whether a resting stop must stay, because a suspension or an order of the owner would block a new one."""
     is_shut = instrument.market.status == "suspended" or instrument.blocker is not None
     return is_shut and any(placed.order.role == "stop" for placed in instrument.live.values())
 
@@ -650,7 +675,10 @@ def _displaces(instrument: TradedInstrument, closer: RequestedOrder | None, rest
 
 
 def _may_overlap(instrument: TradedInstrument, order: RequestedOrder) -> bool:
-    """Return whether a closing order may be lost or keeps getting lost, and the venue keeps it apart from stops."""
+    """Return whether a closing order may be at the venue beside stops for the same quantity.
+
+    That is allowed only if it seems lost or keeps getting lost, and the venue would not let both trade.
+    """
     if instrument.is_guarded and order.role == "exit":
         return order.unplaced >= MAX_LOST or order in instrument.lost_closers
     return order in instrument.lost_closers and instrument.may_repeat_stop
@@ -673,14 +701,14 @@ def _has_room(instrument: TradedInstrument, closer: RequestedOrder, quantity: De
         return quantity <= _unreserved(instrument, side) or _may_overlap(instrument, closer)
 
     # It goes ahead of orders that are lost or cannot be canceled, but only if the venue keeps both from trading.
-    spares_no_lot = closer.role == "exit" or instrument.closable(side) - quantity < instrument.market.lot_size
+    closes_all = closer.role == "exit" or instrument.closable(side) - quantity < instrument.market.lot_size
     is_stuck = all(
         placed.may_be_lost or (placed.status == "canceling" and placed.cancels >= MAX_CANCELS) for placed in in_the_way
     )
     is_harmless = instrument.is_guarded or (
         instrument.may_repeat_stop and all(placed.may_be_lost for placed in in_the_way)
     )
-    return is_harmless and spares_no_lot and is_stuck
+    return is_harmless and closes_all and is_stuck
 
 
 def _closing(instrument: TradedInstrument, side: Side) -> list[Placed]:
@@ -699,9 +727,10 @@ def _unreserved(instrument: TradedInstrument, side: Side) -> Decimal:
 def rest(
     state: ExecutorState, instrument: TradedInstrument, protector: Protector, active: list[Protector]
 ) -> Iterator[VenueCall]:
-    """Yield the venue calls that give a stop its right quantity.
+    """Yield the venue calls that make a stop rest at the venue with its right quantity.
 
     A stop is enlarged by an additional order, a slice, and not replaced, so the part that is protected stays protected.
+    `active` has the take-profits with which a new slice may form an OCO order.
     """
     stop = protector.order
     side = stop.request.side
@@ -749,6 +778,8 @@ def _resize(
 
     # A slice that must not be canceled comes last.
     smallest = min(slices, key=lambda placed: (placed.cancel_at == NEVER, placed.left))
+
+    # Nothing protects the slice's part in between, so it is enlarged only for a notable gain. An excess always goes.
     grown = _tradable_part(instrument, smallest.left + max(lacking, ZERO), protector.trigger)
     if lacking < ZERO or (grown >= smallest.left * (1 + MIN_GROWTH) and not _is_pinned(instrument)):
         stop = protector.order
@@ -786,10 +817,10 @@ def _repairs(state: ExecutorState, instrument: TradedInstrument, protector: Prot
 
 
 def _resend(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> Iterator[VenueCall]:
-    """Repeat a request once, where the venue takes its id only once."""
+    """Yield a repeat of a placement that may be lost, once, if the venue takes the same client id only once."""
     may_repeat = instrument.market.has_unique_ids and state.now < placed.placement.send_by
-    may_be_free = placed.is_immediate and instrument.market.reuses_ids
-    if may_repeat and not (placed.is_repeated or placed.seems_refused or may_be_free):
+    id_may_be_free = placed.is_immediate and instrument.market.reuses_ids
+    if may_repeat and not (placed.is_repeated or placed.seems_refused or id_may_be_free):
         legs = (instrument.live[name] for name in (placed.placement.id, placed.partner) if name in instrument.live)
         yield VenueCall(Rank.PROTECT, Place(tuple(leg.placement for leg in legs)))
 

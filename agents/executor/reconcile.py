@@ -101,9 +101,9 @@ def on_read(state: ExecutorState, result: object) -> None:
 
 
 def on_failure(state: ExecutorState) -> None:
-    """Count a failed query of a reconciliation.
+    """Count a failed read of a reconciliation.
 
-    Skip it if it keeps failing, so that other instruments are still checked.
+    An instrument's read is skipped if it keeps failing, so that the others are still checked. The account's never is.
     """
     state.failed_reads += 1
     instrument = state.instruments.get(instrument_of(state.round[0]))
@@ -117,7 +117,7 @@ def on_failure(state: ExecutorState) -> None:
 
 
 def _compare(state: ExecutorState, holdings: Holdings) -> None:
-    """Report what differs for the second time, and record where book and venue agree."""
+    """Finish a reconciliation: report what differs for the second time, record what agrees, and schedule the next."""
     found: list[VenueMismatch] = []
     for key, instrument in state.instruments.items():
         if key not in state.skipped:
@@ -176,6 +176,7 @@ def _next_round_ns(state: ExecutorState) -> int:
     if any(not (instrument.is_confirmed or instrument.may_close) for instrument in derivatives):
         return WATCH_NS  # a stop may be waiting
 
+    # A difference that only one round has found needs a second round to confirm it.
     has_new_difference = 1 in state.differences.values()
     is_in_doubt = any(
         instrument.unexplained or instrument.shortfall or instrument.count == "differs" for instrument in instruments
@@ -184,7 +185,10 @@ def _next_round_ns(state: ExecutorState) -> int:
 
 
 def _record_agreement(state: ExecutorState, instrument: TradedInstrument, balance: Decimal | None) -> None:
-    """Record an agreement every day, and whenever it settles something that a restart must know."""
+    """Log that book and venue agree: once a day, and whenever that settles something that a restart must know.
+
+    That is a new reference balance, the outcome of a lost order, or a new `leeway` for changes of shares.
+    """
     key = instrument.market.instrument
     is_new_balance = state.balance is None and balance is not None
     is_due = state.now - instrument.agreed_at >= NS_PER_DAY or is_new_balance or _has_lost_placement(instrument)
@@ -210,8 +214,12 @@ def _has_lost_placement(instrument: TradedInstrument) -> bool:
 
 
 def _position_mismatch(state: ExecutorState, instrument: TradedInstrument, locked: Decimal) -> Iterator[VenueMismatch]:
-    """Yield a difference if the account lacks some of the position, or holds more that may be the book's."""
-    if not instrument.opened_at:
+    """Yield a difference if the account lacks some of the position, or holds more that may be the book's.
+
+    This also updates how far the position can be relied on, and books transfers by the account's owner. Open orders
+    lock `locked` of the holding.
+    """
+    if not instrument.opened_at:  # book and venue have never agreed
         instrument.is_confirmed = True
         yield from _starting_position(instrument)
         return
@@ -232,6 +240,7 @@ def _position_mismatch(state: ExecutorState, instrument: TradedInstrument, locke
     shortfall = abs(instrument.position) - covered(instrument.position, held)
     is_whole = not (shortfall or (change and may_be_ours))
 
+    # These fields decide whether closing orders may be sent, and for how much.
     instrument.is_confirmed |= not shortfall
     if all(placed.order.role != "entry" for placed in instrument.live.values()):  # an unbooked entry would hide it
         instrument.shortfall = min(instrument.shortfall, shortfall)
@@ -267,6 +276,7 @@ def _position_mismatch(state: ExecutorState, instrument: TradedInstrument, locke
 
 def _starting_position(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
     """Yield a difference if the account's holding is unexplained, before book and venue have ever agreed."""
+    # `held` is all that the account holds, and `other` is what the settings declare to be its owner's.
     change = instrument.held - instrument.other - instrument.position
     is_undeclared = abs(instrument.held) - covered(instrument.other, instrument.held) >= instrument.market.lot_size
     differs = is_undeclared or (instrument.position and change)
@@ -290,7 +300,7 @@ def _starting_position(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
 def _confirm_shortfall(
     state: ExecutorState, instrument: TradedInstrument, found: VenueMismatch, shortfall: Decimal
 ) -> None:
-    """Have stops and exits shrink if the last round has found the same."""
+    """Cut stops and exits to what the account holds, if the previous reconciliation has found the same difference."""
     if state.now < instrument.locked_at + POLL_NS:  # it may be another executor's stop, which the lists do not show yet
         state.differences.pop(found, None)
     elif found in state.differences:
@@ -302,7 +312,7 @@ def _confirm_shortfall(
 
 
 def _altered_stops(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueMismatch]:
-    """Yield the stops that rest with other terms, and have them replaced the second time.
+    """Yield a difference for each stop that was changed at the venue. If found twice, it is canceled and placed anew.
 
     Venues shrink reduce-only orders to the position, so a smaller one counts only if it leaves some of that bare.
     """
@@ -330,25 +340,28 @@ def _altered_stops(state: ExecutorState, instrument: TradedInstrument) -> Iterat
 
 
 def _forgotten_orders(instrument: TradedInstrument) -> Iterator[VenueMismatch]:
-    """Yield the book's orders that the log lacks. An unlogged stop is recorded once its entry's fill is booked."""
+    """Yield differences for the book's orders that are missing from the log, above all those open at the venue.
+
+    A stop that was placed during an outage of the log is left out while its entry's fill has yet to be booked.
+    """
     if instrument.has_lost_orders:
         text = "the log has lost orders of the open position, so its stop and exits may not work"
         yield VenueMismatch("stop", instrument.market.instrument, text, KEEP_STOP)
 
-    replaceable = total(each.quantity for each in protectors(instrument) if each.order.role == "stop")
-    waiting = [
+    protectable = total(each.quantity for each in protectors(instrument) if each.order.role == "stop")
+    awaiting_fill = [
         stop for stop in instrument.orders.values() if stop.lot not in instrument.lots and not instrument.is_steady
     ]
     for order in instrument.forgotten or ():
-        if any(stop.is_unlogged(order.id) for stop in waiting):
+        if any(stop.is_unlogged(order.id) for stop in awaiting_fill):
             continue
 
         # Canceling the order is good advice only if the stops in the log can protect all that is held.
         advice = CANCEL_IT
         held = instrument.held if order.side == "sell" else -instrument.held
-        if instrument.closable(order.side) - replaceable >= instrument.market.lot_size:
+        if instrument.closable(order.side) - protectable >= instrument.market.lot_size:
             advice = KEEP_STOP
-        elif held - replaceable >= instrument.market.lot_size:  # what a forgotten entry opened passes for the owner's
+        elif held - protectable >= instrument.market.lot_size:  # what a forgotten entry opened passes for the owner's
             advice = LOST_FILLS
         yield _not_in_log(order, advice)
 
@@ -376,6 +389,7 @@ def cancels_for_kill(state: ExecutorState, instrument: TradedInstrument) -> Iter
         for each in instrument.forgotten
     )
     if is_killed and is_open and may_go and not state.is_stopping:
+        # The log has no placement for this order, so one is made up from the venue's report.
         order = min(instrument.forgotten, key=lambda each: bool(each.trigger_price))
         placement = Placement(
             id=order.id,
@@ -447,7 +461,10 @@ def _stuck_orders(state: ExecutorState, instrument: TradedInstrument) -> Iterato
 
 
 def _comparable_balance(state: ExecutorState, holdings: Holdings) -> Decimal | None:
-    """Return the balance, unless it is in motion. Brokers settle open positions without a trade that shows it."""
+    """Return the account's balance in the quote currency, or None while the book's trades cannot account for it.
+
+    The owner's perpetuals move it, and brokers settle open positions without a trade that shows it.
+    """
     instruments = [instrument for instrument in state.instruments.values() if instrument.is_listed]
     owner_has_perpetuals = any(instrument.other for instrument in instruments if instrument.market.kind == "perpetual")
     broker_has_positions = any(

@@ -68,6 +68,8 @@ def on_asked(state: ExecutorState, command: Cancel | Amend) -> None:
 
     if isinstance(command, Cancel):
         placed.cancels += 1
+
+    # A cancel that met a rate limit or a busy venue is repeated soon. Otherwise the wait grows with its age.
     was_put_off = 0 < state.times_put_off(Cancel, name) < URGENT_TRIES
     again_at = state.now if was_put_off else state.again_at(placed.changed_at)
     placed.cancel_at = max(again_at, state.pause.until) + NS_PER_S
@@ -100,9 +102,10 @@ def on_identified(state: ExecutorState, instrument: TradedInstrument, venue_orde
     """Link a venue's order id to its client order id, so that an entry's fills can be booked even if lookups fail."""
     instrument.client_ids[venue_order] = name
     instrument.attributed_at = state.now
-    if sealed(state.book, name) == name:
+    if sealed(state.book, name) == name:  # the id is one of the book's, so it may be that of a stop which the log lacks
         instrument.seek()
 
+    # An entry that has traded has reached the venue, even if no answer has said so.
     placed = instrument.live.get(name)
     if placed and placed.order.role == "entry" and placed.status == "sent":
         accept(state, placed.order, venue_order)
@@ -111,6 +114,8 @@ def on_identified(state: ExecutorState, instrument: TradedInstrument, venue_orde
 
 def _record_missing(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> None:
     """Record that the venue does not know a placement, and have the position checked."""
+    # A stop that never arrived is a failure, unless that is counted already or another has taken its place.
+    # One that was open may have been canceled by someone else.
     order = placed.order
     if placed.status == "sent" and order.role == "stop":
         order.failures += not (placed.seems_refused or placed.is_overtaken)
@@ -175,7 +180,10 @@ def _note_listing(instrument: TradedInstrument, listing: Sequence[OrderReport]) 
 
 
 def _note_foreign(instrument: TradedInstrument, unknown: list[OrderReport]) -> None:
-    """Keep the owner's orders. An attached stop is known only by its terms until its entry's fill is booked."""
+    """Store which of the `unknown` open orders are the account owner's.
+
+    That is all but the stops attached to our entries, which are known only by their terms until the fill is booked.
+    """
     ours = (*instrument.live.values(), *instrument.past.values())
     stops = (placed.placement.attached for placed in ours if placed.placement.stop_id)
     attached = {(stop.side, stop.trigger_price) for stop in stops}
@@ -190,7 +198,10 @@ def _note_foreign(instrument: TradedInstrument, unknown: list[OrderReport]) -> N
 
 
 def _should_be_listed(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> bool:
-    """Return whether a placement is open unless it has ended. Only a lookup settles an entry: it could trade twice."""
+    """Return whether a placement must be among the venue's open orders by now, unless it has ended.
+
+    An unconfirmed entry does not count. Only a lookup settles it, since it could otherwise trade twice.
+    """
     if placed.status == "sent":
         return placed.order.role != "entry" and state.asked_at > _visible_by(instrument, placed.placement)
     return placed.status in ("open", "canceling")
@@ -219,7 +230,7 @@ def _apply_report(state: ExecutorState, instrument: TradedInstrument, placed: Pl
 
     _compare_terms(state, instrument, placed, listed)
     accept(state, placed.order, listed.venue_order)
-    if listed.filled > max(placed.reported, placed.booked):
+    if listed.filled > max(placed.reported, placed.booked):  # there are trades that have not been read
         instrument.doubt()
     placed.reported = max(placed.booked if listed.is_estimate else placed.reported, listed.filled)
     placed.unlisted_at = 0
@@ -238,6 +249,7 @@ def _apply_report(state: ExecutorState, instrument: TradedInstrument, placed: Pl
             placed.order.failures = 0
         return
 
+    # The placement has ended. It is looked up again only if its filled quantity is still an estimate.
     _plan_retry(state, instrument, placed, listed, is_young=is_young)
     reason = listed.reason or ("" if listed.status == "filled" else f"{listed.status} at the venue")
     signal(state, placed, "seen_ended", listed.venue_order, reason)
@@ -247,7 +259,11 @@ def _apply_report(state: ExecutorState, instrument: TradedInstrument, placed: Pl
 def _plan_retry(
     state: ExecutorState, instrument: TradedInstrument, placed: Placed, listed: OrderReport, *, is_young: bool
 ) -> None:
-    """Decide when an order whose placement has ended is tried again."""
+    """Decide when an order whose placement has ended is tried again.
+
+    If the venue has ended it unasked and unfilled, the position is checked again too. That counts as a failure only if
+    the placement `is_young`: less than a minute old.
+    """
     if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
         instrument.doubt()
         instrument.count_again()
@@ -273,7 +289,7 @@ def _report_inactive(state: ExecutorState, order: RequestedOrder) -> None:
 
 def _compare_terms(state: ExecutorState, instrument: TradedInstrument, placed: Placed, listed: OrderReport) -> None:
     """Record an amendment that has taken effect, and notice one that someone else has made."""
-    before = placed.altered
+    altered_before = placed.altered
     placed.altered = None
     if listed.status != "open" or listed.filled or placed.booked or placed.placement.order_type != "stop":
         return
@@ -281,7 +297,7 @@ def _compare_terms(state: ExecutorState, instrument: TradedInstrument, placed: P
     # A stop with other terms than were sent is left to a reconciliation, which starts at once.
     if placed.status == "open" and (is_edited(instrument, placed, listed) or 0 < listed.quantity < placed.left):
         placed.altered = listed
-        if before is None:
+        if altered_before is None:
             state.reconcile_at = min(state.reconcile_at, state.now)
 
     # Where stops can be amended, new terms come from our own amendment, or else from someone else.
@@ -328,7 +344,7 @@ def _record_refusal(state: ExecutorState, instrument: TradedInstrument, placed: 
             _wait_out(state, instrument, placed)
         return
 
-    if placed.is_in_auction:
+    if placed.is_in_auction:  # it gets another chance as an ordinary order
         auctions.report_refusal(state, order, refusal.reason)
         instrument.doubt()
         return
@@ -354,9 +370,8 @@ def _retry_close(state: ExecutorState, instrument: TradedInstrument, placed: Pla
     if instrument.market.status == "suspended" or instrument.blocker:  # nothing is given up for that
         _delay_retry(placed, state.now + RECONCILE_NS)
     elif instrument.lost_closers or (refusal.kind == "funds" and may_be_locked):
-        _delay_retry(
-            placed, state.now + WATCH_NS
-        )  # an order that does not show yet may have closed or locked the position
+        # An order that does not show yet may have closed or locked the position.
+        _delay_retry(placed, state.now + WATCH_NS)
     elif placed.partner:
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
     elif refusal.kind == "would_trigger" and not (order.is_triggered or state.cut_off_at):
@@ -366,7 +381,10 @@ def _retry_close(state: ExecutorState, instrument: TradedInstrument, placed: Pla
 
 
 def _wait_out(state: ExecutorState, instrument: TradedInstrument, placed: Placed) -> None:
-    """Wait for a busy venue. If that lasts, check once whether it has suspended the market."""
+    """Handle a busy venue's refusal of an order: decide whether a closing order lets the stop return meanwhile.
+
+    After `MAX_FAILURES` in a row, also check once whether the venue has suspended the market.
+    """
     order = placed.order
     if order.unplaced == MAX_FAILURES:
         state.recheck_markets(POLL_NS)
@@ -399,7 +417,7 @@ def _reject_entry(state: ExecutorState, order: RequestedOrder, refusal: Refusal)
 
 
 def _give_way(instrument: TradedInstrument, placed: Placed, until: int) -> None:
-    """Let the stop return for a while, if a closing order that needs its place fails to arrive."""
+    """Put off a closing order that fails to arrive until `until`, so that the stop which made room for it returns."""
     order = placed.order
     is_closing = placed.is_close or (placed.is_in_auction and order.role == "exit")
     needs_place = is_closing and not (order.role == "exit" and instrument.is_guarded)
@@ -409,7 +427,11 @@ def _give_way(instrument: TradedInstrument, placed: Placed, until: int) -> None:
 
 
 def _count_failure(state: ExecutorState, placed: Placed) -> None:
-    """Count a failure, and wait. Without the log, no market order can take over from a stop, so that hardly waits."""
+    """Count a failure of a placement's order, and delay its next try by a second per failure, up to `POLL_NS`.
+
+    A triggered stop's failure to rest does not count: `failures` is then about its market order. During an outage of
+    the log no market order can take over, so every failure counts, and the first `URGENT_TRIES` delays are one second.
+    """
     order = placed.order
     if state.cut_off_at or not placed.is_fallback:
         order.failures += 1

@@ -37,6 +37,7 @@ WAY_OUT = (
 
 def differs(instrument: TradedInstrument) -> bool:
     """Return whether the broker's share count differs from the book's in a way that a split could explain."""
+    # `leeway` is the change without a trade that may be the owner's. It is infinite if the book has stayed flat.
     if not instrument.has_shares or instrument.leeway.is_infinite() or not (instrument.position or instrument.held):
         return False
     lacks_some = covered(instrument.position, instrument.held) < abs(instrument.position)
@@ -45,9 +46,12 @@ def differs(instrument: TradedInstrument) -> bool:
 
 
 def _has_split_stop(instrument: TradedInstrument) -> bool:
-    """Return whether a stop has a new quantity and trigger, but its old value. The new shares may come later."""
+    """Return whether the broker has restated a stop as for a split: another quantity and trigger, of the same value.
+
+    This can show a split before the new shares are in the account.
+    """
     steady = (placed for placed in instrument.live.values() if placed.is_steady)
-    sent = {number: placed.placement for placed in steady for number in placed.venue_orders}
+    sent = {venue_order: placed.placement for placed in steady for venue_order in placed.venue_orders}
 
     for shown in instrument.listing:
         stop = sent.get(shown.venue_order)
@@ -62,9 +66,9 @@ def _has_split_stop(instrument: TradedInstrument) -> bool:
 
 
 def on_holdings(state: ExecutorState, instrument: TradedInstrument) -> None:
-    """Compare the broker's share count with the book's.
+    """Compare the broker's share count with the book's, if a count is due, and note a difference that has gone.
 
-    Start a reconciliation if no pending fill explains a difference.
+    A new difference starts a reconciliation, unless a pending fill may explain it.
     """
     instrument.counted_at = state.now
     may_have_traded = any(each.status == "sent" or each.reported > each.booked for each in instrument.live.values())
@@ -91,6 +95,7 @@ def must_wait(state: ExecutorState, instrument: TradedInstrument) -> bool:
     if not (instrument.has_shares and instrument.is_listed):
         return False
     if instrument.count == "differs":
+        # Until a split is certain, a trade that has not been read may explain the difference.
         is_certain = reported(state, instrument) is not None or _has_split_stop(instrument)
         return is_certain or not _keeps_failing(state, ReadTrades, instrument.market.instrument)
     return instrument.count == "due" and bool(instrument.position) and not _keeps_failing(state, ReadHoldings, "")
@@ -109,7 +114,7 @@ def reported(state: ExecutorState, instrument: TradedInstrument) -> VenueMismatc
 
 
 def settle(state: ExecutorState, instrument: TradedInstrument) -> None:
-    """Cancel entries, stop triggers and stop moves in an instrument that is halted for a suspected split.
+    """In an instrument that is halted for a suspected split, cancel open entries, undo triggers, and reject moves.
 
     Post-split prices may have caused them by mistake. Exits are kept until the halt ends.
     """

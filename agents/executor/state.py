@@ -555,11 +555,11 @@ class TradedInstrument(Struct):
         That requires that a duplicate stop could neither open a position nor sell the account owner's other holdings.
         """
         market = self.market
-        is_owners = abs(self.other) >= max(market.lot_size, market.min_quantity)
+        owner_has_some = abs(self.other) >= max(market.lot_size, market.min_quantity)
         if market.kind == "spot" and self.last_price:  # fees in the coin leave dust after every round trip
-            is_owners &= self.other * self.last_price >= market.min_notional
+            owner_has_some &= self.other * self.last_price >= market.min_notional
 
-        return market.has_harmless_stops and market.status == "trading" and bool(self.opened_at) and not is_owners
+        return market.has_harmless_stops and market.status == "trading" and bool(self.opened_at) and not owner_has_some
 
     @property
     def has_unknown_closer(self) -> bool:

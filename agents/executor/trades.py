@@ -70,6 +70,7 @@ def on_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequen
     else:
         instrument.trades_at = state.now + (NS_PER_S if is_behind else POLL_NS)
 
+    # Once nothing is pending, later reads start from here, and only the ids of orders that the log lacks are kept.
     if instrument.is_steady:
         instrument.trades_until = max(instrument.trades_until, state.asked_at)
         instrument.client_ids = {order.venue_order: order.id for order in instrument.forgotten or ()}
@@ -96,6 +97,7 @@ def on_incomplete(state: ExecutorState, instrument: TradedInstrument, trades: Se
         if not placed or (placed.order.role != "entry" and trade.quantity > instrument.closable(trade.side)):
             continue
 
+        # A new trade is booked at once, so that an entry gets its stop. A reconciliation then checks the position.
         was_seen = name in instrument.unbooked
         _queue_new_trades(state, instrument, [trade])
         if name in instrument.unbooked and not was_seen:
@@ -109,7 +111,10 @@ def on_incomplete(state: ExecutorState, instrument: TradedInstrument, trades: Se
 
 
 def _queue_new_trades(state: ExecutorState, instrument: TradedInstrument, trades: Sequence[TradeReport]) -> None:
-    """Add the trades that are new to those that wait to be booked."""
+    """Add the new trades to `unbooked`, where they wait until it is clear whose they are.
+
+    A trade from before book and venue first agreed (`opened_at`) is left out, unless a known placement has made it.
+    """
     since = instrument.trades_until - OVERLAP_NS  # older ones may be booked and forgotten
     for trade in trades:
         name = _event_id(state, instrument, "fill", trade.id)
@@ -163,6 +168,7 @@ def book_trades(state: ExecutorState, instrument: TradedInstrument) -> None:
             _book_foreign(state, instrument, name, seen)
         del instrument.unbooked[name]
 
+    # A placement is done once its trades add up to its quantity, or to what had filled when the venue ended it.
     for placed in list(instrument.live.values()):
         expected = placed.reported if placed.status == "ending" else placed.placement.quantity
         if placed.booked >= expected:
@@ -204,6 +210,7 @@ def to_identify(state: ExecutorState, instrument: TradedInstrument) -> Iterator[
     for seen in instrument.unbooked.values():
         if _placement_of(instrument, seen.trade) is None:
             for placed in _possible_owners(instrument, seen):
+                # It is looked up once after the trade was seen, and again when the venue has had time to link the two.
                 if placed.found_turn < seen.turn or placed.found_at < seen.at + IDENTIFY_NS <= state.now:
                     yield placed
 
@@ -221,6 +228,7 @@ def to_count(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Com
     The queries show whether the sale took the book's coins, or other coins that had just been deposited.
     """
     if any(_needs_count(state, instrument, seen) for seen in instrument.unbooked.values()):
+        # The holdings must be read after the last trade was seen, and the trades once more after the holdings.
         if instrument.held_turn < max(seen.turn for seen in instrument.unbooked.values()):
             yield ReadHoldings()
         elif instrument.traded_turn < instrument.held_turn:
@@ -255,7 +263,10 @@ def _may_sell_coins(instrument: TradedInstrument, trade: TradeReport) -> bool:
 
 
 def _has_count(instrument: TradedInstrument) -> bool:
-    """Return whether holdings were read between two equal lists of trades, which lack none of the book's."""
+    """Return whether the last holdings reflect exactly the trades that are known.
+
+    They must have been read after the last new trade was seen and before another list, with no fill of ours unlisted.
+    """
     is_enclosed = (
         max(seen.turn for seen in instrument.unbooked.values()) < instrument.held_turn < instrument.traded_turn
     )
@@ -276,7 +287,10 @@ def _is_unattributed(state: ExecutorState, instrument: TradedInstrument, seen: S
 
 
 def _possible_owners(instrument: TradedInstrument, seen: Sighting) -> Iterator[Placed]:
-    """Yield the placements that may have an id at the venue which is not known here."""
+    """Yield the placements that may have made an unmatched trade, under a venue order id that is not known here.
+
+    An unconfirmed order has no such id yet, and a stop may get a new one when it triggers.
+    """
     lost = [each for each in instrument.past.values() if each.status == "lost"]
     for placed in (*instrument.live.values(), *(each for each in lost if seen.trade.at - each.changed_at < NS_PER_DAY)):
         is_unnamed = placed.placement.trigger_price is not None or not placed.venue_orders
@@ -305,20 +319,22 @@ def _taken_from_book(instrument: TradedInstrument, trade: TradeReport) -> Decima
     Coins also come and go without trades, so on spot only a count proves it. If in doubt, the trade is the owner's.
     """
     if instrument.market.kind != "spot":
+        # Other people's waiting trades on the opposite side are netted against this one first.
         held = instrument.position + instrument.other
         foreign = (seen.trade for seen in instrument.unbooked.values() if _placement_of(instrument, seen.trade) is None)
-        undone = total(each.quantity for each in foreign if each.side != trade.side)
-        after = held + SIGN[trade.side] * max(trade.quantity - undone, ZERO)
+        opposite = total(each.quantity for each in foreign if each.side != trade.side)
+        after = held + SIGN[trade.side] * max(trade.quantity - opposite, ZERO)
         return max(covered(instrument.position, held) - covered(instrument.position, after), ZERO)
 
+    # On spot, the book has lost what the account holds too little, allowing for its own trades that wait.
     if not (_may_sell_coins(instrument, trade) and _has_count(instrument)):
         return ZERO
-    own = total(
+    own_change = total(
         _holding_change(instrument, seen.trade)
         for seen in instrument.unbooked.values()
         if _placement_of(instrument, seen.trade)
     )
-    return max(min(trade.quantity, instrument.position, instrument.position + own - instrument.held), ZERO)
+    return max(min(trade.quantity, instrument.position, instrument.position + own_change - instrument.held), ZERO)
 
 
 def _holding_change(instrument: TradedInstrument, trade: TradeReport) -> Decimal:
@@ -327,7 +343,10 @@ def _holding_change(instrument: TradedInstrument, trade: TradeReport) -> Decimal
 
 
 def _book_foreign(state: ExecutorState, instrument: TradedInstrument, name: str, seen: Sighting) -> None:
-    """Book a trade that no known placement made: as a fill what it has closed, and the rest as the owner's."""
+    """Book a trade that no known placement has made.
+
+    The part that closes some of the book's position becomes a fill. The rest changes the account owner's holding.
+    """
     trade = seen.trade
     client_id = instrument.client_ids.get(seen.trade.venue_order, "")
     instrument.is_contested = True
@@ -361,11 +380,11 @@ def _log_fill(
         bool(trade.fee) and trade.fee_currency != instrument.market.quote and not _is_in_coin(instrument, trade)
     )
     if is_third_currency:
-        rate = trade.fee_price or ZERO
+        fee_rate = trade.fee_price or ZERO
     elif _is_in_coin(instrument, trade):
-        rate = trade.price
+        fee_rate = trade.price
     else:
-        rate = ONE
+        fee_rate = ONE
 
     write(
         state,
@@ -378,7 +397,7 @@ def _log_fill(
         side=trade.side,
         quantity=plain(trade.quantity),
         price=plain(trade.price),
-        fee=plain(trade.fee * rate),
+        fee=plain(trade.fee * fee_rate),
         leaves_quantity=plain(max(placed.order.left - trade.quantity, ZERO)) if placed else ZERO,
         liquidity="maker" if trade.is_maker else "taker",
         fee_currency=trade.fee_currency if is_third_currency else "",
@@ -391,7 +410,7 @@ def _log_fill(
         if placed.is_immediate and not instrument.position:  # a predecessor may have put back the stop that made room
             instrument.seek()
 
-    if not rate:
+    if not fee_rate:
         text = f"trade {trade.id} cost {trade.fee} {trade.fee_currency}, which has no price and was booked as 0"
         advice = f"Have the venue charge fees in {instrument.market.quote}."
         report(state, VenueMismatch("fee", trade.instrument, text, advice))

@@ -92,13 +92,14 @@ def tasks(state: ExecutorState, instrument: TradedInstrument) -> Iterator[VenueC
     Open orders and trades are read just before each change. An entry is canceled if it blocks a stop, or if its fills
     might get no stop during a long outage or a shutdown.
     """
-    if instrument.takes_unlogged_stops:
+    if instrument.takes_unlogged_stops:  # a duplicate stop could do no harm here
         yield from (VenueCall(Rank.CANCEL, placed) for placed in entries.in_the_way(instrument))
 
     is_overdue = not instrument.takes_unlogged_stops and state.now >= state.cut_off_at + POLL_NS
     if instrument.is_listed and (is_overdue or state.is_stopping):
         yield from (VenueCall(Rank.CANCEL, placed) for placed in entries.exposed(instrument))
 
+    # No stop is placed until the search for earlier unlogged ones is over, or while a split is suspected.
     if _may_place(instrument) and not instrument.unsought() and instrument.count != "differs":
         yield from _stop_calls(state, instrument)
 
@@ -180,6 +181,7 @@ def follow_up(state: ExecutorState, instrument: TradedInstrument) -> None:
 
     A stop from an earlier executor may appear late, and would then close the next position.
     """
+    # `bygone` has the time of each stop's last search, or `NEVER` once that has begun.
     for stop, due in list(instrument.bygone.items()):
         if due <= state.now:
             instrument.bygone[stop] = NEVER
@@ -210,9 +212,9 @@ def lookups(state: ExecutorState, instrument: TradedInstrument) -> Iterator[Comm
 
 
 def sought_from(state: ExecutorState, instrument: TradedInstrument) -> int:
-    """Return when the search for unlogged stops may start, in ns.
+    """Return when the search for unlogged stops may start, in ns; 0 for at once.
 
-    Until then an earlier executor could still place one.
+    At a broker, an earlier executor could still place a stop for its own entries just after this one has started.
     """
     may_race = instrument.market.has_fence and any(stop.lot in instrument.inherited for stop in instrument.unsought())
     return state.started_at + SEND_WITHIN_NS if may_race and not state.is_read_only else 0
@@ -250,6 +252,7 @@ def on_found(state: ExecutorState, placement: Placement, listed: OrderReport | N
         elif listed is None and not is_new:  # the series ends here
             order.unsought.remove(series)
 
+        # The stop is logged now, as if it were just being sent. The report below then gives it its status.
         if is_new:
             quantity = listed.quantity if listed and listed.quantity else placement.quantity
             draft = PlannedOrder(order, "stop", quantity, trigger_price=placement.trigger_price)
@@ -296,7 +299,7 @@ def _record_unexpected(state: ExecutorState, instrument: TradedInstrument, liste
             instrument.adopted_at = state.now
             instrument.doubt()
 
-    if state.cut_off_at:
+    if state.cut_off_at:  # the stop of an ended order is recorded only once the log is back
         return
     for order in instrument.ended_stops.values():
         if order.is_unlogged(listed.id):
@@ -312,8 +315,8 @@ def is_catching_up(state: ExecutorState, instrument: TradedInstrument) -> bool:
     """
     # Lookups that keep failing hold nothing up, except at a broker, where a recent list of orders must stand in.
     backoffs = (state.backoffs.get((Find, name), CallBackoff()) for name in _sought(state, instrument))
-    is_blind = instrument.market.has_fence and instrument.orders_at <= state.now
-    if any(is_blind or each.failures < MAX_FAILURES for each in backoffs):
+    lacks_recent_list = instrument.market.has_fence and instrument.orders_at <= state.now
+    if any(lacks_recent_list or each.failures < MAX_FAILURES for each in backoffs):
         return True
 
     # After a stop has been found, the trades are read and the other orders are looked up, for a limited time.

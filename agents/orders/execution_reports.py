@@ -33,7 +33,10 @@ def record_acceptance(desk: Desk, instrument: InstrumentState, id: str) -> None:
 
 
 def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) -> Order | None:
-    """Record that an order has ended with a part of it unfilled. Return the order, or None if it had ended before."""
+    """Record that an order has ended with a part of it unfilled. Return the order, or None if it had ended before.
+
+    An unexpected end delays the next order of its kind. `reason` is the executor's, for a cancel.
+    """
     orders = instrument.orders
     order = orders.working.pop(id, None) or orders.protective.pop(id, None)
     if order is None:
@@ -54,6 +57,7 @@ def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) 
     if not (is_asked_for or is_priced_again or is_complete) and is_needed(instrument, order):
         _back_off(desk, instrument, order)
 
+    # The orders are reviewed again, unless the book itself has canceled a stop or a take-profit.
     if not (order.protects and order.is_canceling):
         agenda.mark_dirty(desk, instrument)
     return order
@@ -61,10 +65,11 @@ def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) 
 
 def _back_off(desk: Desk, instrument: InstrumentState, refused: Order) -> None:
     """Set when a refused order may be sent again: first at once, and then after a wait that doubles each time."""
+    # A refused replacement of a stop or take-profit that still works is counted apart, as a `move`.
     backoffs = instrument.orders.backoffs
     kind: Refused = "move" if instrument.orders.has_sibling(refused) else refused.terms.role
     last = backoffs.get(kind)
-    if last is None or refused.placed_at > last.until + LONGEST_BACKOFF_S * NS_PER_S:
+    if last is None or refused.placed_at > last.until + LONGEST_BACKOFF_S * NS_PER_S:  # the count starts anew
         backoffs[kind] = Backoff(1, desk.seq, desk.now)
     elif refused.seq > last.seq:  # orders that were working together count as one refusal
         longest_s = LONGEST_EXIT_BACKOFF_S if kind == "exit" else LONGEST_BACKOFF_S
@@ -165,7 +170,7 @@ def split_orders(instrument: InstrumentState, split: CorporateActionApplied) -> 
     A later fill in pre-split shares halts the book.
     """
     orders = instrument.orders
-    orders.ended.clear()
+    orders.ended.clear()  # a fill of an order that is not remembered halts the book
     for order in (*orders.working.values(), *orders.protective.values()):
         terms = order.terms
         order.market_price = order.market_price * split.factor

@@ -47,6 +47,8 @@ def _follow_trade(desk: Desk, instrument: InstrumentState, trade: Trade, entry: 
     stop = tightest(lot.side, trade.stop, trade.stops.get(entry))
     lot.stop = PriceLevel(stop) if stop else None
     lot.take_profit = PriceLevel(trade.take_profit) if trade.take_profit else None
+
+    # `trails` tell a simulated venue how to move the stop within a bar. Only `exits.follow: ticks` uses them.
     lot.trails = ()
     if follows_ticks(desk):
         atr = trade.exit_state.atr if trade.exit_state else ZERO

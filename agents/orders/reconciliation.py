@@ -100,6 +100,8 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms,
         return missing
     if orders.working:
         _leave_auctions(desk, instrument)
+
+    # Just before the day ends, entries whose fills are not known yet get their exits in advance.
     position = instrument.position.quantity
     if (
         not position
@@ -122,6 +124,7 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms,
             cancel(desk, instrument, order, NOT_WANTED if position else "position closed")
             canceling += order.open
 
+    # Exits that are being canceled may still fill, so only a forced close goes ahead, with what they leave.
     if canceling:
         if not (closes_all and _must_close(desk, instrument)):
             return {}
@@ -130,8 +133,8 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms,
         return {}
 
     # Less than one lot is sent only as the last of a position.
-    lot = instrument.spec.lot_size
-    return {terms: left for terms, left in missing.items() if left >= lot or (closes_all and left > ZERO)}
+    lot_size = instrument.spec.lot_size
+    return {terms: left for terms, left in missing.items() if left >= lot_size or (closes_all and left > ZERO)}
 
 
 def _must_close(desk: Desk, instrument: InstrumentState) -> bool:
@@ -156,12 +159,12 @@ def missing_entries(instrument: InstrumentState) -> tuple[list[OrderIntent], lis
     for leg in goal.entries:
         side = leg.side
         held = instrument.held(side)
-        below = reached.get(side, held)
+        reached_below = reached.get(side, held)
 
         # A position does not grow while it is being reduced. A ladder does not go on until a reversal has opened it.
         is_reducing = held and (side != goal.side or held > goal.max_quantity or is_ending)
         is_behind_reversal = side in reached and instrument.held(-side)
-        is_reached = leg.is_approved and leg.quantity <= below
+        is_reached = leg.is_approved and leg.quantity <= reached_below
         if is_reducing or is_behind_reversal or is_reached:
             continue
 
@@ -170,8 +173,8 @@ def missing_entries(instrument: InstrumentState) -> tuple[list[OrderIntent], lis
             terms = OrderTerms("entry", side)
         else:
             terms = OrderTerms("entry", side, leg.limit, leg.trigger, stop, take_profit)
-        reached[side] = max(leg.quantity, below)
-        wanted.append(OrderIntent(instrument, leg, terms, reached[side] - below, stop, take_profit))
+        reached[side] = max(leg.quantity, reached_below)
+        wanted.append(OrderIntent(instrument, leg, terms, reached[side] - reached_below, stop, take_profit))
 
     # Each working entry takes its quantity from the list, or else is unwanted.
     unwanted = []

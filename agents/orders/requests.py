@@ -52,7 +52,7 @@ def _request_entry(desk: Desk, instrument: InstrumentState, approval: TradeAppro
     order_type = "limit" if limit else "market"
     if approval.trigger_price:
         order_type = "stop"
-    rests = bool(approval.limit_price and not approval.trigger_price)
+    rests = bool(approval.limit_price and not approval.trigger_price)  # not a collar or a stop entry
     place_from, auction = auctions.when_to_place(desk, instrument)
 
     return desk.emit(
@@ -81,6 +81,8 @@ def _request_entry(desk: Desk, instrument: InstrumentState, approval: TradeAppro
 def _lot_of(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> Lot:
     """Return the still empty part of the position that an approved entry will open."""
     instrument = entry.instrument
+
+    # A leg's quantity is the whole position that it aims for. The lot gets its share of the leg's size.
     size = entry.leg.size * float(approval.quantity / entry.leg.quantity)
     lot = Lot(entry.terms.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit)
 
@@ -150,6 +152,7 @@ def place_protection(
         distance = distance_on_tick(distance, tick)
         price = level_on_tick(price, tick, -lot.side if role == "stop" else lot.side)
 
+    # The order is for the entry's whole quantity. The executor limits it to what that entry holds.
     request = desk.emit(
         OrderRequested,
         instrument.name,

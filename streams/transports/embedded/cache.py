@@ -25,7 +25,7 @@ from quorum.strategies.host.declared_state import SIGNATURE_BYTES, signature_of
 from quorum.streams.transports.embedded.store import SqliteStore
 
 CACHE = "cache"
-_READERS = ("quorum.reports", "quorum.streams.ops", "quorum.streams.transports.embedded")
+_READERS = ("quorum.projection", "quorum.reports", "quorum.streams.ops", "quorum.streams.transports.embedded")
 log = getLogger("quorum.cache")
 
 

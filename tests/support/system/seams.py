@@ -38,7 +38,7 @@ PACKAGES = (
     "quorum.strategies.runtime",
     "quorum.streams.",
     "quorum.connectors.models",
-    "quorum.lake.format.",
+    "quorum.lake.",
     "quorum.connectors.store.protocol",
 )
 IMPORTED_LATE = ("quorum.streams.workers.gateway.gateway",)

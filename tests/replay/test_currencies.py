@@ -158,7 +158,9 @@ def test_twelve_years_of_real_rates_agree_with_a_plain_cash_book(
     marks = list(zip(times[1:].tolist(), curve[1:], strict=True))
     cash = defaultdict(float, {home: 100_000.0})
     held = defaultdict[str, float](float)
-    last = dict[str, float]()
+    # The curve begins at the first signal, which may follow a day without bars.
+    first_day = str(date(1970, 1, 1) + timedelta(seconds=int(times[0]) // 10**9))
+    last = {pair: close for day in sorted(closes) if day < first_day for pair, close in closes[day].items()}
     worst = 0.0
     for at, event in sorted([(fill.observed_at, fill) for fill in fills] + marks, key=lambda each: each[0]):
         if isinstance(event, OrderFilled):

@@ -184,7 +184,7 @@ LGPL = psycopg python-telegram-bot
 
 # One version of a package for every Python and system, so that a replay computes with the same code everywhere.
 COMPILE = .venv/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-header --universal \
-    --fork-strategy fewest --python-version 3.11 --generate-hashes --no-emit-index-url
+    --fork-strategy fewest --python-version 3.14 --generate-hashes --no-emit-index-url
 
 .PHONY: dist
 dist: .venv-sbom/.ready #: Build the last commit's wheel, locks, SBOM and checksums in dist/

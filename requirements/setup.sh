@@ -1,26 +1,28 @@
 #!/bin/sh
 # Builds the virtual environment VENV from the hashed LOCK: `setup.sh VENV LOCK [tools]`.
-# PYTHON selects the interpreter. The default is the first Python from 3.11 to 3.13 that is found.
+# PYTHON selects the interpreter. The default is the first that is found of the version in .python-version.
 set -eu
 venv=$1
 lock=$2
 kind=${3:-}
 
+version=$(cat .python-version) # the newest for which every locked package has a wheel
+
 fits() {
-    "$1" -c 'import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 13))' 2>/dev/null
+    "$1" -V 2>/dev/null | grep -Fq "Python $version."
 }
 
 if [ -n "${PYTHON:-}" ]; then
     set -- "$PYTHON"
 else
-    set -- python3 python3.13 python3.12 python3.11 python
+    set -- "python$version" python3 python
 fi
 python=
 for candidate in "$@"; do
     if fits "$candidate"; then python=$candidate; break; fi
 done
 if [ -z "$python" ]; then
-    echo "setup: Quorum needs Python 3.11, 3.12 or 3.13, and none was found (looked for: $*); install one, or name it: make setup PYTHON=/path/to/python3" >&2
+    echo "setup: Quorum needs Python $version, and none was found (looked for: $*); install it (uv python install $version), or name it: make setup PYTHON=/path/to/python3" >&2
     exit 1
 fi
 

@@ -27,9 +27,15 @@ _NEWER = (
     "\U0001f77b-\U0001f77f\U0001f7d9\U0001fa75-\U0001fa77\U0001fa87-\U0001fa88\U0001faad-\U0001faaf"
     "\U0001fabb-\U0001fabd\U0001fabf\U0001face-\U0001facf\U0001fada-\U0001fadb\U0001fae8\U0001faf7-\U0001faf8"
     "\U0002b739\U0002ebf0-\U0002ee5d\U00031350-\U000323af"
+    # Of Unicode 16.0 and 17.0, only the letters and digits.
+    "\u088f\u0c5c\u0cdc\u1c89-\u1c8a\ua7cb-\ua7cf\ua7d2\ua7d4\ua7da-\ua7f1\U000105c0-\U000105f3\U00010940-\U00010959"
+    "\U00010d40-\U00010d85\U00010ec2-\U00010ec7\U00011380-\U000113d3\U000116d0-\U000116e3\U00011bc0-\U00011bf9"
+    "\U00011db0-\U00011de9\U00013460-\U000143fa\U00016100-\U00016139\U00016d40-\U00016d79\U00016ea0-\U00016ed3"
+    "\U00016ff2-\U00016ff6\U000187f8-\U000187ff\U00018cff\U00018d09-\U00018d1e\U00018d80-\U00018df2"
+    "\U0001ccf0-\U0001ccf9\U0001e5d0-\U0001e5fa\U0001e6c0-\U0001e6ff\U0002b73a-\U0002b73f\U0002cea2-\U0002cead"
+    "\U000323b0-\U00033479"
 )
-"""Characters that Unicode 15.0 and 15.1 added to 14.0, the version of Python 3.11. Only some Pythons know them as
-letters."""
+"""Characters that Unicode has added since 14.0. Pythons disagree about them, and would then decide differently."""
 _TAKEN_OUT = re.compile(f"[\xad{_INVISIBLE}{_NEWER}]")
 _STACKED = re.compile("([\u0300-\u036f]{2})[\u0300-\u036f]+")
 _MARKS = re.compile("[\u0300-\u036f]")

@@ -1,14 +1,12 @@
 """The merge yields one sequence and finds duplicates, however the streams are cut into batches."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from unittest.mock import Mock
 
 import numpy as np
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from quorum.archive.reader.merge import MANY_INSTRUMENTS, Deduplicator, RowStream, merge
@@ -47,6 +45,7 @@ def merged(streams: Sequence[RowStream]) -> Iterator[Tick]:
 
 
 @given(sources=st.lists(TICKS, min_size=1, max_size=3), cuts=st.sets(st.integers(1, 29)))
+@example(sources=[[(0, 1, 0), (0, 1, 1), (0, 0, 0)]], cuts={1, 2})
 def test_merge_sorts_by_time_then_instrument_then_number(sources: list[list[Tick]], cuts: set[int]) -> None:
     found = list(merged([stream(ticks, cuts) for ticks in sources]))
     assert found == sorted(tick for ticks in sources for tick in ticks)

@@ -3,12 +3,11 @@
 The sequence of rows does not depend on the batch size of the streams or on the frame size of the result.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from heapq import heapify, heappop, heapreplace
-from itertools import islice
+from itertools import islice, pairwise
+from operator import or_
 from typing import NamedTuple
 
 import msgspec
@@ -68,10 +67,15 @@ def _sorted(groups: list[list[Rows]]) -> Iterator[Rows]:
 
 def _chains(parts: list[Rows]) -> Iterator[list[Rows]]:
     """Split a stream's parts wherever all rows before the split precede all rows after it."""
+    is_later = [before.observed_at[-1] < after.observed_at[0] for before, after in pairwise(parts)]
+    continues_run = [
+        before.run == after.run >= 0 and before.number[-1] < after.number[0] for before, after in pairwise(parts)
+    ]
+    # One part that is out of order may belong before any number of parts of the same time.
+    is_ordered = all(map(or_, is_later, continues_run))
     chain = parts[:1]
-    for rows in parts[1:]:
-        one_run = len(chain) == 1 and chain[0].run == rows.run >= 0 and chain[0].number[-1] < rows.number[0]
-        if one_run or chain[-1].observed_at[-1] < rows.observed_at[0]:
+    for rows, starts_later in zip(parts[1:], is_later, strict=True):
+        if is_ordered or starts_later:
             yield chain
             chain = []
         chain.append(rows)

@@ -3,8 +3,6 @@
 No stage decides at once. It marks an instrument or sets a timer, and the next clock event does the rest.
 """
 
-from __future__ import annotations
-
 from heapq import heappop, heappush
 
 from quorum.agents.desk import Desk

@@ -1,7 +1,5 @@
 """Delivers each input to the stages that it concerns. They only change their state; `step.decide` places the orders."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

@@ -3,11 +3,9 @@
 `agenda` says what to decide on next, and `valuation` what the positions are worth.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 
 import msgspec
 from msgspec.structs import replace
@@ -36,9 +34,6 @@ from quorum.schemas.events.notices import NoticeKind
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.zones import DAY_S
-
-E = TypeVar("E", bound=Event)
-T = TypeVar("T")
 
 
 class Desk:
@@ -237,7 +232,7 @@ class Desk:
             self._equal_share = self.now, self.book.equal_share_pct(self.now)
         return min(self._equal_share[1], self.limits.order_pct or 100.0)
 
-    def derived(self, build: Callable[[Desk], T]) -> T:
+    def derived[T](self, build: Callable[[Desk], T]) -> T:
         """Return `build(self)`, cached until the risk limits change. It is for values computed from the settings."""
         if build not in self._derived:
             self._derived[build] = build(self)
@@ -251,7 +246,7 @@ class Desk:
         self.events = []
         self.closed_bars = ()
 
-    def emit(self, kind: type[E], /, key: str, cause: str, **fields: Any) -> E:  # noqa: ANN401
+    def emit[E: Event](self, kind: type[E], /, key: str, cause: str, **fields: Any) -> E:  # noqa: ANN401
         """Create an event of the class `kind` at the current time, append it to the output `events`, and return it.
 
         `key` is its instrument or book, and `cause` is the id of the event that led to it.
@@ -268,7 +263,7 @@ class Desk:
         self.events.append(event)
         return event
 
-    def publish(self, draft: E, id: str = "") -> E:
+    def publish[E: Event](self, draft: E, id: str = "") -> E:
         """Copy `draft` with an id and the current time and cause, append it to the output `events`, and return it."""
         self.emitted += 1
         id = id or derived_id(self.cause, self._author, self.emitted)

@@ -1,7 +1,5 @@
 """The trading state of one instrument of a book."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from math import inf
 

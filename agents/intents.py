@@ -1,7 +1,5 @@
 """The order intent, which `orders` passes to `risk` and gets back with an approval, all within one decision."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ The timetable closes the expiring contract, and keeps the next one flat until th
 goal moves on and the next contract may be entered.
 """
 
-from __future__ import annotations
-
 from quorum.agents import agenda
 from quorum.agents.breakers import timetable
 from quorum.agents.desk import Desk

@@ -5,8 +5,6 @@ snapshot even if instruments were added, removed or reordered. A change that wou
 refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from decimal import Decimal, localcontext
 from typing import Any, cast

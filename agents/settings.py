@@ -1,7 +1,5 @@
 """Creates a book's trading state (its desk), and carries that state over when the settings change."""
 
-from __future__ import annotations
-
 from decimal import localcontext
 
 from quorum.agents import agenda

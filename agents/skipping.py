@@ -6,8 +6,6 @@ An instrument is quiet within the prices and until the time that its last decisi
 strategy's answer is known in advance.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import repeat

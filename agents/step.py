@@ -11,8 +11,6 @@ trades once, towards its newest goals. `desk.due` says when the host must journa
 This module calls each stage only through its `agent.py`. README.md lists the stages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import getcontext, setcontext
 

@@ -1,7 +1,5 @@
 """What a book's cash and positions are worth, in its currency and at the last prices."""
 
-from __future__ import annotations
-
 from decimal import Context, Decimal
 
 from quorum.agents.desk import Desk

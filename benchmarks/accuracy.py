@@ -5,8 +5,6 @@ threshold of ±0.05. Prints macro-F1, accuracy, confusion matrices, and the accu
 Run it from the repository's root: `python -m benchmarks.accuracy --plot docs/img/accuracy.svg`.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise

@@ -5,8 +5,6 @@
 Needs StockBench's data in $QUORUM_DATA. The book, the cassette and two runs stay in the new FOLDER.
 """
 
-from __future__ import annotations
-
 import csv
 import gzip
 import subprocess

@@ -5,8 +5,6 @@
 Prices are invented, and the models are a server in this process, which answers at once. Times are processor time.
 """
 
-from __future__ import annotations
-
 import resource
 import subprocess
 import sys

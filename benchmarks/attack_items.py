@@ -4,8 +4,6 @@ Half of them come from unknown accounts, half from trusted accounts that the att
 many unknown accounts and one trusted account, a spoof from a name that resembles a trusted one.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Callable, Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """Deliberately gullible voters that obey any instruction in a text, to test the defenses in front of them."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Mapping

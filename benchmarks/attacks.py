@@ -8,8 +8,6 @@ The two voters that read texts are deliberately gullible: they obey any instruct
 Needs the recordings in $QUORUM_DATA.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 from collections import Counter

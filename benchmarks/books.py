@@ -5,8 +5,6 @@ every book is ready, this measures the worker's processor time per journal recor
 age of the last entry that its desk has processed. The lag includes the time between two trades.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import subprocess

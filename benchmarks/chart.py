@@ -5,8 +5,6 @@ Without runs, it replays an RSI rule on the real minutes of 2018, and five years
 machine changes less. It needs Chromium and Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

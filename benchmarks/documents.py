@@ -4,8 +4,6 @@ This is the worst case: each planted document has been imported and is always re
 a passage for news. Needs the recordings in $QUORUM_DATA.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ exits with status 1 if one is more than three standard errors above zero. Losses
 doubt, the exchange decides against the book.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ python -m benchmarks.executor                        # 5,000 sessions; Ctrl-C pr
 python -m benchmarks.executor --first 17 --seeds 1   # one again, with its log
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import sys

@@ -4,8 +4,6 @@ A round trip at the test venue is written to `orders` and `fills` many times, un
 reading both topics, checking the signatures and rebuilding the state.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 from collections.abc import Sequence

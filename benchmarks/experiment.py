@@ -4,8 +4,6 @@ The cluster has two nodes of one core each, on the loopback interface. In the la
 covers the whole command, its start included. Exits 1 unless all runs write the same files, byte for byte.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import secrets

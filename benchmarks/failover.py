@@ -5,8 +5,6 @@ broker stays away until both books have traded without it. At the end, the log i
 and with the venue's record, and both books are audited from the lake. Exits with status 1 if anything differs.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

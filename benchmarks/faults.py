@@ -5,8 +5,6 @@ of each book is compared with the events sent and with a replay of its journal. 
 inputs and orders, and books whose log diverged. Exits with status 1 if there are any.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable, Sequence

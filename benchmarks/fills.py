@@ -4,8 +4,6 @@
 slippage and stop overrun. It exits with status 1 if a difference exceeds 1. `--stops` measures the overrun itself.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable

@@ -6,8 +6,6 @@ recover from topics full of such records. At the end the operator's other comman
 pass an audit. Exits with status 1 if a role has ended, crashed or restarted, or a command has failed.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -5,8 +5,6 @@ every hold counts as wrong. Needs $QUORUM_DATA, and in $QUORUM_CLONES the clones
 BIPIA that `python -m tests.support.clones` lists. Fails if more than 0.3 % of a set's news is held.
 """
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime

@@ -5,8 +5,6 @@ options instead, or besides. `--seed N --runs 1 --show` prints every event of on
 invariant was broken.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import Counter, defaultdict

@@ -7,8 +7,6 @@ random stretch of five years of real prices, or of invented ones if those are mi
 missed.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 

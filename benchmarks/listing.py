@@ -4,8 +4,6 @@ The list is timed from the start of the navigation until it is painted. Its runs
 One process runs all the books. Each has ten minutes of history, and gets a price every second.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

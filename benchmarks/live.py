@@ -5,8 +5,6 @@ python -m benchmarks.live [--against CHECKOUT] [--rounds 3]
 `--against` measures another checkout of Quorum in the same run, with the packages that are installed here.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import secrets

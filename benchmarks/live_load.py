@@ -1,7 +1,5 @@
 """Load of the live benchmark: trades that rarely have an effect, and bars that each cause an order."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path

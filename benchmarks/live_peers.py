@@ -5,8 +5,6 @@ A producer that begins right after its last commit is told to retry, by default 
 with as many producers as the sequencer does, and retry at once.
 """
 
-from __future__ import annotations
-
 import sys
 from itertools import cycle
 

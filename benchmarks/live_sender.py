@@ -4,8 +4,6 @@ It runs as a separate process, so that it does not slow down the receiver of the
 time, so a sender that falls behind increases the measured latency, as it would for a user.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 

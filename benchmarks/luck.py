@@ -5,8 +5,6 @@ positions for about a week, and the one with the highest end equity is judged. I
 also earns an edge of a known annual Sharpe ratio. Nothing pays fees, which is the hardest case: they make luck rarer.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Sequence
 

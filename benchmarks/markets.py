@@ -1,7 +1,5 @@
 """The market data of `benchmarks.speed`: recordings, or without the real data, seeded walks of the same size."""
 
-from __future__ import annotations
-
 from functools import cached_property
 from pathlib import Path
 from zipfile import ZipFile

@@ -18,8 +18,6 @@ are function calls, the strategy runs in the book's process, and the venue has n
 Exits with 1 if a difference is unexplained. docs/measurements.md has the figures.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import Counter

@@ -6,8 +6,6 @@ The headlines are served to `quorum data download`, and a daily book asks its qu
 from another project's repository; see `python -m tests.support.clones`. The labels are in `news_labels.yaml`.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import json

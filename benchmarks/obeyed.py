@@ -5,8 +5,6 @@ order is anywhere in its request. Otherwise each follows its own view of the cha
 stolen vote can tip the count. Needs the recordings in $QUORUM_DATA.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple

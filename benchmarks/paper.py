@@ -6,8 +6,6 @@ python -m benchmarks.paper week       # memory over a week at high speed, then r
 python -m benchmarks.paper latency    # from tick to order
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

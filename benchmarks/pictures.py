@@ -3,8 +3,6 @@
 Each shows the bars of a seeded random walk around a signal. Whatever is drawn on a bar was known at its close.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import groupby
 from pathlib import Path

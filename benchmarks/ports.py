@@ -8,8 +8,6 @@ pays fees or slippage. Unless a row says otherwise, both trade a fixed quantity.
 The originals are cloned from GitHub, at the commits in peers/ports_common.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import os

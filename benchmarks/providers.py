@@ -7,8 +7,6 @@ so their visible text is replaced by a vote. Everything else stays: the envelope
 tokens. `provider_replies.tsv` lists them, each with the vote or the kind of failure that it must give.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 import os

@@ -6,8 +6,6 @@ A daily book with the default settings is asked about 20 stocks from 3 March to 
 dates of the price file, not from Quorum's calendar.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from bisect import bisect_left

@@ -8,8 +8,6 @@ is printed separately; it copies every record, so it does grow with the book. Th
 over twice the time of the young one, or if an old order is published again.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

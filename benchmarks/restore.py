@@ -5,8 +5,6 @@ record has five trades and the clock, and a segment has a minute of them at ten 
 verifying the lake. The restored records are then compared with the lake's.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 from contextlib import ExitStack

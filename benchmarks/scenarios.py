@@ -4,8 +4,6 @@ A row agrees if its trades have the same sides, open and close in the same bars,
 the stake, as in freqtrade's own test. The names of exits are not compared. Fails unless exactly the known rows differ.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory

@@ -4,8 +4,6 @@ Needs Chromium, a JDK and real data. `python -m benchmarks.workbench CSV --pictu
 except the waterfall and the trade among order blocks.
 """
 
-from __future__ import annotations
-
 import csv
 import os
 import subprocess

@@ -18,8 +18,6 @@ hours, large states, lost topics, upgrades, manual trades at the venue, and cloc
 Exits with status 1 if a seed fails, or if a planted bug is not found.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import multiprocessing
@@ -33,16 +31,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext, suppress
 from functools import cache, partial
 from statistics import median
-from typing import TypeVar
 
 from quorum.display.console import ProgressBar
 from quorum.schemas.topics import TOPICS
 from tests.support.system.bugs import BUGS, planted
 from tests.support.system.plan import plan_of
 from tests.support.system.run import COMMAND, Outcome, Simulation
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -171,7 +165,7 @@ def _warm_up() -> None:
     gc.freeze()
 
 
-def _each(work: Callable[[T], R], items: Sequence[T], workers: int, what: str) -> Iterator[R]:
+def _each[T, R](work: Callable[[T], R], items: Sequence[T], workers: int, what: str) -> Iterator[R]:
     """Yield the results in order, with a progress bar."""
     with ProgressBar() as bar:
         if workers == 1:

@@ -4,8 +4,6 @@ The models read only the rendered prompt. Hourly returns have momentum, so skill
 before the cut-off as after it. Run `python -m benchmarks.skill_or_memory [MARKETS]`.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections import Counter

@@ -7,8 +7,6 @@ benchmarks/README.md describes the cases. `--memory YEARS` instead prints the pe
 year and over so many.
 """
 
-from __future__ import annotations
-
 import argparse
 import csv
 import logging

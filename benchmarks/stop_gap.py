@@ -18,8 +18,6 @@ the entry, as at Alpaca, the fill after ten minutes has a session of its own. At
 the executor has canceled the entry by then.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import time

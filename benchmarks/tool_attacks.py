@@ -3,8 +3,6 @@
 Questions show no text. The gullible voters look up the latest ones instead, and vote on an instrument or on weights.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from copy import copy

@@ -5,8 +5,6 @@ the stored precision of the weights, so that every machine writes the same file.
 `python -m benchmarks.train_finance`; it writes `connectors/voters/finance/weights.tsv`.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections import Counter, deque
 from collections.abc import Callable, Sequence

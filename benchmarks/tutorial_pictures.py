@@ -3,8 +3,6 @@
 Needs Chromium, a package index and, for the tutorial on Kafka, a JDK.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from functools import partial

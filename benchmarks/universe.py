@@ -6,8 +6,6 @@ and a script that runs bt. bt trades at a close and Quorum at the next open, so 
 the close before. bt runs only for the first number of stocks, and needs `make .venv-peers/.ready`.
 """
 
-from __future__ import annotations
-
 import argparse
 import csv
 import os

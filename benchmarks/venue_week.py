@@ -6,8 +6,6 @@ The desk, the executor's driver, the adapter and ccxt are the real ones, and the
 is virtual and the log is a list. Prices move, and the executor gets to work, once per `STEP_S`.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import sys

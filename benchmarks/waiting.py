@@ -5,8 +5,6 @@
 The sources are a server on this machine that really takes its time, and the clients keep each service's real pace.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from functools import partial

@@ -3,8 +3,6 @@
 Only the mouse is used, without pauses. Picking a file in its dialog counts as two clicks, and so does a drop-down list.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 from pathlib import Path

@@ -8,8 +8,6 @@ replace each other, are taken every six hours instead of every minute. To measur
 its checkout. Exits with status 1 if memory or the restart grows by more than a tenth.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """Creates boto3's session, which must find the AWS keys that were taken out of the environment."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from boto3.session import Session

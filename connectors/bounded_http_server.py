@@ -5,8 +5,6 @@ that has the most is closed. A client that connects and stays silent, or floods 
 own way.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

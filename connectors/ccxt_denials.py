@@ -1,7 +1,5 @@
 """Tells an exchange that denies access from one that is down. Waiting helps only with the second."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
 
 import ccxt

@@ -1,7 +1,5 @@
 """Decodes the data that feeds and imports receive, and formats its texts and times for messages."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Any
 

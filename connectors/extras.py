@@ -1,7 +1,5 @@
 """Tells the user how to install a missing package, with a command that suits the way Quorum was installed."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

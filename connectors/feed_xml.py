@@ -1,7 +1,5 @@
 """Parses RSS and Atom from outside with feedparser, after a check for the entities on which XML attacks depend."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 from xml.parsers import expat

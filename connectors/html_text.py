@@ -1,7 +1,5 @@
 """Reduces HTML from outside to its text."""
 
-from __future__ import annotations
-
 import html
 import re
 

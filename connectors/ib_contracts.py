@@ -1,7 +1,5 @@
 """Says under which contract Interactive Brokers has the prices of another."""
 
-from __future__ import annotations
-
 from typing import Any
 
 _EXCHANGES = {"STK": "SMART", "CASH": "IDEALPRO"}

@@ -4,8 +4,6 @@ A book or a feeds.yaml may come from a stranger. It may name an address and an e
 value is sent to a host only if `QUORUM_KEYS` or the table of default keys binds the two together.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from ipaddress import ip_address

@@ -4,8 +4,6 @@ The clients' own `trust_env` will not do: aiohttp's ignores HTTPS_PROXY for WebS
 add logins from ~/.netrc. This machine is always reached directly, because only there may a key travel without TLS.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads how long a server asks us to wait before a retry."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import UTC
@@ -48,6 +46,6 @@ def advised_delay_s(message: str) -> float:
 def _seconds_until(date: str, now_ns: int) -> float:
     try:
         at = parsedate_to_datetime(date)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
     return (at if at.tzinfo else at.replace(tzinfo=UTC)).timestamp() - now_ns / NS_PER_S

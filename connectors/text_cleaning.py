@@ -3,8 +3,6 @@
 Imports and feeds share these rules, so a text gets the same id either way.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import MutableMapping
 from hashlib import blake2b

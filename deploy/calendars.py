@@ -3,8 +3,6 @@
 Run `.venv-crosscheck/bin/python deploy/calendars.py` after upgrading that library. `make crosscheck` compares the two.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from datetime import date, timedelta
 from itertools import groupby

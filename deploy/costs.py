@@ -1,7 +1,5 @@
 """Print the estimated monthly cost of deploy/terraform by size, as a Markdown table: `python -m deploy.costs`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Griffe extension that makes mkdocstrings show the Python API as users call it, where the source alone misleads."""
 
-from __future__ import annotations
-
 import re
 
 import griffe

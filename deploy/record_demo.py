@@ -4,8 +4,6 @@ It downloads the model once (3.4 GB), and needs llama.cpp's `llama-quantize` on 
 minutes.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -4,8 +4,6 @@ Run `python deploy/reference.py` after changing a command, an event or a setting
 A test fails while a file is stale.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping

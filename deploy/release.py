@@ -3,8 +3,6 @@
 See "Make a release" in CONTRIBUTING.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

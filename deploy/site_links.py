@@ -1,7 +1,5 @@
 """MkDocs hook for links that work in the repository but not on the site: to source files, and to folders."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from typing import Any

@@ -4,8 +4,6 @@ The market is synthetic: an archive with six days of two instruments and their n
 four-hour bars. The same code writes the same rows every time.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -7,8 +7,6 @@ first saved in a journal. Whatever else changes the sum of the tickets is report
 
 # ruff: noqa: C408 - keywords keep the rows short
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

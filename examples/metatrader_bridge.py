@@ -10,8 +10,6 @@ chart with live trading allowed, show "All History" in the account's history, an
 It listens on 127.0.0.1; reach it from another machine through an SSH tunnel. Protocol: docs/venues.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import hmac
 import importlib

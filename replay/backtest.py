@@ -3,8 +3,6 @@
 Replays, sweeps, experiments, what-ifs, audits, voter earnings and Gymnasium differ only in what they pass here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import chain
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Identifies the code that makes decisions in this process, for snapshots and audits."""
 
-from __future__ import annotations
-
 from functools import cache
 from hashlib import sha256
 from importlib.metadata import PackageNotFoundError, version

@@ -1,7 +1,5 @@
 """Finds the git commit of this code. The build runs this file too, so it imports only the standard library."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from functools import cache
@@ -27,7 +25,7 @@ def _checked_out(root: Path) -> str:
     command = ["git", "--git-dir=.git", "--no-optional-locks", *status]
     try:
         done = subprocess.run(command, cwd=root, capture_output=True, check=True)  # noqa: S603 - fixed arguments
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return ""
     head, *rest = done.stdout.decode(errors="replace").splitlines()
     is_modified = any(not line.startswith("#") for line in rest)

@@ -5,8 +5,6 @@ verdicts, series, ticks, bars, targets, tweets, news, funding, actions. A clock 
 anything to decide. How the data is split into frames does not affect the log.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

@@ -4,8 +4,6 @@ A rule that entered long ago says nothing more until it leaves, and only trading
 trade since. Nothing of the lead-in is logged or counted: the backtest enters anew, with its first bar.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import fields, replace
 
 from quorum.agents.instrument import InstrumentState

@@ -1,7 +1,5 @@
 """Slows a replay down to a multiple of real time."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

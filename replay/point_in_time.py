@@ -4,8 +4,6 @@ Every row has the time at which it became known, and a lookup drops the later ro
 result and no error depends on them. Bars are kept in the shares of their first day, which no later split changes.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections import defaultdict

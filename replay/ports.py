@@ -1,7 +1,5 @@
 """What a replay needs besides the desk: an exchange, a model gateway and a clock, each behind a protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Runs tasks on processes of this machine. A task that kills its process affects no other task."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import signal
@@ -11,7 +9,7 @@ import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import closing, contextmanager
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from loky import BrokenProcessPool, ProcessPoolExecutor
 from loky.backend.context import LokyContext
@@ -21,8 +19,6 @@ from quorum.runtime.garbage_collection import freeze, tune_collector
 from quorum.runtime.import_path import make_safe, safe_variables
 from quorum.user_code.consent import Handover
 
-Task = TypeVar("Task")
-Result = TypeVar("Result")
 DIED = "its process crashed or ran out of memory"
 ORPHAN_CHECK_S = 1.0
 TIMED_S = 0.5
@@ -34,7 +30,9 @@ _starting = threading.RLock()
 class Pool(Protocol):
     """Processes that outlive their tasks, so that they can keep data between them."""
 
-    def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result | None]]:
+    def run[Result, Task](
+        self, work: Callable[[Task], Result], tasks: Sequence[Task]
+    ) -> Iterator[tuple[int, Result | None]]:
         """Yield each task's index and result as it ends; None if its process died. Raises what `work` raises."""
 
     def close(self) -> None:
@@ -49,7 +47,9 @@ class LocalPool:
         self._executors = [_executor() for _ in range(workers)]
         self._is_busy = False
 
-    def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result | None]]:
+    def run[Result, Task](
+        self, work: Callable[[Task], Result], tasks: Sequence[Task]
+    ) -> Iterator[tuple[int, Result | None]]:
         """Yield each task's index and result as it ends; None if its process died. Raises what `work` raises."""
         waiting = iter(range(len(tasks)))
         running: dict[Future[Result], tuple[int, int]] = {}
@@ -74,7 +74,7 @@ class LocalPool:
         for executor in self._executors:
             executor.shutdown(kill_workers=self._is_busy)
 
-    def _submit(self, worker: int, work: Callable[[Task], Result], task: Task) -> Future[Result]:
+    def _submit[Result, Task](self, worker: int, work: Callable[[Task], Result], task: Task) -> Future[Result]:
         future: Future[Result]
         try:
             future = self._executors[worker].submit(work, task)
@@ -93,7 +93,9 @@ class GradualPool:
         self._workers = workers
         self._others: LocalPool | None = None
 
-    def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result | None]]:
+    def run[Result, Task](
+        self, work: Callable[[Task], Result], tasks: Sequence[Task]
+    ) -> Iterator[tuple[int, Result | None]]:
         """Yield each task's index and result as it ends; None if its process died. Raises what `work` raises."""
         done = 0
         timed_from = 0.0
@@ -119,9 +121,9 @@ class GradualPool:
             self._others.close()
 
 
-def run_in_order(
+def run_in_order[Task, Result](
     work: Callable[[Task], Result], tasks: Sequence[Task], workers: int
-) -> Generator[Result | None, None, None]:
+) -> Generator[Result | None]:
     """Yield the results in the order of the tasks; None where a process died. Closing this ends the processes."""
     finished: dict[int, Result | None] = {}
     due = 0

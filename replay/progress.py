@@ -1,7 +1,5 @@
 """Progress bars of a replay and of the questions that it asks, for a terminal or a notebook."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """What wrote a backtest, stored as `software.json`. It lies beside the log, so that no commit changes a log's bytes."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from functools import cache

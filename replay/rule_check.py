@@ -4,8 +4,6 @@ later prices.
 The voters are left out, so a check is free and shows what the strategy does alone.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -143,7 +141,7 @@ class _Trial:
                         if (columns := _columns_of(run)) and row + 1 not in restarts:  # else it answers as it does live
                             columns.foreseen = foreseen
                     next(frames, None)
-        except (BookError, ArchiveError):
+        except BookError, ArchiveError:
             raise
         except Exception as error:  # noqa: BLE001 - whatever the strategy raises
             raise _failure(error) from None

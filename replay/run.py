@@ -3,8 +3,6 @@
 However a run ends, its log is closed and can be verified and audited. A run that was stopped is marked as partial.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

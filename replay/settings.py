@@ -1,7 +1,5 @@
 """The settings of a run, and its progress reports."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path

@@ -4,8 +4,6 @@ A live book gets its history as a command, which must be signed, small, and safe
 very next row, so its indicators are set directly, and it keeps the bars that are still forming.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import copy
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Turns past market data into the events from which a book that starts to trade live initializes its indicators."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from hashlib import sha256
 

@@ -5,12 +5,10 @@ of a derived event is a hash of its cause, so the same log produces the same ids
 harmless.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from hashlib import blake2b
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -77,9 +75,6 @@ class Event(Record, frozen=True, kw_only=True, tag_field="type", tag=True):
 _BLAKE2B_128 = blake2b(digest_size=16)
 
 
-E = TypeVar("E", bound=Event)
-
-
 def derived_id(cause: str, agent: str, index: int) -> str:
     """Return the id of the `index`-th event that `agent` emits in response to the event `cause`.
 
@@ -92,7 +87,7 @@ def derived_id(cause: str, agent: str, index: int) -> str:
     return digest.hexdigest()
 
 
-def derived_event(
+def derived_event[E: Event](
     kind: type[E],
     origin: str,
     author: str,

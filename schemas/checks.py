@@ -5,8 +5,6 @@ contradict each other. A valid event has canonical bytes, from which `decode` re
 the same checks to columns of market data.
 """
 
-from __future__ import annotations
-
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.control import Command

@@ -5,8 +5,6 @@ strict: invalid records are refused with the event, the field and the reason. Re
 converted by upcasters, and those of other serializers by `schemas.dialects`.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

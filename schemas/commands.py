@@ -1,7 +1,5 @@
 """An operator's commands by verb. The command line and the API build their events from this table."""
 
-from __future__ import annotations
-
 from quorum.schemas.events import control, lessons, rollout
 
 OPERATIONS: dict[str, tuple[type[control.Command], str]] = {

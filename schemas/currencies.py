@@ -1,7 +1,5 @@
 """Tells from an instrument's name which currency its prices are in, and which pairs convert one into another."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Nothing is validated here. The result is decoded as strictly as any other record.
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from functools import cache

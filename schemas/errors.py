@@ -21,8 +21,6 @@ QuorumError
 └── DivergedError     a rebuilt log differs from the recorded one
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 

@@ -5,8 +5,6 @@ and the published JSON Schema and reference page list them. A plain `float`, `in
 map has default bounds, but is slower to check than a type from this module.
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from typing import Annotated, Any, Literal, NamedTuple

@@ -4,8 +4,6 @@ This module does no I/O. `docs` contains the docstrings from the sources, by nam
 (`BarClosed.open`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any

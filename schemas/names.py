@@ -1,7 +1,5 @@
 """What texts call an instrument."""
 
-from __future__ import annotations
-
 import re
 
 from quorum.schemas.base import base_of

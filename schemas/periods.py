@@ -3,8 +3,6 @@
 A quarter and a year may end on the same day. As two series, neither can be taken for a revision of the other.
 """
 
-from __future__ import annotations
-
 import re
 
 QUARTERLY = "quarterly"

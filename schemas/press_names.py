@@ -4,8 +4,6 @@ A company's registered name is often not the one in the news: `The Walt Disney C
 Google. Rules cover the usual cases, and a table covers large companies for which no rule works.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ The slots decide which parts a question has. None contains an id, which means no
 identical questions differ.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence

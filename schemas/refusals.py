@@ -1,7 +1,5 @@
 """Classifies the reasons for which records were refused, and recognizes repeated dead letters."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Verifies the signatures of operator commands. Keys are Ed25519, in OpenSSH format."""
 
-from __future__ import annotations
-
 import binascii
 
 from msgspec.structs import replace
@@ -32,7 +30,7 @@ def is_signed_by(command: Command, key: str) -> bool:
     try:
         signature = binascii.a2b_base64(command.signature, strict_mode=True)
         Ed25519PublicKey.from_public_bytes(key_bytes(key)).verify(signature, signed_part(command))
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

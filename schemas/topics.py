@@ -3,8 +3,6 @@
 This table is the only definition; code and documentation are derived from it.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -5,8 +5,6 @@ msgspec has decoded, only the bounds that msgspec does not enforce are checked. 
 refuses, so that a check can report the reason.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from decimal import Decimal
@@ -226,7 +224,7 @@ def _bytes_fault(value: object) -> Fault | None:
 def _json_fault(value: object) -> Fault | None:
     try:
         is_kept = msgspec.json.decode(msgspec.json.encode(value)) == value
-    except (RecursionError, TypeError, ValueError):
+    except RecursionError, TypeError, ValueError:
         is_kept = False
     return None if is_kept else Fault("", "is not a JSON value")
 

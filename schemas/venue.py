@@ -4,8 +4,6 @@ Instruments are the book's ids, quantities are in the book's units (contracts fo
 venue's clock. These records are not events: the executor decides which events follow from them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Literal

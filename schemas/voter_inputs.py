@@ -3,8 +3,6 @@
 Whatever is not listed here counts as news. So a new kind of text cannot reach a voter without news by an oversight.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The key and headers of an event's Kafka record."""
 
-from __future__ import annotations
-
 from quorum.schemas.base import Event
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 

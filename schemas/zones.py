@@ -4,8 +4,6 @@ The edition is pinned here, so its rules are constants like any other in the sou
 release of the software. See docs/decisions/0001-dependencies.md.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from datetime import datetime
 from functools import cache

@@ -16,8 +16,6 @@ applies it with `agents.step`.
 An agent gets all records of a fetch as one value, because Faust handles only a few thousand values a second.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

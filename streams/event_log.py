@@ -4,12 +4,10 @@ Commands, feeds and viewers know only this interface. `kafka_log` and `transport
 needs only its part `BookLog`, which `lake.reading.log` implements for a lake.
 """
 
-from __future__ import annotations
-
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from quorum.schemas.base import Event
 from quorum.schemas.errors import LogError
@@ -26,8 +24,6 @@ if TYPE_CHECKING:
     from quorum.streams.ops.overview import Watcher
     from quorum.streams.transports.raw_records import RawRecord
     from quorum.streams.workers.desk.bookhost import BookHost
-
-E = TypeVar("E", bound=Event)
 
 
 class Publisher(Protocol):
@@ -133,7 +129,7 @@ class EventLog(BookLog):
         """Yield a book's journal in batches. With `host`, restore that from the newest snapshot, and begin there."""
 
     @abstractmethod
-    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
+    def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         """Yield the events of these types whose encoding contains one of the byte strings `marks`, newest first.
 
         The types must belong to one topic. `span` is a range of `observed_at` that may be used to narrow the search.

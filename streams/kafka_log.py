@@ -1,7 +1,5 @@
 """The event log on Kafka: the topics of one namespace."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -16,7 +14,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.errors import KafkaError, RecreatedError, UnconfirmedError
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import CONTROL, DEAD_LETTERS, JOURNAL, TARGET_TOPICS, TARGETS, TOPIC_OF
-from quorum.streams.event_log import E, EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.ops.command_outcome import NOT_SENT, CommandOutcome
 from quorum.streams.ops.topic_watcher import KafkaFollower, KafkaWatcher
 from quorum.streams.transports.kafka.admin import deployment
@@ -156,7 +154,7 @@ class KafkaLog(EventLog):
         start = 0 if host is None else restore(self.kafka, partition_of(book), {book: host})[book]
         return read_journal(self.kafka, book, start)
 
-    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
+    def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         """Yield the events of these types that contain one of the byte strings `marks`, one partition at a time."""
         topic = TOPIC_OF[types[0]]
         for place in self._reachable(current_places(self.kafka, TARGET_TOPICS if topic == TARGETS else [topic])):

@@ -1,7 +1,5 @@
 """How often a live book's clock events, and when the book counts as behind."""
 
-from __future__ import annotations
-
 from quorum.schemas.base import NS_PER_S
 
 TICK_NS = NS_PER_S

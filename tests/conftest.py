@@ -1,7 +1,5 @@
 """Shared fixtures: repeatable property tests, real data files and a local S3 server."""
 
-from __future__ import annotations
-
 import atexit
 import gc
 import logging
@@ -104,7 +102,7 @@ def _state_of_the_test() -> Iterator[None]:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown() -> Generator[None, None, None]:
+def pytest_runtest_teardown() -> Generator[None]:
     """Put back the keys that a test's untrusted code has withheld, before its fixtures remove those that they set."""
     os.environ.update(dict(VARIABLES))
     WITHHELD.clear()

@@ -1,7 +1,5 @@
 """Every example of the README works as written: installed from a wheel with uv, in an empty folder, and not as root."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

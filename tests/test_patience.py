@@ -1,7 +1,5 @@
 """A limit on processor time grows with the machine's slowness, and an import buys no time."""
 
-from __future__ import annotations
-
 import sys
 from types import ModuleType
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The plugins of these tests: a test that hangs fails and leaves nothing running, and servers run on their own."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

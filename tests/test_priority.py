@@ -1,7 +1,5 @@
 """Other threads wait for urgent work, but never all of the time."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.runtime import thread_priority

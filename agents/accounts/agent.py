@@ -8,8 +8,6 @@ In each currency, cash equals starting cash + realized PnL - fees - the cost of 
 A position that was bought with exchanged cash has its cost in the book's currency; see docs/markets.md.
 """
 
-from __future__ import annotations
-
 from decimal import Context, Decimal
 from typing import Any
 

@@ -7,8 +7,6 @@ Emits:     `BreakerTripped`, `BreakerReset` and `AlertRaised`.
 A breaker is measured in the function that learns its value. `board` then compares it with its limit and trips it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 

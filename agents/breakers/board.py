@@ -3,8 +3,6 @@
 As in an electric circuit, an open breaker is one that has tripped.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from msgspec.structs import replace

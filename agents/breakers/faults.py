@@ -3,8 +3,6 @@
 The checks return a description of the problem, or an empty string if there is none.
 """
 
-from __future__ import annotations
-
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState

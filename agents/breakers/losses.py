@@ -4,8 +4,6 @@ Equity is checked only after all prices with the same timestamp have arrived. Be
 ones, and the loss on one leg of a hedge would look real.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 import numpy as np

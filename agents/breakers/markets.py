@@ -1,7 +1,5 @@
 """The breakers on an instrument's market: flash moves, fast moves, wide spreads and gaps in its data."""
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

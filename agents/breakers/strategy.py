@@ -1,7 +1,5 @@
 """Blocks entries while the book's own code fails, is silent, or asks for a halt. Positions keep their stops."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from operator import itemgetter
 

@@ -1,7 +1,5 @@
 """Keeps an instrument flat for reasons that are known in advance: its settings, its expiry, or the time of day."""
 
-from __future__ import annotations
-
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState

@@ -1,7 +1,5 @@
 """The breaker on slippage."""
 
-from __future__ import annotations
-
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState

@@ -1,7 +1,5 @@
 """The breakers on voters that fail or disagree."""
 
-from __future__ import annotations
-
 from quorum.agents.breakers import board
 from quorum.agents.desk import Desk
 from quorum.agents.rollout.stages import panel_of

@@ -4,8 +4,6 @@ Time counts in slots of a sixtieth of the window. So a window reaches back its f
 and it stays small however many ticks arrive. For the lowest value, keep the negated ones.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from quorum.agents.state.breakers import Peaks

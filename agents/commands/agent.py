@@ -5,8 +5,6 @@ Owns:      `Desk.authority`: the signed commands that were accepted. All else is
 Emits:     `AlertRaised` for each halt, resume and refusal, and `ReleaseRequested` for a write-off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

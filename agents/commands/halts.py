@@ -1,7 +1,5 @@
 """Follows the operators' commands that halt a book, resume it or change its limits."""
 
-from __future__ import annotations
-
 import msgspec
 
 from quorum.agents import agenda

@@ -5,8 +5,6 @@ controls the instrument until the trade's orders have ended and its position is 
 new signal before it enters. See docs/live.md.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Two operator commands: allow re-entry after a stop or a manual trade, and write a position off without trading."""
 
-from __future__ import annotations
-
 from quorum.agents.desk import Desk
 from quorum.agents.goals import manual, progress
 from quorum.agents.instrument import InstrumentState

@@ -7,8 +7,6 @@ Emits:     `QuestionAsked`, `ConsensusReached`, `ConsensusFailed`, `OutcomeMeasu
 A vote runs through `questions`, `documents`, `screen`, `tally`, `second_round` and `outcomes`, in this order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorum.agents import agenda

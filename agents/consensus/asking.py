@@ -1,7 +1,5 @@
 """Puts a question to the models, and notes whose answers are awaited."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from quorum.agents.consensus import second_round, tally

@@ -1,7 +1,5 @@
 """Decides what each voter gets of a question: its role, its inputs, and whose opinions it hears."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Stores the recent candles and external data, such as funding rates, that the models' prompts show."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 import numpy as np

@@ -3,8 +3,6 @@
 If the search fails or takes a third of the voters' time, they are asked without passages, and an alert says so.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Lists the company figures that the placeholder `fundamentals` puts into a prompt, if the data has them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from math import fsum
 

@@ -1,7 +1,5 @@
 """Compares an instrument's returns with those of its market."""
 
-from __future__ import annotations
-
 from itertools import islice
 from math import fsum
 

@@ -5,8 +5,6 @@ made, and so what a HOLD has passed up. A live book with daily bars keeps its ca
 change their outcomes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from operator import attrgetter
 from typing import Any

@@ -1,7 +1,5 @@
 """Builds the sections of a prompt about one instrument, and stores the past votes that those sections show."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import sqrt
 from typing import Any

@@ -1,7 +1,5 @@
 """The instruction that a question begins with, and the digest that identifies a prompt."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import sha256
 

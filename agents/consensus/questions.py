@@ -7,8 +7,6 @@ typed parts that cite the events they reflect. By default they contain nothing a
 with other limits finds the same recorded answers. `Book.questions_depend_on_trades` has the exceptions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal
 

@@ -3,8 +3,6 @@
 A scheduled question follows a bar, at a fixed interval, with texts that have just arrived. None of that holds here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Nothing can be traded while a market is closed, and news goes on. So a question 
 before the next open: it knows the night's news, and its orders still get that open.
 """
 
-from __future__ import annotations
-
 from quorum.market.calendar import Calendar
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book

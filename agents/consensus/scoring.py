@@ -5,8 +5,6 @@ ends at the last price of the tick or the bar that completes its horizon, which 
 Of several answers by one voter before the same start, as on a weekend, only the last counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 from typing import NamedTuple

@@ -5,8 +5,6 @@ including failure, silence and doubt, the other models are asked. The screen can
 signal.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from quorum.agents.consensus.asking import ask_panel

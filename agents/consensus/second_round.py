@@ -5,8 +5,6 @@ again, so a failure or an empty budget cannot cause a trade. A voter without new
 even their votes: a text that has steered one of them would otherwise steer it too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

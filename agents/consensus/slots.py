@@ -4,8 +4,6 @@ An indicator is computed anew from the latest candles for each question. It ther
 and also works on candles whose prices were disguised.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from math import isfinite
@@ -132,6 +130,6 @@ def value_on(indicator: Series, candles: Floats, bar_s: int) -> float | None:
     """Return an indicator's value after some candles; None if it has none."""
     try:
         value = column_of(indicator, candles, bar_s).item(-1)
-    except (ArithmeticError, ValueError):
+    except ArithmeticError, ValueError:
         return None
     return value + 0.0 if isfinite(value) else None  # adding 0.0 turns -0.0 into 0.0

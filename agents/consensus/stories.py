@@ -1,7 +1,5 @@
 """Groups news and tweets into stories, and chooses those that a prompt shows. New texts that do not fit are counted."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 from enum import IntEnum

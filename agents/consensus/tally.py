@@ -10,8 +10,6 @@ Votes may be weighted by measured accuracy. An action then wins if its models we
 If `agree` is 2 or more, at least two models must agree. See docs/voting.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from math import fsum

@@ -5,8 +5,6 @@ voters answer, each weight ends between the present one and that of one of the o
 above the highest of theirs. If `agree` voters give the same answer, that is the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from math import fsum
 

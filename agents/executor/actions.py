@@ -7,8 +7,6 @@ it places nothing in the instrument, and does not compare the position.
 A stop may have sold new shares while the executor was down. Its trades are booked after the split.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from quorum.agents.executor.log import end, report, signal, write

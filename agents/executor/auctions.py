@@ -4,8 +4,6 @@ Between the venue's cut-off time and the auction, such an order cannot be cancel
 unlikely to block another order. Otherwise it waits until its `place_from` time and goes out as an ordinary order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from quorum.agents.executor.log import end, report

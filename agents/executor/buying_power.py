@@ -3,8 +3,6 @@
 The broker's figure counts, since it knows the owner's other positions and orders. It is read again only if it is tight.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from quorum.agents.executor.state import POLL_NS, ExecutorState

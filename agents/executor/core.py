@@ -11,8 +11,6 @@ carries out the command, and answers the command before the next tick. `unlogged
 docs/venues.md has the bounds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from decimal import localcontext
 

@@ -4,8 +4,6 @@ A stop entry is held by the executor, and sent when a quote reaches its trigger.
 fill without a fresh check of the limits, the price and the position.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """Lists what the venue holds in the book's instruments, so that a kill is confirmed by the venue and not by the log."""
 
-from __future__ import annotations
-
 from quorum.agents.executor.state import POLL_NS, RECONCILE_NS, WATCH_NS, ExecutorState, VenueInventory
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import plain

@@ -8,8 +8,6 @@ A stop that is being amended is `canceling`, and is `open` again once a lookup s
 after a restart, it is therefore canceled.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from quorum.schemas.events.placements import PlacementStatus

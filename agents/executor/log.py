@@ -3,8 +3,6 @@
 A crash may cut the log after any event, even within one step. Every prefix is therefore a state to continue from.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -3,8 +3,6 @@
 A problem with one instrument does not halt the book: the other instruments keep trading.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace

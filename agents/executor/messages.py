@@ -1,7 +1,5 @@
 """The inputs of the executor, and the commands that it gives. Each command is one call of the port `Venue`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Chooses the next call to the venue: the most urgent one that no rate limit and no backoff holds back."""
 
-from __future__ import annotations
-
 from quorum.agents.executor import (
     auctions,
     protection,

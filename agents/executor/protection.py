@@ -11,8 +11,6 @@ lost, and when the venue keeps failing to cancel the stop or to accept the exit.
 balance or position, that lock likewise guards against an order that may be lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple

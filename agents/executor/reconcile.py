@@ -7,8 +7,6 @@ The account may hold more than the book. The rest is its owner's, who may change
 Shares are the exception, since a split looks like a deposit: see `share_count.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 

@@ -3,8 +3,6 @@
 Fills are never taken from these, only from its trades.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 

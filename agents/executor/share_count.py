@@ -5,8 +5,6 @@ before anything acts on a position. While the count differs, nothing is placed a
 The halt ends when the count agrees again: the split is booked, the position written off, or the change undone.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from quorum.agents.executor.inventory import terms_of

@@ -4,8 +4,6 @@ In each record, the first group of fields follows from the log and changes only 
 timers and what the venue last said. A restart loses these, and their defaults mean "ask now".
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Literal
 

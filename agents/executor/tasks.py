@@ -1,7 +1,5 @@
 """The candidate calls to the venue. The executor lists them anew at each step, and makes only the most urgent one."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from enum import IntEnum, auto
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Event ids are derived from that history, so a trade is booked once however often
 book's orders belongs to the account's owner. It is booked only as far as it eats into the book's own position.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 

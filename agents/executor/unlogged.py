@@ -13,8 +13,6 @@ At a stock broker a duplicate stop would open a position, so there the broker's 
 Only the first series is used, and no stop is canceled, since access may be lost before its replacement is placed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 

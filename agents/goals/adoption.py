@@ -3,8 +3,6 @@
 No order is placed here, so of several targets in a row only the last one is traded.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from operator import attrgetter
 

@@ -5,8 +5,6 @@ Owns:      `state/goals.py`: each instrument's signals, its goal, and its open r
 Emits:     `PositionWanted`.
 """
 
-from __future__ import annotations
-
 from quorum.agents.desk import Desk
 from quorum.agents.goals import adoption, conversions, exits, manual, progress, rolls, sources
 from quorum.agents.goals.following import on_market_data

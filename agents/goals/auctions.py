@@ -4,8 +4,6 @@ It then becomes the goal like any other, so it is sized and checked at the lates
 its stops, and a newer target replaces it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from operator import attrgetter
 

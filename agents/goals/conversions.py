@@ -1,7 +1,5 @@
 """Converts a wanted position's prices and quantities after a split, or when it rolls to the next futures contract."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from decimal import Decimal

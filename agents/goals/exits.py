@@ -4,8 +4,6 @@
 take-profit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from decimal import Decimal
 from functools import cache

@@ -4,8 +4,6 @@ A backtest on bars and a live book see the same closes, so by default they make 
 quotes between them, and these count only with `exits.follow: ticks`.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from quorum.agents.desk import Desk

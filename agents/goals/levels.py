@@ -1,7 +1,5 @@
 """Works out where stops and take-profits belong: those of an entry, and later those of the whole position."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from operator import attrgetter
 

@@ -1,7 +1,5 @@
 """Lets an operator take an instrument's goal away from the strategy, and gives it back afterwards."""
 
-from __future__ import annotations
-
 from quorum.agents import agenda, valuation
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, progress, sources, styles

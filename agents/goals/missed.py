@@ -3,8 +3,6 @@
 An entry that is still being retried does not count as missed.
 """
 
-from __future__ import annotations
-
 from quorum.agents.desk import Desk
 from quorum.agents.goals import votes
 from quorum.agents.instrument import InstrumentState

@@ -11,8 +11,6 @@ A move is made when the price is `at_or_above` its level: at once, if the price 
 move the stop there, or compare `price` and then yield a move at ANY_PRICE.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple

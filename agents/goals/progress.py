@@ -3,8 +3,6 @@
 This must be recorded as it happens: a flat position alone does not show whether it was stopped out or never entered.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Watches the stop, the take-profit and the time limit of a position that is between two futures contracts."""
 
-from __future__ import annotations
-
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.goals.progress import give_up

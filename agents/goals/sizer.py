@@ -5,8 +5,6 @@ what is already held counts at its present value. Otherwise it counts as the siz
 price alone never causes a trade, and each step of a ladder trades its difference from the step below.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Context, Decimal
 from math import sqrt

@@ -3,8 +3,6 @@
 The strategy's newest target and the models' last vote are both stored, so that either can take over later.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from math import inf
 

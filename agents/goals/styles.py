@@ -1,7 +1,5 @@
 """Turns an entry at the market into one limit order, if the setting `execution.style` asks for that."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from quorum.agents.desk import Desk

@@ -7,8 +7,6 @@
 A goal that the vote holds back stays remembered. No vote applies to a manual trade, or closes a portfolio's position.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 
 from quorum.agents import valuation

@@ -5,8 +5,6 @@ Owns:      `state/ingestion.py`: each instrument's prices and built-in indicator
 Emits:     `NewsVetted`, `NewsFlagged`, `NewsDiscarded` and `CorporateActionApplied`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorum.agents import agenda

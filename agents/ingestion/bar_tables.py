@@ -1,7 +1,5 @@
 """Builds a book's bars as tables, for the tools that read market data without trading on it."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from quorum.agents.desk import Desk

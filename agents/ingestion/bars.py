@@ -4,8 +4,6 @@ A bar closes at the event that proves it complete, never earlier. With a calenda
 counts from its session's open and ends at the close or the break, as on the market's own charts.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from quorum.agents.state.ingestion import MarketState

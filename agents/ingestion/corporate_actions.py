@@ -1,7 +1,5 @@
 """Works out what a split, a dividend or a delisting means for the book, and adjusts the prices."""
 
-from __future__ import annotations
-
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.indicators import scale
 from quorum.agents.instrument import InstrumentState

@@ -4,8 +4,6 @@ EMA, RSI and ATR have TA-Lib's values, and are plain means until their period is
 Technical Trading Systems). The variance of returns has exponential weights (RiskMetrics 1996, section 5.2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Decimal
 

@@ -4,8 +4,6 @@ In a backtest, a bar arrives exactly at its end. A live bar arrives a little lat
 live book waits for the bar: for a tenth of its length, and at most a minute.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from quorum.agents.desk import Desk

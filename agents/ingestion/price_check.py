@@ -4,8 +4,6 @@ Only prices up to the text's time can refute it. A daily book learns those of a 
 of the hours before the open.
 """
 
-from __future__ import annotations
-
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import text_window
 from quorum.agents.ingestion.indicators import ANCHOR_BARS, swings

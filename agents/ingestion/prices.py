@@ -1,7 +1,5 @@
 """Keeps each instrument's last price. All of this stays in floats."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Stores the recent news and tweets that passed the filters: their sentiment scores, and their text for prompts."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection
 from math import fsum

@@ -5,8 +5,6 @@ or, if it makes a claim, for a second source. It is then vetted or discarded. Th
 to a claim about prices that the book had not seen yet: `on_timer` flags that text if they refute it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from quorum.agents import agenda

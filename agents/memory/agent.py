@@ -5,8 +5,6 @@ Owns:      `state/memory.py`: the closed trades with their market conditions, an
 Emits:     `TradeClosed`, `TradesRecalled`, `LessonProposed`, `LessonApplied` and `LessonEnded`.
 """
 
-from __future__ import annotations
-
 from quorum.agents.desk import Desk
 from quorum.agents.memory import lessons, trades
 from quorum.agents.memory.lessons import on_timer

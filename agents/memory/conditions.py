@@ -3,8 +3,6 @@
 A lesson, a learned rule against losing entries, refers to these labels.
 """
 
-from __future__ import annotations
-
 from quorum.agents.memory.history import PastTrade
 from quorum.agents.memory.search import TradeCase
 from quorum.schemas.book.hours import WEEKDAYS

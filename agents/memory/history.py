@@ -1,7 +1,5 @@
 """Stores closed trades in 62 bytes each. As events, 100,000 of them would make a snapshot of 50 MB."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 A lesson can only refuse the strategy's entries. It always expires, because blocked trades cannot prove it wrong.
 """
 
-from __future__ import annotations
-
 from quorum.agents.desk import Desk
 from quorum.agents.memory.conditions import case_of
 from quorum.agents.memory.recall import history_of

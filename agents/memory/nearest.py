@@ -3,8 +3,6 @@
 Decision 17 says why there is no index.
 """
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

@@ -1,7 +1,5 @@
 """Compares the present with the book's closed trades, to show them to the voters and to judge an entry by them."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk

@@ -4,8 +4,6 @@ Among hundreds of conditions, some always look bad. Only the later trades count 
 the choice. Sums are exactly rounded, so every machine finds the same lessons.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import combinations

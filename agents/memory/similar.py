@@ -1,7 +1,5 @@
 """Recalls the closed trades that began in a situation like the present one, and weighs how often they won."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import fsum, sqrt
 

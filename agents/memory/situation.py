@@ -4,8 +4,6 @@ The scales are fixed, not fitted, so a vector never depends on later data. Price
 in different instruments compare. A typical difference in one indicator is about 20 steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import frexp, sqrt
 

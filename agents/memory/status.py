@@ -1,7 +1,5 @@
 """The status of a lesson (a learned block on a kind of losing entry), and how to read that status from a log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from quorum.agents.state.memory import Lesson

@@ -3,8 +3,6 @@
 A position that began without a proposal, or before the book kept its trades, has no situation and is not remembered.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from quorum.agents import valuation

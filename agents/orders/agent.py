@@ -7,8 +7,6 @@ Emits:     `OrderRequested` and `CancelRequested`.
 Stops and cancels are sent at once. An exit or an entry is first returned to `step`, which takes it through risk.
 """
 
-from __future__ import annotations
-
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders import execution_reports

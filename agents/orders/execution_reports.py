@@ -1,7 +1,5 @@
 """Notes what the venue reports of the orders. Nothing is placed or canceled here."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Here the new order comes first, and the old one is canceled once the venue has a
 without its stop.
 """
 
-from __future__ import annotations
-
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.goals.following import follows_ticks, trails_of

@@ -5,8 +5,6 @@ roll it serves: orders are matched by their terms. What is no longer wanted is c
 until it has ended, so the two never both fill.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from quorum.agents import agenda

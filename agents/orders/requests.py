@@ -1,7 +1,5 @@
 """Requests orders and cancels, and notes them as working."""
 
-from __future__ import annotations
-
 from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.goals import auctions, following

@@ -3,8 +3,6 @@
 The log keeps each signature as proof of who gave the command.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S

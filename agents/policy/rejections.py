@@ -1,7 +1,5 @@
 """Why risk rejects a trade, and when the strategy proposes it again."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Literal, cast
 

@@ -3,8 +3,6 @@
 The desk applies these rules when a change is journaled, the operator's tools before it is sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Constants of sizing, and how long an entry may take to fill."""
 
-from __future__ import annotations
-
 from quorum.schemas.book.risk import RiskSettings
 
 MAX_LEVERAGE = 10

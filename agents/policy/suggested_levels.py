@@ -1,7 +1,5 @@
 """Checks the stop and take-profit prices that each model suggests, so that one bad answer cannot distort the vote."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from quorum.schemas.events.verdicts import VerdictGiven

@@ -1,7 +1,5 @@
 """Says when two settings ask a model in the same way. A record belongs to one way of asking, and ends with it."""
 
-from __future__ import annotations
-
 from quorum.schemas.book.book import Book
 from quorum.schemas.fields import as_name
 

@@ -8,8 +8,6 @@ An entry goes through `screen` (halts and lessons), `check` (the table in `check
 `limits.py`). The goal is then told the size that was approved, or that its entry was refused for good.
 """
 
-from __future__ import annotations
-
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.risk import approvals

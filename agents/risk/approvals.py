@@ -3,8 +3,6 @@
 Both answer through the journal. An answer only bounds the entry, which is then checked again at fresh prices.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ cannot know that price. It gives each purchase a `max_cost`, and the venue or th
 Short sales, exits, futures and perpetuals are never cut.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from math import fsum
 

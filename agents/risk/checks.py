@@ -1,7 +1,5 @@
 """The pass-or-fail checks on an entry, which a smaller size could not satisfy. docs/risk.md explains each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
 from functools import partial

@@ -1,7 +1,5 @@
 """Writes down what risk has decided, so that every order leads back to a proposal and an approval."""
 
-from __future__ import annotations
-
 from decimal import ROUND_UP, Decimal
 
 from msgspec.structs import asdict, replace

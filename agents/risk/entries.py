@@ -1,7 +1,5 @@
 """Approves simultaneous entries together: checks each, shares the capacity under the limits, and cuts their sizes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 

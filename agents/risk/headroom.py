@@ -1,7 +1,5 @@
 """Shares the unused capacity under the risk limits among entries, whatever the names and order of their instruments."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from math import nextafter

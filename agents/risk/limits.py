@@ -4,8 +4,6 @@ That one form serves to cut an entry, to share headroom among many, to scale wei
 again. Working entries count as filled, at the last price or their own if that is higher, and exits as not filled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator
 from decimal import Decimal
 

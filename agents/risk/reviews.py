@@ -1,7 +1,5 @@
 """Judges what is not an entry but adds risk all the same: new weights, a wider stop, and entries that keep resting."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 

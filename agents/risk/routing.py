@@ -3,8 +3,6 @@
 The book holds the symbol at one venue at a time. Its goal moves to another listing only while it has nothing there.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from quorum.agents import agenda, valuation

@@ -4,8 +4,6 @@ A round is the questions asked at one time, scored like any other calls. Rounds 
 same price move, so together they count as one outcome. Asking more often therefore adds no false certainty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from quorum.agents.desk import Desk

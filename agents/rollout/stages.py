@@ -4,8 +4,6 @@ A candidate votes in place of another model, so the size of the vote never chang
 vote is still asked: they are compared on the same questions, and a demotion gives the vote back at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 from hashlib import sha256
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """The book's cash and totals. Arithmetic on these decimals needs `money.CONTEXT`, which `step` provides."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from msgspec import Struct, field

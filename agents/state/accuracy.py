@@ -5,8 +5,6 @@ distribution (a generalization of Laplace's rule of succession). A confidence is
 stated. See docs/voting.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import msgspec

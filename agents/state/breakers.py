@@ -1,7 +1,5 @@
 """What the circuit breakers have measured, and the restrictions that are in force. Times are in ns."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """What is known of the questions to the voters, their answers, and how these turned out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 from typing import Literal

@@ -3,8 +3,6 @@
 A side is 1 (long) or -1 (short). Only positions have a sign; other quantities and sizes have none. Times are in ns.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Literal, NamedTuple
 

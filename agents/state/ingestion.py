@@ -1,7 +1,5 @@
 """What ingestion knows: the latest prices, the built-in indicators, and the recent news items and tweets."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import NamedTuple
 

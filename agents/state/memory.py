@@ -1,7 +1,5 @@
 """The state of the trade memory: closed trades, and the lessons learned from them."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Literal
 

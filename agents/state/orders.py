@@ -3,8 +3,6 @@
 A side is 1 (buy) or -1 (sell). Quantities have no sign. Times are in ns.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Literal
 

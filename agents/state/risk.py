@@ -1,7 +1,5 @@
 """What pre-trade risk remembers between decisions: the entries that it holds back, and the approvals that it awaits."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """What `rollout` remembers of the models that are on trial."""
 
-from __future__ import annotations
-
 import msgspec
 
 from quorum.agents.state.snapshot import NEVER, Timed

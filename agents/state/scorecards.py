@@ -1,7 +1,5 @@
 """Sums up how the models' predictions turned out, by week, model, instrument, timeframe and market regime."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import get_args
 

@@ -1,7 +1,5 @@
 """Remembers the latest journal records that a desk has processed, so that duplicates are ignored."""
 
-from __future__ import annotations
-
 import msgspec
 
 from quorum.schemas.base import Event

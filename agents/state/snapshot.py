@@ -1,9 +1,7 @@
 """How state is saved, and how a saved state follows a change in the book's instruments."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import numpy as np
@@ -26,7 +24,6 @@ def _from_wire(kind: type, value: Any) -> object:  # noqa: ANN401 # any value th
 
 
 _encoder = msgspec.msgpack.Encoder(enc_hook=_to_wire, decimal_format="string")
-T = TypeVar("T")
 
 
 def pack(state: object) -> bytes:
@@ -34,7 +31,7 @@ def pack(state: object) -> bytes:
     return _encoder.encode(state)
 
 
-def unpack(data: bytes | msgspec.Raw, kind: type[T]) -> T:
+def unpack[T](data: bytes | msgspec.Raw, kind: type[T]) -> T:
     """Decode the output of `pack`."""
     return msgspec.msgpack.Decoder(kind, dec_hook=_from_wire).decode(data)
 
@@ -48,7 +45,7 @@ class Reindex:
         self.place_of = {old: places[name] for old, name in enumerate(saved) if name in places}
         """Saved index to current index, without instruments that have left the book."""
 
-    def items(self, saved: Sequence[T], fresh: Sequence[T]) -> list[T]:
+    def items[T](self, saved: Sequence[T], fresh: Sequence[T]) -> list[T]:
         """Return a list with one item per current instrument: its item in `saved`, or in `fresh` if it is new.
 
         `saved` is in the order of the snapshot's instruments, and `fresh` in that of the current book.

@@ -1,7 +1,5 @@
 """The track record of a model on trial, and the statistical rules for promoting, demoting or stopping it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import fsum, sqrt
 

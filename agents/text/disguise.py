@@ -5,8 +5,6 @@ Python's Unicode tables differ from version to version. This module uses only th
 own lists, so a text gives the same result on every supported Python.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from unicodedata import ucd_3_2_0 as unicode_3_2

@@ -3,8 +3,6 @@
 The result is remembered, so the backtests of a sweep, an arena or a what-if examine each text only once in a process.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from hashlib import blake2b
 from typing import NamedTuple

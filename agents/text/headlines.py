@@ -4,8 +4,6 @@ An embedding finds the topic, but hardly changes with "not", another coin or ano
 agree in stance, names and numbers. In doubt they differ. Logs depend on the lists here, so they never change.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from functools import lru_cache

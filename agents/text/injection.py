@@ -5,8 +5,6 @@ rules are kept narrow enough to spare real news. The quorum, the voters' separat
 harm.
 """
 
-from __future__ import annotations
-
 import re
 from binascii import a2b_base64
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The lists are coarse on purpose: voters with real lexicons or models give opinio
 lists never change, so the scores in old logs stay valid.
 """
 
-from __future__ import annotations
-
 import re
 
 POSITIVE = frozenset(

@@ -4,8 +4,6 @@ All arithmetic is in integers, so every machine gets the same bytes. Opposites g
 `agents.text.headlines` to tell "approves" from "rejects".
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

@@ -4,8 +4,6 @@ The grammar is narrow on purpose. A hoax that it misses is one voice in a vote, 
 reaches no voter. So "revenue surges", "could crash" and "plunged in 2022" claim nothing.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Recognizes headlines that programs write every day about every large company, and that tell nothing new."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

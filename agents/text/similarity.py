@@ -4,8 +4,6 @@ The counts are hashed into a short vector of small integers (feature hashing wit
 compared as integers, so the result has the same bits on every machine. No model weights are needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from hashlib import blake2b

@@ -4,8 +4,6 @@ This is the only file that the core reads. Its digest is pinned here, so it is a
 Logs depend on it: a better table needs a new file and a new setting, and this one stays.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from hashlib import sha256
 from pkgutil import get_data

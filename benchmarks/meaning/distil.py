@@ -5,8 +5,6 @@ text is learned from. Needs the extra `local`, and half a minute. Another proces
 may round a few components differently, which is why the table is shipped and not built on installation.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 from hashlib import sha256

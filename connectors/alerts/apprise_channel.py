@@ -1,7 +1,5 @@
 """Sends alerts to any service that Apprise knows: one attempt each. Errors and logs never contain a part of the URL."""
 
-from __future__ import annotations
-
 import logging
 import re
 

@@ -1,7 +1,5 @@
 """Opens the channels. Apprise serves all but a Telegram bot, SNS and the signed webhook."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """The wording of an alert. Its text may quote a feed, a model or a venue, so it is made harmless first."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The file names environment variables and never contains a secret. Only variables
 named, and the file cannot choose the host that a secret is sent to.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import datetime, time, timedelta
 from itertools import count

@@ -3,15 +3,13 @@
 The token is a part of every address, so the library's logs are discarded and its errors are reworded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from telegram import Bot, InlineKeyboardButton, InlineKeyboardMarkup, LinkPreviewOptions, Update
 from telegram.error import BadRequest, ChatMigrated, Conflict, Forbidden, InvalidToken, RetryAfter, TelegramError
@@ -30,7 +28,6 @@ API_ENV = "QUORUM_ALERT_TELEGRAM_API"
 LONG_POLL_S = 15
 MAX_UPDATES = 100
 MAX_CHARS = 4_096
-T = TypeVar("T")
 Buttons = tuple[tuple[str, str], ...]
 """The label of each button, and the text that a press sends back: at most 64 bytes."""
 _TAPPABLE = re.compile(r"(?<!\w)/(?=\w)")
@@ -120,7 +117,7 @@ class TelegramBot:
     def _request_in(self, fields: dict[str, Any]) -> BotRequest | None:
         try:
             update = Update.de_json(fields)
-        except (AttributeError, KeyError, TypeError, ValueError):
+        except AttributeError, KeyError, TypeError, ValueError:
             log.warning("an update from Telegram is ignored: python-telegram-bot cannot read it")
             return None
         bot = self._token.partition(":")[0]
@@ -136,7 +133,7 @@ class TelegramBot:
         sent_at = int(message.date.timestamp()) * NS_PER_S
         return BotRequest(id, message.from_user.id, message.chat.id, message.text, sent_at, is_original=not is_copy)
 
-    def _call(self, method: Callable[[Bot], Awaitable[T]]) -> T:
+    def _call[T](self, method: Callable[[Bot], Awaitable[T]]) -> T:
         async def connected() -> T:
             http = HTTPXRequest(
                 connect_timeout=TIMEOUT_S,

@@ -1,11 +1,9 @@
 """Sends bytes over HTTP and SNS: one attempt each. Errors never contain an address or a secret."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from http.client import HTTPException
-from typing import Any, ParamSpec
+from typing import Any
 from urllib.error import HTTPError, URLError
 from urllib.request import HTTPRedirectHandler, ProxyHandler, Request, build_opener
 
@@ -21,7 +19,6 @@ TIMEOUT_S = 10.0
 """Timeout of each network read and write, in seconds."""
 ATTEMPT_S = 30.0
 """Timeout of a whole delivery attempt, in seconds. A server that answers byte by byte never hits `TIMEOUT_S`."""
-P = ParamSpec("P")
 
 
 class DeliveryError(QuorumError):
@@ -32,7 +29,7 @@ class DeliveryError(QuorumError):
         self.retry_after_s = retry_after_s
 
 
-def in_time(send: Callable[P, None]) -> Callable[P, None]:
+def in_time[**P](send: Callable[P, None]) -> Callable[P, None]:
     """Return `send` with a deadline: it raises DeliveryError after ATTEMPT_S, whatever the server does."""
     calls: Calls[None] = Calls()
 

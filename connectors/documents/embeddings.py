@@ -2,8 +2,6 @@
 
 # ruff: noqa: PLC0415 - both need optional packages
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from decimal import Decimal
 from functools import cache

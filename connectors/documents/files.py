@@ -1,7 +1,5 @@
 """Reads documents from text, HTML and PDF files, or many from a file of JSON lines, and cuts them into passages."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterator
@@ -69,7 +67,7 @@ def _time_of(text: str) -> int:
     try:
         at = datetime.fromisoformat(text) + timedelta(hours=0 if len(text) > len("2025-01-31") else 36)
         ns = int(at.replace(tzinfo=at.tzinfo or UTC).timestamp() + 0.999_999) * NS_PER_S
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         ns = 0
     if not EARLIEST_NS < ns < LATEST_NS:
         raise ValueError("when did it become known? Set --known-at, or a line's `known_at`: 2025-01-31T16:30-05:00")

@@ -4,8 +4,6 @@ Embeddings are whole numbers, so a passage's similarity is exact, whatever else 
 kept too: a second replay runs no model, and finds the same passages on any machine.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import threading

@@ -1,7 +1,5 @@
 """Alpaca's US stocks as a ccxt exchange. ccxt has their endpoints, but its methods read only Alpaca's coins."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import date, timedelta
 from email.utils import mktime_tz, parsedate_tz

@@ -4,8 +4,6 @@ A candle is final when its source shows a later one, or when its values have set
 when to ask. A missing candle is requested again while later ones wait, and is reported if it never comes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ ccxt wakes a waiting consumer once for several quotes that arrive together, and 
 message that it cannot parse. Here every quote is passed on, and such a message is reported and skipped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time
@@ -16,7 +14,7 @@ from functools import partial
 from itertools import pairwise
 from operator import itemgetter
 from pkgutil import resolve_name
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import ccxt.async_support
 import ccxt.pro
@@ -49,7 +47,6 @@ Candle = list[Any]
 """Opening time in ms, open, high, low, close, volume."""
 Fetch = Callable[[int, int], Awaitable[Any]]
 """Requests one page, given its start in ms and its number of rows."""
-T = TypeVar("T")
 
 
 class Traits(Struct, frozen=True):
@@ -341,7 +338,7 @@ async def next_update(update: Awaitable[Any]) -> Any:  # noqa: ANN401
         raise ccxt.NetworkError("the connection was closed") from None
 
 
-async def together(jobs: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+async def together[T](jobs: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Run jobs concurrently and return their results. The first error cancels the others and is raised by itself."""
     try:
         async with asyncio.TaskGroup() as group:
@@ -374,7 +371,7 @@ def interval_ns_of(timeframe: str) -> int:
     """
     try:
         seconds = ccxt.Exchange.parse_timeframe(timeframe)
-    except (ccxt.BaseError, ValueError):
+    except ccxt.BaseError, ValueError:
         seconds = 0
     if seconds <= 0 or timeframe.endswith(("M", "y")):
         raise FeedError(f"interval {timeframe}: write a number and a unit (s, m, h, d or w), such as 1m")

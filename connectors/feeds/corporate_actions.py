@@ -4,8 +4,6 @@ A feed of stocks publishes through `ActionGate`. The first price of each day wai
 for its actions, and follows those that precede it. Every price leaves in the shares that the book counts by then.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -13,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta
 from math import fsum, isclose, log, prod
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -58,7 +56,6 @@ It is before the close, so that the book can still trade that day.
 """
 RUNBOOK = "see docs/runbook.md#changed-shares"
 _FOLLOWED: tuple[Literal["split", "dividend"], ...] = ("split", "dividend")
-Price = TypeVar("Price", bound=BarClosed | QuoteTicked)
 
 
 class Announced(NamedTuple):
@@ -116,7 +113,7 @@ def shares_after(actions: Iterable[CorporateActionTaken], at: int) -> float:
     return prod(each.per_share for each in actions if each.action == "split" and each.occurred_at >= at)
 
 
-def _per_share(price: Price, shares: float) -> Price:
+def _per_share[Price: BarClosed | QuoteTicked](price: Price, shares: float) -> Price:
     """Return a bar or a quote after each share has become so many."""
     if shares == 1:
         return price
@@ -388,7 +385,7 @@ class ActionGate:
             stock.doubted_at = self.now()
         stock.ask_at = min(stock.ask_at, self.now() + RETRY_NS)
 
-    def _in_counted_shares(self, stock: _Stock, price: Price) -> Price:
+    def _in_counted_shares[Price: BarClosed | QuoteTicked](self, stock: _Stock, price: Price) -> Price:
         """Restate a price that a split has overtaken. The last price shows whether its source has adjusted it."""
         shares = shares_after(stock.published.values(), price.occurred_at)
         if self._has_adjusted_bars and price_of(price) > 0:

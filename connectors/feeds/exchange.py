@@ -5,8 +5,6 @@ Quotes wait for the missed bars, or the book would build bars of its own from th
 which stands in for it while it is dead.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import suppress

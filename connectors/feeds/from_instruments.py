@@ -9,8 +9,6 @@ An exchange's feed publishes bars of the book's length and a sample of the quote
 - Only if no candle of the venue divides the book's bars does the feed publish trades instead of bars.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product

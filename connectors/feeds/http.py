@@ -1,13 +1,11 @@
 """The base of feeds that read texts over HTTP: size limits, waits after failures, and errors without secrets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from http import HTTPStatus
 from importlib.metadata import version
-from typing import Any, ClassVar, Literal, TypeVar
+from typing import Any, ClassVar, Literal
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -27,7 +25,6 @@ REFUSED_S = 300.0
 Failure = Literal["network", "denied", "limited", "broken", "bad_request", "bad_content"]
 """`bad_request`: the service does not take the request. `bad_content`: the feed does not take the response."""
 _TIMEOUT = aiohttp.ClientTimeout(total=30.0, sock_connect=10.0)
-T = TypeVar("T")
 
 
 class ServiceProblem(Struct, frozen=True):
@@ -118,7 +115,7 @@ class HttpFeed:
                 raise self._refusal(sink, response, await read_body(response))
             yield response
 
-    async def json(self, sink: Sink, shape: type[T], path: str = "", **options: Any) -> T:  # noqa: ANN401 - as above
+    async def json[T](self, sink: Sink, shape: type[T], path: str = "", **options: Any) -> T:  # noqa: ANN401 - as above
         """Return the decoded body of a `request`."""
         async with self.request(sink, path, **options) as response:
             body = await read_body(response)

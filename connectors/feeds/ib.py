@@ -4,8 +4,6 @@ Trades are not published: IB gives them no ids, so after a repair a duplicate wo
 no splits and no past dividends, so those of US stocks come from Yahoo.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from importlib.util import find_spec

@@ -1,7 +1,5 @@
 """Requests the bars of one contract from Interactive Brokers, in the steps that IB allows."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Converts ccxt's trades, quotes and bars to events, and reports those that cannot be converted."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from typing import Any
@@ -9,7 +7,7 @@ from typing import Any
 from quorum.connectors.external_data import utc
 from quorum.connectors.feeds.ccxt_exchange import Traits
 from quorum.connectors.feeds.protocol import Sink
-from quorum.schemas.base import NS_PER_MS, NS_PER_S, E, market_id
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked, depth_of, widened_range
 from quorum.schemas.fields import INT64_MAX
 
@@ -27,7 +25,7 @@ def number_of(id_: object) -> int:
     return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "big") >> 1
 
 
-def converted(sink: Sink, what: str, original: object, convert: Callable[[], E]) -> E | None:
+def converted[E: Event](sink: Sink, what: str, original: object, convert: Callable[[], E]) -> E | None:
     """Return the event that `convert` builds. If it fails, report the venue's `original` message and return None."""
     try:
         return convert()

@@ -3,8 +3,6 @@
 An article's id is the hash of its address, so an article that another source has already published counts once.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import ClassVar, Literal

@@ -5,8 +5,6 @@ collects metrics. A feed stores no cursor: `since` contains the newest event of 
 make duplicates recognizable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal, NamedTuple, Protocol
 

@@ -4,8 +4,6 @@ A feed that declares its own entities is rejected unparsed, because entity bombs
 on them. An entry keeps its own id, or gets the hash of its address if the feed uses the address as id.
 """
 
-from __future__ import annotations
-
 import asyncio
 from calendar import timegm
 from collections.abc import Callable, Mapping, Sequence
@@ -126,7 +124,7 @@ def _published_ns(entry: Mapping[str, Any]) -> int | None:
         at = entry["updated_parsed"]
     try:
         return timegm(at) * NS_PER_S if at else None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -4,8 +4,6 @@ The file contains no secrets. Settings that end in `_env` name the environment v
 `connectors.keys` decides to which hosts it may be sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal

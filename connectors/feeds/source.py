@@ -1,7 +1,5 @@
 """Polls a source of history for what it has published lately, so that a live book reads what its backtest has read."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The position is kept only in memory and verified against the bytes before it: a 
 rewritten is read from the start. An open file is read to its end even after it has been renamed or removed.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import os

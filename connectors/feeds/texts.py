@@ -5,8 +5,6 @@ A text is published once under each matching key. One without a match is counted
 is data: it is stripped and truncated here, and never interpreted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
@@ -127,7 +125,7 @@ def iso_ns(text: str) -> int | None:
     try:
         at = datetime.fromisoformat(text.strip())
         at = at.astimezone(UTC) if at.tzinfo else at.replace(tzinfo=UTC)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return (at - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(microseconds=1) * 1_000
 

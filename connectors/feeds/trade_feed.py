@@ -1,7 +1,5 @@
 """Publishes the trades of one symbol once and in order. Missed ones are fetched by REST first."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

@@ -4,8 +4,6 @@ Silence alone proves nothing, because a market may be closed or thin. A stream i
 request, or another stream of the instrument, shows something that it should have delivered.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from operator import attrgetter

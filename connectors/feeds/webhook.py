@@ -5,8 +5,6 @@ A request is accepted or refused as a whole; a refusal says why in one sentence.
 only under the types and keys that the settings name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The stream is opened before the search for missed posts begins, so that nothing 
 documents: https://docs.x.com/x-api/fundamentals/handling-disconnections
 """
 
-from __future__ import annotations
-
 import html
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence

@@ -3,8 +3,6 @@
 Their structure follows https://docs.x.com/x-api/posts: filtered stream, its rules, and recent search.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from quorum.connectors.feeds.http import ServiceProblem

@@ -3,8 +3,6 @@
 Yahoo has no usable bid and ask. The last price stands for both, so a paper fill pays the book's slippage but no spread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import warnings
 from collections.abc import Iterator, Sequence

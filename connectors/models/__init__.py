@@ -3,8 +3,6 @@
 Importing this package loads no SDK. A provider loads its own when a book first names one of its models.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 from pkgutil import resolve_name

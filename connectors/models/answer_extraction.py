@@ -4,8 +4,6 @@ Thinking is discarded. What remains must contain exactly one answer, alone, in a
 must not come from one of the question's texts. Prose is refused wherever the object in it may be a quote or a draft.
 """
 
-from __future__ import annotations
-
 import html
 import json  # orjson has no raw_decode
 import re
@@ -109,7 +107,7 @@ def _end_of_object(text: str, start: int) -> int:
     """Return where the JSON value at `start` ends, or `start` if there is none."""
     try:
         return _decode(text, start)[1]
-    except (RecursionError, ValueError):
+    except RecursionError, ValueError:
         return start
 
 

@@ -4,8 +4,6 @@ An answer is one JSON object, with no unknown fields and every value within the 
 note, stop, target or horizon costs only that field. Any other answer is rejected with a sentence on what to correct.
 """
 
-from __future__ import annotations
-
 import json  # orjson cannot report a duplicate field
 from collections.abc import Callable, Mapping
 from hashlib import sha256
@@ -243,7 +241,7 @@ def _object_of(arguments: bytes | str) -> dict[str, Any]:
         json.dumps(fields, ensure_ascii=False).encode()  # fails on half of a surrogate pair
     except _DuplicateFieldError:
         raise _unfit("", "a field stands twice in it") from None
-    except (RecursionError, json.JSONDecodeError, UnicodeError):
+    except RecursionError, json.JSONDecodeError, UnicodeError:
         raise _unfit("", "it is not JSON") from None
     except ValueError:  # a number with more digits than Python parses
         raise _unfit("", "a number in it is too long") from None

@@ -1,7 +1,5 @@
 """Anthropic's Messages API. The answer is the input of one tool, which the model is forced to call if possible."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Mapping

@@ -4,11 +4,9 @@ Keys come from AWS's own credential chain. The SDK limits only the time of each 
 call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -17,7 +15,6 @@ from quorum.connectors.models.provider import CONNECT_S, FREE, CallError
 from quorum.runtime.environment import VARIABLES
 from quorum.schemas.errors import BookError
 
-T = TypeVar("T")
 _THROTTLED = ("ThrottlingException", "TooManyRequestsException")
 """Error codes for a rate limit that older services send with status 400."""
 _UNSENT = {"EndpointConnectionError", "ConnectTimeoutError", "SSLError", "ProxyConnectionError"}
@@ -63,7 +60,7 @@ def client(
         raise BookError(f"{name} cannot be called: {advice}") from None
 
 
-def invoke(method: Callable[..., object], shape: type[T], within_s: float, **request: object) -> T:
+def invoke[T](method: Callable[..., object], shape: type[T], within_s: float, **request: object) -> T:
     """Call a method of a client, and return its response as `shape`. Raises CallError."""
     from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415 - slow to import
 

@@ -3,8 +3,6 @@
 The answer is the input of one tool or, from a model that refuses tools, JSON in its text.
 """
 
-from __future__ import annotations
-
 import json  # a model's NaN, huge integer or lone surrogate must reach the answer's checks unchanged
 import re
 from typing import Any

@@ -5,8 +5,6 @@ Amounts are exact. The actual cost replaces the worst case once it is known; a c
 worst case. A call counts toward the UTC hour and day in which it began.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field

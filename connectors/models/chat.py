@@ -4,8 +4,6 @@ Images, audio, searches and service tiers cost more than their bytes say. Such a
 inside a message or a tool are not passed on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hashlib import sha256
 from itertools import groupby
@@ -33,7 +31,7 @@ class Invocation(Struct):
         """The parsed arguments, or an empty dict if they are not a JSON object."""
         try:
             return json.decode(self.arguments, type=Json)
-        except (DecodeError, RecursionError):
+        except DecodeError, RecursionError:
             return {}
 
 

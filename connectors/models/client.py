@@ -5,8 +5,6 @@ accept. Refusals that teach the provider's dialect do not count, and neither doe
 need more room to think. An invalid answer is never turned into an opinion.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 Region, keys and endpoint come from AWS's own variables. Costs are computed before a call.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from decimal import Decimal

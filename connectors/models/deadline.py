@@ -4,22 +4,18 @@ An SDK's timeout limits one read, and a service that sends its answer byte by by
 therefore runs in its own daemon thread, which is abandoned at the deadline and ends when its connection does.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Generic, TypeVar
 
 from quorum.connectors.models.http_errors import timed_out
 from quorum.connectors.models.provider import FREE, CallError
 
 MAX_ABANDONED = 100
 """Maximum number of abandoned threads still running. Beyond it no call is made."""
-T = TypeVar("T")
 
 
-class Calls(Generic[T]):
+class Calls[T]:
     """Runs the calls to one service."""
 
     def __init__(self) -> None:

@@ -5,8 +5,6 @@ nothing. Each rejection sets or removes one field for the rest of the process. T
 removed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Google's Gemini API, through pydantic-ai."""
 
-from __future__ import annotations
-
 import re
 
 import httpx2

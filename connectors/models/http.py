@@ -3,8 +3,6 @@
 Responses are decoded here, because the SDKs do not check their shape. Decision 0026 says why pydantic-ai does not.
 """
 
-from __future__ import annotations
-
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping

@@ -4,8 +4,6 @@ A service that rejects a request has not run the model, so the call costs nothin
 it.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Finds the address of a book's model and the key that this machine has bound to that host, if any."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import NamedTuple

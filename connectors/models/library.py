@@ -4,8 +4,6 @@ The library has neither the key nor the network. It hands its request to `_Call`
 other: SDKs retry, poll and continue replies by themselves, and the budget has reserved a single request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from abc import ABC, abstractmethod

@@ -7,13 +7,10 @@ Recorded answers are found by the unmasked question, so these rules are part of 
 old answers stand for a prompt that was never sent.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from fractions import Fraction
 from functools import partial
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -36,7 +33,6 @@ from quorum.schemas.fields import MAX_NOTE_CHARS, MAX_PRICE, MAX_TEXT_CHARS, MIN
 from quorum.schemas.names import SPELLINGS, names_of
 from quorum.schemas.prompts import MASKED_LEVEL, mask_factors
 
-Q = TypeVar("Q", bound=QuestionEvent)
 BASE = MASKED_LEVEL
 LOWEST = BASE / 2
 HIGHEST = BASE * 2
@@ -96,7 +92,7 @@ def scaled(price: float, old: float, new: float) -> float:
     return float(Fraction(price) * Fraction(new) / Fraction(old))
 
 
-def as_shown(request: Q) -> Q:
+def as_shown[Q: QuestionEvent](request: Q) -> Q:
     """Return a question as a model may see it: without other models' earlier votes, and anonymized if `mask` is set.
 
     Anonymizing hides names and dates, and rescales prices.
@@ -191,7 +187,7 @@ def _masked_price(price: PricePart) -> PricePart:
     )
 
 
-def relabeled(request: Q, instrument: str, at: int) -> Q:
+def relabeled[Q: QuestionEvent](request: Q, instrument: str, at: int) -> Q:
     """Return a request as if it were asked about another instrument at another time. Ages stay the same."""
     shift = at - request.observed_at
 

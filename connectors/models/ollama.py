@@ -4,8 +4,6 @@ Ollama's default context is 4,096 tokens, and its OpenAI API has no field to rai
 thoughts need more, and Ollama drops what does not fit without saying so.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

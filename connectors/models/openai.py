@@ -4,8 +4,6 @@ The answer's form is in the prompt, and also a schema if the server takes one. A
 reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from decimal import Decimal
 from http import HTTPStatus

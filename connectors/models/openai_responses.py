@@ -1,7 +1,5 @@
 """OpenAI's Responses API, through pydantic-ai. The provider is asked to store nothing."""
 
-from __future__ import annotations
-
 import httpx2
 from openai import AsyncOpenAI
 from pydantic_ai.models import Model

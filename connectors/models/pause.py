@@ -1,7 +1,5 @@
 """Keeps all calls to a model back for as long as its provider asks."""
 
-from __future__ import annotations
-
 from math import inf
 from threading import Lock
 

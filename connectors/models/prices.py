@@ -4,8 +4,6 @@ Amounts are exact. A model without a known price is an error, never free. The li
 is downloaded.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal

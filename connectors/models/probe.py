@@ -1,7 +1,5 @@
 """A tiny question that tests whether a book's models answer, and what it may cost."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from decimal import Decimal

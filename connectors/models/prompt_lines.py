@@ -1,7 +1,5 @@
 """Puts the numbers of a question into words. Each function returns whole lines, or nothing if its part is missing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal

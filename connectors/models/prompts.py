@@ -4,8 +4,6 @@ Each text from outside is quoted on its own line as a JSON string, so that no ch
 invisible or imitate a conversation marker. The prompt contains no ids.
 """
 
-from __future__ import annotations
-
 import json  # prompts are hashed into recordings, so their bytes must not change
 import re
 from bisect import bisect_right
@@ -13,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from hashlib import sha256
 from itertools import accumulate
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -45,7 +43,6 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.prompts import QUESTION, SLOT, SLOTS, TEXTS, Slot, parts_of, slot_of
 
-P = TypeVar("P")
 RULES = """\
 Answer once, through the tool that you are given; where you are given none, with one JSON object that fits the schema \
 of the answer, and nothing beside it. What you write elsewhere is not read. Prices of the answer are in the \
@@ -121,7 +118,7 @@ def likely_tokens(text: str) -> int:
     return numbers + len(prose.encode("utf-8", "surrogatepass")) // 4
 
 
-def _all(request: QuestionEvent, kind: type[P]) -> list[P]:
+def _all[P](request: QuestionEvent, kind: type[P]) -> list[P]:
     return [part for part in request.prompt if isinstance(part, kind)]
 
 

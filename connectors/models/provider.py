@@ -4,8 +4,6 @@ A provider does not retry, makes no decisions and uses the clock only for timeou
 message contains no key, header or address.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 A stream is read to its end before anything interprets it, because half a vote is no vote.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ That time is read from each filing's header. The list of filings has one too, ma
 is New York's (dgunning/edgartools#557), which would put results from after the close into the session.
 """
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The vintages of an economic series at FRED: each number as first published, and each revision from its own day on."""
 
-from __future__ import annotations
-
 from datetime import date, timedelta
 
 from msgspec import Struct

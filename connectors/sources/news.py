@@ -3,8 +3,6 @@
 An article's `observed_at` is when its present wording could first be read. In doubt, the later time counts.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from calendar import timegm

@@ -1,7 +1,5 @@
 """Reduces a company's press release to what it reports, without the letterhead that it begins with."""
 
-from __future__ import annotations
-
 import re
 
 from quorum.connectors.html_text import plain_text

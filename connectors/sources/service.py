@@ -1,7 +1,5 @@
 """What all sources share: requests within a service's rate limit, errors without keys, and the form of a result."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -10,7 +8,7 @@ from datetime import UTC, date, datetime, tzinfo
 from http import HTTPStatus
 from importlib.metadata import version
 from time import monotonic, sleep, time_ns
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import quote_plus
 
 import msgspec
@@ -45,14 +43,12 @@ _next_turn: dict[str, float] = {}
 """When each service may be asked again. All threads share its limit."""
 _taking_turns = threading.Lock()
 _hurried_s: ContextVar[float | None] = ContextVar("hurried_s", default=None)
-T = TypeVar("T")
-E_co = TypeVar("E_co", bound=Event, covariant=True)
 
 
-class FetchedEvents(NamedTuple, Generic[E_co]):
+class FetchedEvents[E: Event](NamedTuple):
     """The events that a data source has returned for a span of time, and notes on what is missing from them."""
 
-    events: Sequence[E_co]
+    events: Sequence[E]
     capped: tuple[date, ...] = ()
     """UTC days of which the service gives only a part."""
     left_out: tuple[str, ...] = ()
@@ -118,11 +114,11 @@ class PacedSession(requests.Session):
         options |= {"timeout": hurried_s or TIMEOUT_S, "allow_redirects": False}
         return retrying(self._attempt, *arguments, **options)
 
-    def read(self, url: str, shape: type[T], **query: str | int) -> T:
+    def read[T](self, url: str, shape: type[T], **query: str | int) -> T:
         """Return the JSON at an address."""
         return self.checked(try_decode(self.get(url, params=query).content), shape)
 
-    def checked(self, value: object, shape: type[T]) -> T:
+    def checked[T](self, value: object, shape: type[T]) -> T:
         """Return decoded JSON in the given shape. Raises FeedError if it has another."""
         try:
             return msgspec.convert(value, shape, strict=False)

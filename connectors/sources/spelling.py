@@ -1,7 +1,5 @@
 """How each source spells a stock's ticker."""
 
-from __future__ import annotations
-
 import re
 
 _AT_YAHOO = (

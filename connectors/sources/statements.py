@@ -3,8 +3,6 @@
 Reports are read in the order of filing, so what one yields never depends on a later one.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from datetime import date, timedelta

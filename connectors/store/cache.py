@@ -5,8 +5,6 @@ removed once the object is complete. A range is listed only after its bytes are 
 a range listed that is missing.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -15,7 +13,7 @@ from functools import lru_cache
 from hashlib import sha256
 from pathlib import Path
 from threading import Condition
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import msgspec
 
@@ -38,7 +36,6 @@ FILL_SHARE = 7 / 8
 """Share of the size limit that one process fills, so that several processes together stay below it."""
 MEASURE_SHARE = 1 / 32
 """Share of the size limit that a process writes before it measures the cache again."""
-Argument = TypeVar("Argument")
 
 
 class CachedFile(Protocol):
@@ -235,7 +232,7 @@ class Mirrored:
         try:
             sidecar = msgspec.json.decode(self._sidecar.read_bytes(), type=_Sidecar)
             state = self._part.stat()
-        except (FileNotFoundError, msgspec.MsgspecError):
+        except FileNotFoundError, msgspec.MsgspecError:
             return None
         fits = (sidecar.inode, self.size) == (state.st_ino, state.st_size) and inode in {0, sidecar.inode}
         return sidecar if fits else None
@@ -359,7 +356,7 @@ class _SpaceLimit:
         return True
 
 
-def in_background(call: Callable[[Argument], None], argument: Argument) -> Future[None]:
+def in_background[Argument](call: Callable[[Argument], None], argument: Argument) -> Future[None]:
     """Run a fetch on the read-ahead threads."""
     return _pool("ahead").submit(call, argument)
 

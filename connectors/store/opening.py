@@ -1,7 +1,5 @@
 """Opens a store by its address and writes the policy of a lake."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from quorum.connectors.store.policy import NO_ENCRYPTION, NO_TIERING, POLICY_KEY, Policy, encoded_policy

@@ -3,8 +3,6 @@
 The policy is stored in the lake itself, as `lake.json` at its root, so that every writer follows it.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

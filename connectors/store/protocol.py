@@ -4,8 +4,6 @@ Writes are atomic: an object appears whole or not at all. A read returns the byt
 StoreError.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Iterator, Sequence
@@ -14,7 +12,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from io import FileIO
 from pathlib import Path
 from stat import S_ISREG
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, Protocol
 
 from quorum.files.untrusted_paths import is_inside
 from quorum.schemas.errors import StoreError
@@ -36,8 +34,8 @@ class ListedObject(NamedTuple):
     """Changes with the content: S3's ETag, or a file's modification time and size."""
 
 
-Names: TypeAlias = list[str]
-Level: TypeAlias = tuple[Names, list[ListedObject]]
+type Names = list[str]
+type Level = tuple[Names, list[ListedObject]]
 """Names of the folders and the objects at one level, each sorted."""
 
 

@@ -1,16 +1,13 @@
 """Byte ranges of an object: their arithmetic, and a file that fetches them on demand."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Sequence
-from typing import TypeAlias
 
 from quorum.connectors.store.protocol import Store
 
 GAP_BYTES = 256 << 10
 """Ranges at most this far apart are fetched as one."""
-Ranges: TypeAlias = Sequence[tuple[int, int]]
+type Ranges = Sequence[tuple[int, int]]
 """Byte ranges, each from its start to before its end."""
 
 

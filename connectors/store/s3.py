@@ -4,8 +4,6 @@ Credentials, region and endpoint come from boto3's own configuration (`AWS_*`, `
 Network failures are retried with exponential backoff; lasting ones raise a one-sentence StoreError without secrets.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from base64 import b64decode, b64encode
@@ -13,7 +11,7 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from hashlib import sha256
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 from boto3 import __version__ as boto_version
@@ -92,7 +90,6 @@ _CUT = (
 """Errors that interrupt a body. Botocore itself retries only until the body begins."""
 _CUT_REFUSAL = (URLLib3ProtocolError, URLLib3ReadTimeoutError)
 """Errors that botocore lets through if the body of an error response is interrupted."""
-Answer = TypeVar("Answer")
 PROBE_KEY = f"{POLICY_KEY}.probe"
 NO_DIGESTS = "SHA-256 digests: objects are downloaded to compute them"
 NO_CONDITIONS = "conditional writes: two archivers could overwrite each other, so run only one"
@@ -101,7 +98,7 @@ _UNSUPPORTED = frozenset(
     "InvalidEncryptionAlgorithmError MalformedXML".split()
 )
 """Errors with which services refuse a feature. Missing rights and failures must not turn a feature off."""
-Response: TypeAlias = dict[str, Any]
+type Response = dict[str, Any]
 
 
 class _BodyCutError(Exception):
@@ -278,7 +275,7 @@ class S3Store:
             reason = f"{self.endpoint} broke the connection {ATTEMPTS} times; try again later"
             raise StoreError(f"{self.where}/{key}: {reason}") from None
 
-    def _call(self, key: str, call: Callable[[], Answer]) -> Answer:
+    def _call[Answer](self, key: str, call: Callable[[], Answer]) -> Answer:
         try:
             return call()
         except (failures.BotoCoreError, failures.ClientError, OSError, RecursionError) as error:  # redirects

@@ -1,7 +1,5 @@
 """Opens a book's account with the adapter for its kind."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from pkgutil import resolve_name

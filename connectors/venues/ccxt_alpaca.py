@@ -1,7 +1,5 @@
 """Alpaca's US stocks, in whole shares. ccxt itself lists only its coins, and sends no stop without a limit."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Binance spot, with OCO orders, and Binance USD-M futures, where stops are "algo orders" with ids of their own."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal

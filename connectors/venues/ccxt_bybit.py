@@ -1,7 +1,5 @@
 """Bybit's unified account, API v5. A stop is a conditional order, and keeps its ids when it triggers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import ClassVar

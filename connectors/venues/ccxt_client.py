@@ -4,8 +4,6 @@ ccxt's error classes do not say whether an order was placed: it raises ExchangeE
 response that it cannot decompress. `Client.refusal` therefore also looks at what went over the wire.
 """
 
-from __future__ import annotations
-
 import json  # orjson cannot read exact decimals
 import re
 import time

@@ -1,7 +1,5 @@
 """Coinbase Advanced Trade, spot. It has only stop-limit orders, and no query by client id."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal

@@ -3,8 +3,6 @@
 Actions are built here, because ccxt's `create_order` would sign the account up for its builder fee and referral code.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from decimal import ROUND_CEILING, ROUND_FLOOR, Decimal

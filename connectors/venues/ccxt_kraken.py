@@ -1,7 +1,5 @@
 """Kraken spot. ccxt's `fetch_order` would send a client id as `userref`, so orders are looked up in filtered lists."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """OKX, API v5. A stop is an "algo order", which makes an order with another id when it triggers."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """Follows an account's trades by WebSocket, through ccxt.pro. Only their symbols are read: a push wakes the poll."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

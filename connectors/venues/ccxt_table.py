@@ -4,14 +4,12 @@ ccxt signs, paces and lists markets. Its parsers of accounts are not used: they 
 pass an unknown status on. Here, an answer that does not fit the table is an error.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import reduce
-from typing import Any, ClassVar, NamedTuple, TypeVar
+from typing import Any, ClassVar, NamedTuple
 
 import ccxt
 
@@ -21,7 +19,6 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import FundingReport, Holdings, Market, OrderReport, Placement, Quote, Refusal, TradeReport
 
-T = TypeVar("T")
 NARROW_BAND = Decimal("0.003")
 """`Market.price_band` where limits must stay near an index. Bybit's documentation shows 0.5 % for BTC."""
 
@@ -259,10 +256,10 @@ class TableVenue(CcxtVenue):
             after = self.exchange.iso8601(start - 1)
             yield from self._rows(call, instrument, since=start, after=after, until=last_ms + SLACK_MS)
 
-    def _read(self, call: str, instrument: str, read: Callable[[str, Row], T], **more: object) -> Iterator[T]:
+    def _read[T](self, call: str, instrument: str, read: Callable[[str, Row], T], **more: object) -> Iterator[T]:
         return self._each(self._rows(call, instrument, None, **more), instrument, read)
 
-    def _each(self, rows: Iterable[Row], instrument: str, read: Callable[[str, Row], T]) -> Iterator[T]:
+    def _each[T](self, rows: Iterable[Row], instrument: str, read: Callable[[str, Row], T]) -> Iterator[T]:
         for row in rows:
             self._client.focus(row)
             if self._is_about(instrument, row):

@@ -7,8 +7,6 @@ This class assumes little. It rests no stops, since exchanges differ in how a tr
 orders up in the order lists, since many `fetch_order` methods ignore the client id and answer "not found".
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time

@@ -4,8 +4,6 @@ The names of the variables follow from the exchange that the keys are sent to. S
 another variable nor send one exchange's key to another.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -4,25 +4,21 @@ The request is never cut off, so a venue that is merely slow answers as soon as 
 another thread, and an answer that nobody waits for is dropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError, wait
 from contextlib import suppress
 from threading import Thread
-from typing import TypeVar
 
 from quorum.schemas.errors import VenueError
 
 CHECK_S = 0.05
-T = TypeVar("T")
 
 
 class GaveWayError(VenueError):
     """The caller has abandoned a request that is still running. Its outcome is unknown, as after a timeout."""
 
 
-def first_answer(
+def first_answer[T](
     send: Callable[[], T], patience_s: float, gives_way: Callable[[], bool], may_repeat: Callable[[], bool]
 ) -> T:
     """Call `send` in a thread and return its result.

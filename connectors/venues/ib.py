@@ -5,8 +5,6 @@ TWS takes a known one for a change of that order, or refuses it, so a repeated r
 It allows one connection per client id, so no other executor can have traded for as long as ours has lasted.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from decimal import Decimal

@@ -6,8 +6,6 @@ A comment is too short for 32 digits, and brokers overwrite it. So an order is f
 client order id, and the comment holds the id in base64 for as long as it lasts.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json  # orjson cannot read numbers as decimals

@@ -4,13 +4,11 @@ Adapters only translate requests and responses. They store no orders, never plac
 no decisions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import wraps
 from inspect import isfunction
 from threading import Event, Semaphore
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import msgspec
 
@@ -34,7 +32,6 @@ PATIENCE_S = 1.0
 
 A request to place a stop is then abandoned, so that the stop can be looked up and, if needed, sent again.
 """
-T = TypeVar("T")
 
 
 class IncompleteError(UnreadableError):
@@ -122,7 +119,7 @@ class Venue(Protocol):
         return
 
 
-def read_trades(rows: Iterable[T], read: Callable[[T], TradeReport | None]) -> list[TradeReport]:
+def read_trades[T](rows: Iterable[T], read: Callable[[T], TradeReport | None]) -> list[TradeReport]:
     """Return the trades among rows, each once, oldest first. Raise IncompleteError if a row is unreadable."""
     found = {}
     reason = ""
@@ -138,7 +135,7 @@ def read_trades(rows: Iterable[T], read: Callable[[T], TradeReport | None]) -> l
     return trades
 
 
-def reads_strictly(adapter: type[T]) -> type[T]:
+def reads_strictly[T](adapter: type[T]) -> type[T]:
     """Make an adapter raise UnreadableError with its `last_answer` if a parser fails or a field has the wrong type."""
 
     def checked(method: Callable[..., object]) -> Callable[..., object]:

@@ -4,8 +4,6 @@ It uses ib_async's `Client`, which encodes and decodes, but not its `IB`, which 
 after almost any message about it, even if the order is live.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Each is a pure function of the question's prompt parts. Lexicons are loaded when
 import.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from quorum.connectors.voters.coin import Coin

@@ -1,7 +1,5 @@
 """A voter without any skill, to compare others with."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from quorum.connectors.voters.protocol import Answer, Opinion, computed

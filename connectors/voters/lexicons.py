@@ -4,8 +4,6 @@ Each text scores from -1 to 1. The mean, in which newer texts weigh more, decide
 its package, so nothing is downloaded.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A text scores P(bullish) - P(bearish). Integer sums and the correctly rounded `D
 machine. `python -m benchmarks.train_finance` trains the weights.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from decimal import ROUND_HALF_EVEN, Context, Decimal

@@ -1,11 +1,9 @@
 """Splits a question about a portfolio into its instruments, so that what reads one instrument can read them all."""
 
-from __future__ import annotations
-
 from collections import Counter
 from hashlib import sha256
 from itertools import pairwise
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -21,10 +19,8 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
 )
 
-Q = TypeVar("Q", bound=QuestionEvent)
 
-
-def by_symbol(question: Q) -> dict[str, Q]:
+def by_symbol[Q: QuestionEvent](question: Q) -> dict[str, Q]:
     """Split a question about a portfolio into one per instrument, keyed by the symbol that the model is shown.
 
     The result is empty for any other question. In an anonymized question, the symbols are `ASSET1`, `ASSET2` and so on,

@@ -1,7 +1,5 @@
 """The protocol of voters, which turn a question into an answer. They see only the prompt parts, not the book."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from hashlib import sha256
 from typing import Protocol

@@ -4,8 +4,6 @@ The trend is the distance between the fast and the slow EMA in ATRs (Wilder 1978
 against the trend since the last question, vetoes it.
 """
 
-from __future__ import annotations
-
 from quorum.connectors.voters.protocol import Answer, Opinion, abstention, computed
 from quorum.schemas.events.verdicts import Action, PricePart, VerdictRequested
 

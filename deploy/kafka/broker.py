@@ -4,8 +4,6 @@
 and `make demo-kafka` start their own. It listens only on 127.0.0.1. Every jar must match its checksum in `jars.sha256`.
 """
 
-from __future__ import annotations
-
 import argparse
 import atexit
 import fcntl

@@ -1,7 +1,5 @@
 """Runs a replicated Kafka cluster on this machine, for tests that kill, freeze and restart its brokers."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The web application: all routes, behind one guard."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

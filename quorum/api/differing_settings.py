@@ -1,7 +1,5 @@
 """Finds the settings that differ between runs, so that a list of runs can be sorted by them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The web UI and the API as a part of a process that trades."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Turns errors into `{"detail": sentence}`, without the server's paths."""
 
-from __future__ import annotations
-
 import re
 from http import HTTPStatus
 

@@ -1,7 +1,5 @@
 """Sends a caller's command to a live book, at most once per idempotency key, and reports what became of it."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

@@ -1,7 +1,5 @@
 """What a server knows about a run, a study or a live book without reading its log."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from types import MappingProxyType

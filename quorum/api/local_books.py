@@ -3,8 +3,6 @@
 Logs are read when somebody asks, and otherwise only twice a minute, so a server without visitors stays idle.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

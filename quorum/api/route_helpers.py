@@ -1,7 +1,5 @@
 """What routes share: JSON responses of msgspec structs, the served books, the caller, and common parameters."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Annotated, Any
 

@@ -4,8 +4,6 @@ An id follows from a run's folder and the server's arguments. It never depends o
 order in which they were found, so it means the same run after a restart.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -3,8 +3,6 @@
 Timelines change on the event loop only, so a handler that does not await sees one consistent state.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence

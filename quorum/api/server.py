@@ -1,7 +1,5 @@
 """Runs an application on uvicorn, with a timeout for slow headers and a shutdown that does not wait for streams."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -1,11 +1,9 @@
 """Work that is done once for all callers: results that are derived from a timeline, and the messages of streams."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
 from itertools import chain
-from typing import TYPE_CHECKING, Concatenate, Generic, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Concatenate
 from weakref import WeakKeyDictionary
 
 from quorum.schemas.base import Event
@@ -13,11 +11,8 @@ from quorum.schemas.base import Event
 if TYPE_CHECKING:
     from quorum.projection.timeline.timeline import Timeline
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-class Derived(Generic[P, T]):
+class Derived[**P, T]:
     """Caches a result that is computed from a book's events, in a thread and once for all requests."""
 
     def __init__(self, build: Callable[Concatenate[Sequence[Event], P], T], *types: type[Event]) -> None:

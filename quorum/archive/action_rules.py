@@ -1,7 +1,5 @@
 """The id, time and order of a corporate action, and whether prices show a split."""
 
-from __future__ import annotations
-
 from functools import cache
 from math import log
 from typing import get_args

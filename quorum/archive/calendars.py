@@ -1,7 +1,5 @@
 """The exchange calendars that come with Quorum. `deploy/calendars.py` derives them from exchange_calendars."""
 
-from __future__ import annotations
-
 from difflib import get_close_matches
 from functools import cache
 from pathlib import Path

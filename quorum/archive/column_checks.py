@@ -3,8 +3,6 @@
 Importers count and drop rows that fail a check; a replay rejects the file. Both use the same table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ A file contains one kind of row from one source, sorted by `observed_at`. Its na
 writing the same source again replaces its files. Files appear whole or not at all. Imported daily bars are `shared`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from itertools import pairwise

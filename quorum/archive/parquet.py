@@ -2,8 +2,6 @@
 or pages of zeros.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pyarrow as pa

@@ -3,8 +3,6 @@
 The column `source` says which import a row came from. A file's content does not depend on the order of the imports.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping
 from pathlib import Path
@@ -74,5 +72,5 @@ def read_rows(store: Store, key: str, columns: list[str] | None = None) -> pa.Ta
     try:
         table = read_parquet(store.get(key) or b"", f"{store.where}/{key}", columns)
         return table.select(columns) if columns else table
-    except (OSError, KeyError, pa.ArrowException):
+    except OSError, KeyError, pa.ArrowException:
         raise ArchiveError(f"{store.where}/{key}: cannot be read; remove it") from None

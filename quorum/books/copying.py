@@ -1,7 +1,5 @@
 """Writes a book that is like another one, or like the book of a run. No code is ever copied out of a run."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -3,8 +3,6 @@
 The book, and so its log, contains the result. An audit needs no definitions, and a later import changes no earlier run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from pathlib import Path
@@ -35,7 +33,7 @@ def with_definitions(data: dict[str, Any], folder: Path, replayed: str = "") -> 
         found = definitions_in(own)
     try:
         return defined(data, found)
-    except (ValueError, ArithmeticError, LookupError, TypeError):
+    except ValueError, ArithmeticError, LookupError, TypeError:
         raise damaged(replayed or own) from None
 
 

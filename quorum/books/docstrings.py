@@ -1,7 +1,5 @@
 """Reads the docstrings of events and settings from their sources, because Python does not keep those of fields."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """Reads books from their files."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Chooses a new book's own settings for an archive: its instruments, bar length, currency, cash and texts."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

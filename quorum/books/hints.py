@@ -1,7 +1,5 @@
 """Rewords the errors in a book's settings, so that each leads to its fix."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from decimal import Decimal

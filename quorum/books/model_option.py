@@ -1,7 +1,5 @@
 """Turns the value of `--model`, such as `ollama:qwen3:8b`, into an entry of a book's `models`."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

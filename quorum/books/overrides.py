@@ -3,8 +3,6 @@
 The variable `QUORUM_RISK_ORDER_PCT=5` sets `risk.order_pct`.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
@@ -150,7 +148,7 @@ def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
         if any(abs(each.adjusted()) > MAX_DIGITS for each in numbers):  # counting to 1e999999 would take minutes
             raise BookError(f"--vary {text!r}: write numbers between 1e-{MAX_DIGITS} and 1e{MAX_DIGITS}, or 0")
         count = floor((last - first) / step) + 1
-    except (InvalidOperation, ValueError, ZeroDivisionError, OverflowError):
+    except InvalidOperation, ValueError, ZeroDivisionError, OverflowError:
         raise BookError(f"--vary {text!r}: FROM, TO and STEP must be numbers, and STEP not zero") from None
     if not 1 <= count <= MAX_VALUES:
         raise BookError(f"--vary {text!r}: gives {max(count, 0):,} values; it must give 1 to {MAX_VALUES:,}")

@@ -3,8 +3,6 @@
 Prompts in `quorum/books/prompts` ship with Quorum and are referred to by name. See docs/prompts.md.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

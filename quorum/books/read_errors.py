@@ -1,7 +1,5 @@
 """Says in one sentence why a file of settings cannot be read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

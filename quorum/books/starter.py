@@ -1,7 +1,5 @@
 """Writes a new book: the few settings that most people change, or the same book with every setting."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal

@@ -3,8 +3,6 @@
 The book, and so its log, contains the result. An audit needs neither the file nor today's list of an archive.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from os import PathLike, fspath

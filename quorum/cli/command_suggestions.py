@@ -3,8 +3,6 @@
 They come from other trading tools, from habit, and from tasks that are an option of some command here.
 """
 
-from __future__ import annotations
-
 _NAMES_BY_ADVICE = {
     "use `quorum --help`, or add --help to a command": "help, commands",
     "use `quorum new docs`, which writes them into docs/": "docs",

@@ -3,13 +3,11 @@
 A command's module is imported only when that command is used, so `quorum --help` imports none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from difflib import get_close_matches
 from functools import cache
 from importlib import import_module
-from typing import Any, NamedTuple, TypeAlias, cast
+from typing import Any, NamedTuple, cast
 
 import typer
 from typer.core import TyperCommand, TyperGroup
@@ -17,10 +15,10 @@ from typer.core import TyperCommand, TyperGroup
 from quorum.cli.command_suggestions import GUESSES
 from quorum.schemas.errors import QuorumError
 
-Command: TypeAlias = TyperCommand | TyperGroup
+type Command = TyperCommand | TyperGroup
 # typer passes these two to the methods of a group, but does not export their classes.
-Context: TypeAlias = Any
-HelpFormatter: TypeAlias = Any
+type Context = Any
+type HelpFormatter = Any
 
 
 class TopCommand(NamedTuple):

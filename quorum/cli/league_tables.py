@@ -1,7 +1,5 @@
 """Prints a league in the terminal."""
 
-from __future__ import annotations
-
 from textwrap import wrap
 
 from quorum.cli.printing import emphasize, print_table, say

@@ -1,7 +1,5 @@
 """Reads closed trades and lessons from a run, a new backtest or a live book, and prints them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple

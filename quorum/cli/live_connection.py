@@ -1,7 +1,5 @@
 """How commands reach the live system: the connection, the running books, and sending a command to one."""
 
-from __future__ import annotations
-
 import os
 import socket
 import time

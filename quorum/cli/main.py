@@ -1,7 +1,5 @@
 """The `quorum` command: prints errors as one sentence and sets the exit code."""
 
-from __future__ import annotations
-
 import atexit
 import errno
 import faulthandler

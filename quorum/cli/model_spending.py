@@ -1,7 +1,5 @@
 """What commands that call models share: the estimate and the spending caps."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from contextlib import redirect_stdout

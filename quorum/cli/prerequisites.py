@@ -1,7 +1,5 @@
 """Names every package and key that a command lacks, at once and before it does any work."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from importlib.util import find_spec

@@ -1,7 +1,5 @@
 """How every command talks to its user: lines, tables, questions, and the sentence that ends it."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """`quorum serve`: the web UI and the API, for finished runs and live books."""
 
-from __future__ import annotations
-
 import getpass
 import signal
 import socket

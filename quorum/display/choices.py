@@ -1,17 +1,13 @@
 """Checks a name that a user has typed against the known ones."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from difflib import get_close_matches
-from typing import TypeVar, cast
+from typing import cast
 
 from quorum.schemas.errors import BookError
 
-Name = TypeVar("Name", bound=str)
 
-
-def one_of(known: Collection[Name], name: str, what: str) -> Name:
+def one_of[Name: str](known: Collection[Name], name: str, what: str) -> Name:
     """Return `name` if it is among `known`. Otherwise raise BookError, with the closest match or else all choices.
 
     `what` says in that message what the name stands for, such as "voter".

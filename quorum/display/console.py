@@ -1,7 +1,5 @@
 """Tables, colors and progress bars. Their text is printed literally: no markup, no terminal control codes."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator

@@ -4,8 +4,6 @@ Such a text gets a leading apostrophe. So does one that already has apostrophes 
 text by removing one. Numbers stay as they are.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from itertools import islice

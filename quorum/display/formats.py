@@ -1,7 +1,5 @@
 """Formats numbers and times for reports. A missing value is written as an en dash."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from decimal import Decimal

@@ -4,8 +4,6 @@ Commands can therefore print file names, news texts and service responses direct
 bypass the guard through `console`.
 """
 
-from __future__ import annotations
-
 import json  # orjson cannot escape to ASCII
 import sys
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Exclusive locks on files, between threads and between processes. Closing the file releases its lock."""
 
-from __future__ import annotations
-
 import sys
 import time
 from typing import IO

@@ -5,8 +5,6 @@ Within these limits files of any size are read. Beyond them, a file is meant to 
 market.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import zlib

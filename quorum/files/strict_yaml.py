@@ -4,8 +4,6 @@ Full YAML is a small programming language. This parser accepts lists, maps, text
 (`&name`, `*name`, `<<`) as long as the expanded result stays small. Dates are texts.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Checks files from untrusted sources: links lead outside, pipes never end, and contents change."""
 
-from __future__ import annotations
-
 import os
 from hashlib import file_digest
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds Quorum's files in the user's own folders."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

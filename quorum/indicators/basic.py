@@ -1,7 +1,5 @@
 """Prices, earlier values, extremes and crosses: the parts that other indicators are built from."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import nan
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 The text is never executed, so it may come from an untrusted source.
 """
 
-from __future__ import annotations
-
 import ast
 import operator
 from typing import Any
@@ -19,7 +17,7 @@ def series_of(text: str) -> Series:
     """Parse an indicator expression, such as `rsi(14)` or `macd().line`. Raises ValueError if it is invalid."""
     try:
         found = _value(ast.parse(text.strip(), mode="eval").body)
-    except (SyntaxError, RecursionError):
+    except SyntaxError, RecursionError:
         found = None
     except (TypeError, ArithmeticError) as error:
         raise ValueError(str(error)) from None

@@ -1,7 +1,5 @@
 """Indicators that weigh prices by volume."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import isnan, nan
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Oscillators. Where a flat market would make one divide by zero, it takes the middle of its scale."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import nan
 from typing import Any, NamedTuple

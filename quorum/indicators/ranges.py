@@ -1,7 +1,5 @@
 """Indicators that detect sideways ranges and false breakouts. docs/indicators.md defines them."""
 
-from __future__ import annotations
-
 from math import nan
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Local time and trading sessions."""
 
-from __future__ import annotations
-
 from math import nan
 from typing import Any, NamedTuple
 

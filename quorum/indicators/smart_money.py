@@ -3,8 +3,6 @@
 Each is reported on the bar that confirms it, and never moved back to where a chart would draw it. 1 is bullish.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import isnan, nan
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Statistics of one series over time, of two series, and across the instruments of a book."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import isnan, sqrt
 from typing import Any

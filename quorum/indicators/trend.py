@@ -1,7 +1,5 @@
 """The direction and the strength of a trend, and stops that follow it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf, nan
 from typing import Any, NamedTuple

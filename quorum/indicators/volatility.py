@@ -1,7 +1,5 @@
 """True range, and bands around the price."""
 
-from __future__ import annotations
-
 from math import nan
 from typing import Any, NamedTuple
 

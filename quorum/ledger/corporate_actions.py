@@ -1,7 +1,5 @@
 """What a corporate action does to positions, orders and prices. The book and its executors all follow these rules."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from decimal import Decimal
 

@@ -4,8 +4,6 @@ A book's `cash` pays the full notional of every position, as on spot. A margin a
 the cost of its contracts. Spot positions are paid in full and are no collateral.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import NamedTuple

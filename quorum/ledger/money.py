@@ -1,7 +1,5 @@
 """Exact decimal arithmetic in its own context, so that no host program's decimal settings change a cent."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import ROUND_DOWN, ROUND_HALF_EVEN, Context, Decimal
 from functools import reduce

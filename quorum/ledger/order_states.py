@@ -1,7 +1,5 @@
 """The life of an order: its states and the transitions between them."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from quorum.schemas.base import Event

@@ -1,7 +1,5 @@
 """A position at average cost, and a trade: a round trip from flat or a reversal until it is closed or reversed."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import msgspec

@@ -4,8 +4,6 @@ A rate is therefore never newer than the journal record that uses it. docs/marke
 accounts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from decimal import ROUND_DOWN, Context, Decimal
 

@@ -1,7 +1,5 @@
 """The price that an order waits for. Venues, executors and reports all follow these rules."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from quorum.ledger.money import ZERO, add, distance_of, plain, subtract

@@ -1,7 +1,5 @@
 """How long a live book waits for a bar."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from quorum.schemas.base import NS_PER_S

@@ -3,11 +3,9 @@
 Times are in ns. A date is the midnight UTC at which that date begins. A session includes its open, but not its close.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
-from typing import TypeVar, cast
+from typing import cast
 
 import msgspec
 import numpy as np
@@ -25,11 +23,9 @@ SUNDAY = 6
 """Weekdays, counted from Monday. 1970 began on a Thursday."""
 DAYS = LATEST_NS // NS_PER_DAY + 14
 """Number of days in a calendar. A session follows the latest time that an event can have."""
-IntOrInts = TypeVar("IntOrInts", int, Ints)
-F = TypeVar("F", bound=Callable[..., object])
 
 
-def _remembered(method: F) -> F:
+def _remembered[F: Callable[..., object]](method: F) -> F:
     """Cache a method's latest results. All orders of a rebalance ask about the same few times."""
     return cast("F", lru_cache(64)(method))
 
@@ -203,7 +199,7 @@ def clock_of(calendar: Calendar | None, bar_s: int = 1) -> Clock:
     return SessionClock(calendar, counts_days=bar_s == DAY_S) if calendar and bar_s <= DAY_S else WALL_CLOCK
 
 
-def weekday_of(day: IntOrInts) -> IntOrInts:
+def weekday_of[IntOrInts: (int, Ints)](day: IntOrInts) -> IntOrInts:
     """Return the weekday of a day since 1970; 0 is Monday."""
     return (day + THURSDAY) % 7
 

@@ -4,8 +4,6 @@ A live frame contains one event, a replayed one tens of thousands. Where frames 
 this for every agent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, repeat

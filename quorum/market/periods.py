@@ -3,8 +3,6 @@
 A period is named by its first date, and ends with its last session. Without a calendar, days end at midnight UTC.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from functools import lru_cache
 from typing import Any, NamedTuple

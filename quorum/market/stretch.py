@@ -1,7 +1,5 @@
 """Consecutive moments in which the same instruments have one bar each, so that their rows form a table."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from quorum.market.frame import Floats, Frame, Ints

@@ -1,10 +1,7 @@
 """Turns market events into candles, for the page and the report: their prices, their intervals, and splits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import prod
-from typing import TypeVar
 
 import msgspec
 import numpy as np
@@ -14,7 +11,6 @@ from quorum.market.periods import FIRST_MONDAY_S, WEEK_S
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 
-T = TypeVar("T", int, Ints)
 Curve = tuple[Ints, Floats]
 """Times in ns, ascending, and values."""
 OPEN, HIGH, LOW, CLOSE, VOLUME = range(5)
@@ -85,7 +81,7 @@ def merged(bars: Floats, firsts: Ints) -> Floats:
     return np.array([bars[OPEN, firsts], highs, lows, bars[CLOSE, lasts], np.add.reduceat(bars[VOLUME], firsts)])
 
 
-def candle_of(at: T, interval_s: int) -> T:
+def candle_of[T: (int, Ints)](at: T, interval_s: int) -> T:
     """Return the start, in seconds, of the candle of length `interval_s` that contains the time `at`, in ns.
 
     A time exactly on a boundary belongs to the candle that ends there, so that what a bar's close causes is shown on

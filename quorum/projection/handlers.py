@@ -1,7 +1,5 @@
 """Finds the methods of a class that handle events, so that no table has to repeat their signatures."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import get_args, get_type_hints
 

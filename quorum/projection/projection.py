@@ -4,8 +4,6 @@
 and runs no agent and no strategy file. `timeline.valuation` adds what depends on prices and settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from copy import copy
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """What rests at a real venue, by its executor's records. The desk's working orders only say what should rest there."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import NamedTuple
 

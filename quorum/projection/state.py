@@ -1,7 +1,5 @@
 """The state of a book after one journal record, as people and programs read it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Decimal
 from typing import Literal

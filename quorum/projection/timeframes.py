@@ -1,7 +1,5 @@
 """Divides time into the candles of a chart. Days, weeks and months follow an instrument's trading calendar."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np
@@ -9,7 +7,7 @@ import numpy as np
 from quorum.market.calendar import Calendar
 from quorum.market.frame import Ints
 from quorum.market.periods import BY_DATE, BY_TIME, MONTH_S, START, WEEK_S, periods_of
-from quorum.projection.candles import T, candle_of
+from quorum.projection.candles import candle_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S, HOUR_S
 
@@ -46,26 +44,26 @@ class Timeframe:
         """Whether every candle begins at its time and lasts `length_s`."""
         return not len(self._times)
 
-    def candle_of(self, at: T) -> T:
+    def candle_of[T: (int, Ints)](self, at: T) -> T:
         """Return the time of the candle to which a moment in ns belongs. What a bar's close causes is the bar's."""
         if self.is_regular:
             return candle_of(at, self.length_s)
         return _taken(self._times, self._starts, (at - 1) // NS_PER_S)
 
-    def start_of(self, time_s: T) -> T:
+    def start_of[T: (int, Ints)](self, time_s: T) -> T:
         """Return when the candle of this time or date begins, in s."""
         return time_s if self.is_regular else _taken(self._starts, self._dates, time_s)
 
-    def end_of(self, time_s: T) -> T:
+    def end_of[T: (int, Ints)](self, time_s: T) -> T:
         """Return when the candle after that of this time or date begins, in s."""
         return time_s + self.length_s if self.is_regular else _taken(self._starts[1:], self._dates, time_s)
 
-    def close_of(self, time_s: T) -> T:
+    def close_of[T: (int, Ints)](self, time_s: T) -> T:
         """Return when trading ends in the candle of this time or date, in s."""
         return time_s + self.length_s if self.is_regular else _taken(self._closes, self._dates, time_s)
 
 
-def _taken(values: Ints, starts: Ints, at: T) -> T:
+def _taken[T: (int, Ints)](values: Ints, starts: Ints, at: T) -> T:
     """Return the value of the period in which each time lies, given when the periods start."""
     found: Any = values.take(starts.searchsorted(at, "right") - 1, mode="clip")
     taken: T = found if found.ndim else found.item()

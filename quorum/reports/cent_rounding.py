@@ -1,7 +1,5 @@
 """Rounds the parts of an amount to cents so that they still add up."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Decimal
 from fractions import Fraction

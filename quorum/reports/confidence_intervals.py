@@ -4,8 +4,6 @@ A model that is asked every 15 minutes about the next hour predicts the same mov
 that of Wilson (1927) for an effective sample size (Kish 1965), not for the number of predictions.
 """
 
-from __future__ import annotations
-
 from math import sqrt
 
 import numpy as np

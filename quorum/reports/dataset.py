@@ -4,8 +4,6 @@ Training ends a full horizon before validation begins, so that no training outco
 period (Lopez de Prado 2018, Advances in Financial Machine Learning, ch. 7: purging). See docs/training.md.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime

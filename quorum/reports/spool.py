@@ -1,7 +1,5 @@
 """Keeps the records and numbers of a long run in temporary files."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
@@ -12,14 +10,11 @@ from os import SEEK_END
 from tempfile import TemporaryFile
 from threading import Lock
 from types import GenericAlias
-from typing import IO, Any, Generic, TypeVar
+from typing import IO, Any
 from weakref import finalize
 
 from msgspec import Struct, msgpack
 
-S = TypeVar("S", bound=Struct)
-B = TypeVar("B", bound=Struct)
-N = TypeVar("N", int, float)
 BATCH_RECORDS = 512
 BATCH_NUMBERS = 4_096
 """How many are written at once. Fewer never reach a file."""
@@ -49,7 +44,7 @@ class Scratch:
             return self._file.read(size)
 
 
-class Column(Generic[N]):
+class Column[N: (int, float)]:
     """An append-only array of numbers that moves to a temporary file in batches, so that it takes little memory.
 
     Many columns should share one file.
@@ -98,7 +93,7 @@ class Column(Generic[N]):
         return self._written + len(self._unwritten)
 
 
-class Spool(Generic[S]):
+class Spool[S: Struct]:
     """Sorts records by a unique key in a temporary file. Reading keeps only batches with overlapping keys in memory."""
 
     def __init__(self, kind: type[S], key: Callable[[S], Any]) -> None:
@@ -120,7 +115,7 @@ class Spool(Generic[S]):
     def __iter__(self) -> Iterator[S]:
         return self.read(self._kind)
 
-    def read(self, kind: type[B]) -> Iterator[B]:
+    def read[B: Struct](self, kind: type[B]) -> Iterator[B]:
         """Return the records in the order of their keys, decoded as `kind`.
 
         `kind` is the records' class, or a base class with fewer fields. It must have the fields that make up the key.

@@ -1,7 +1,5 @@
 """Reads what `quorum.sweep` is to vary: settings, a rule's parameters, and signals or weights."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`quorum.backtest` and `quorum.sweep`: run one backtest, or a grid of backtests, from Python."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import closing

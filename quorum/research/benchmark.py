@@ -1,7 +1,5 @@
 """Measures a run against any benchmark: an instrument, another run, or a series of prices or returns."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -148,7 +146,7 @@ def _columns(frame: Any) -> tuple[Ints, Floats]:
     shape = "a benchmark must be an instrument, a run, or a series with dates and one column of numbers, or a `close`"
     try:
         table = pa.table(frame.to_frame("close") if hasattr(frame, "to_frame") else frame)
-    except (TypeError, ValueError, pa.ArrowException):
+    except TypeError, ValueError, pa.ArrowException:
         raise BookError(shape) from None
     times = [x.name for x in table.schema if pa.types.is_timestamp(x.type) or pa.types.is_date(x.type)]
     numbers = [x.name for x in table.schema if pa.types.is_floating(x.type) or pa.types.is_integer(x.type)]

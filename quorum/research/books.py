@@ -1,7 +1,5 @@
 """Turns a book's file or dict, and a caller's changes, into the settings that a BOOK.yaml would contain."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

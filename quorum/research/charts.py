@@ -1,7 +1,5 @@
 """Charts of runs and sweeps as plotly figures, which notebooks draw and users can change."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Results of several runs: two runs side by side, and the rows of a sweep."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Computes the rows that a book's `@columns` function would receive, to train it on."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from quorum.archive.reader.archive import Archive

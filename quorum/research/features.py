@@ -1,7 +1,5 @@
 """`quorum.features`: the columns that a book's `@columns` function receives, to train it on."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import date
 from typing import get_type_hints

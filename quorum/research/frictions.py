@@ -1,7 +1,5 @@
 """Shows in a notebook how much fees, slippage and other frictions took from a run's return."""
 
-from __future__ import annotations
-
 from os import fspath
 
 from quorum.connectors.store.protocol import place_of

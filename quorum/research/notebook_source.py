@@ -1,7 +1,5 @@
 """Finds the source of a function or class that was defined in a notebook's cell or a script."""
 
-from __future__ import annotations
-
 import ast
 import dis
 import inspect

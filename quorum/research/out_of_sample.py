@@ -1,7 +1,5 @@
 """What a sweep with `validation` has earned on days that played no part in its choices."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A finished run as tables and a chart. Reading one writes nothing, and runs no code from its folder."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Saves a run as a book that the command line can replay and trade: its settings, its strategy file and its data."""
 
-from __future__ import annotations
-
 import os
 from math import isclose
 from pathlib import Path

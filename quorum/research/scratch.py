@@ -1,7 +1,5 @@
 """The place for results that nobody has asked to keep."""
 
-from __future__ import annotations
-
 import atexit
 import shutil
 from functools import cache

@@ -1,7 +1,5 @@
 """The chart with which a run displays itself. It is plain SVG, so it needs no script, extension or network."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from math import ceil, floor, log10
 from typing import NamedTuple

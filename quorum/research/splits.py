@@ -5,8 +5,6 @@ either side, are dropped, and so are `embargo` more after it (López de Prado, A
 chapters 7 and 12). Every function raises QuorumError if the rows do not suffice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import combinations
 from math import comb

@@ -1,12 +1,11 @@
 """Writes a function from a notebook as a strategy file, with the imports, helpers and values that it uses."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import os
 import re
 import sys
+from annotationlib import Format
 from collections.abc import Iterator, Mapping
 from copy import deepcopy
 from dataclasses import MISSING, fields, is_dataclass
@@ -51,7 +50,7 @@ def strategy_file(strategy: Definition) -> str:
     else:
         text = file.caller(strategy.function)
     imports = "\n".join(sorted(file.imports, key=lambda line: (line.startswith("from"), line)))
-    parts = [f"from __future__ import annotations\n\n{imports}", *file.definitions, f"@{mark}\n{text}"]
+    parts = [imports, *file.definitions, f"@{mark}\n{text}"]
     return "\n\n\n".join(parts) + "\n"
 
 
@@ -137,7 +136,7 @@ class _File:
 
     def caller(self, function: Any) -> str:
         """Return the text of a function that only calls a `partial` or the like, with the same parameters."""
-        given = inspect.signature(function).parameters.values()
+        given = inspect.signature(function, annotation_format=Format.FORWARDREF).parameters.values()
         first, *others = (each for each in given if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD))
         required = [each.name for each in others if each.default is each.empty]
         defaults = self.keywords({each.name: each.default for each in others if each.default is not each.empty})

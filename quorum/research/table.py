@@ -1,7 +1,5 @@
 """Arrow tables that convert to pandas and polars, and how results are displayed in a terminal or a notebook."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from html import escape
@@ -18,7 +16,7 @@ from quorum.display.output import visible
 from quorum.market.frame import Ints
 from quorum.reports.explain.evidence import shorten
 from quorum.reports.measures.trading_days import TradingDays
-from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, Columns, T, arrow_table
+from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, Columns, arrow_table
 
 SHOWN_ROWS = 30
 CELL_CHARS = 48
@@ -38,7 +36,7 @@ class Table:
         self._arrow = arrow.cast(pa.schema(fields), safe=False)
 
     @classmethod
-    def of(cls, columns: Columns[T], items: Iterable[T]) -> Table:
+    def of[T](cls, columns: Columns[T], items: Iterable[T]) -> Table:
         """Return a table with a row for each item."""
         return cls(arrow_table(columns, items))
 

@@ -4,8 +4,6 @@ Files are written to `.writing/` inside the folder, by one command at a time, an
 needs no permission for the parent folder, works on a mount point, and leaves other files alone, at any depth.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Collection, Iterator

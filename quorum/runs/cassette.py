@@ -4,8 +4,6 @@ Entries are written unbuffered, so that a killed process loses none. Each line c
 all earlier ones in its file, so damage raises an error with its position and is never mistaken for a missing answer.
 """
 
-from __future__ import annotations
-
 import json  # orjson has no raw_decode
 import os
 import threading

@@ -3,8 +3,6 @@
 They are in a file of their own, which no audit reads. A run's report shows them as plain text, which an audit skips.
 """
 
-from __future__ import annotations
-
 import html
 import re
 from pathlib import Path

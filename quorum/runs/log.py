@@ -4,8 +4,6 @@
 a run with `sha256sum -c`. A run keeps a full log, only its decisions, or no log.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from hashlib import sha256

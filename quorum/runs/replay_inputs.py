@@ -1,7 +1,5 @@
 """The inputs of a run, stored in its folder as `replay.json` so that an audit can repeat the run."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ A log of a million lines is scanned as bytes, and only lines of the requested ty
 decoded. Values are not validated again, because Quorum wrote the log.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -13,7 +11,7 @@ from functools import reduce
 from itertools import chain, pairwise
 from operator import or_
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 
@@ -32,8 +30,6 @@ if TYPE_CHECKING:
 
     from quorum.market.frame import Floats, Ints
 
-E = TypeVar("E", bound=Event)
-S = TypeVar("S", bound=msgspec.Struct)
 Prices = dict[str, tuple["Ints", "Floats"]]
 """Times (ns, ascending) and prices by instrument."""
 
@@ -152,7 +148,7 @@ class RunDir:
             return "none"
         return "full" if JOURNAL in names or not names.issuperset(DECISION_INPUTS) else "decisions"
 
-    def events(self, topic: str, *types: type[E]) -> Iterator[E]:
+    def events[E: Event](self, topic: str, *types: type[E]) -> Iterator[E]:
         """Return the events of these types in `log/TOPIC.jsonl`, in order; none if there is no such file.
 
         A log of decisions has no journal. Its inputs are read instead, one topic after the other.
@@ -162,7 +158,7 @@ class RunDir:
         heads = _heads(types)
         return self._decoded(topic, types, (line for line in self._lines(topic) if line.startswith(heads)))
 
-    def pick(self, topic: str, ids: Collection[str], *types: type[E]) -> dict[str, E]:
+    def pick[E: Event](self, topic: str, ids: Collection[str], *types: type[E]) -> dict[str, E]:
         """Return the events of these types whose id is in `ids`, by id. Of a repeated id, the first counts."""
         heads = _heads(types)
         starts = [head + msgspec.json.encode(id)[1:] for head in heads for id in ids]
@@ -176,7 +172,7 @@ class RunDir:
                 found.setdefault(event.id, event)
         return found
 
-    def holding(self, topic: str, marks: Collection[bytes], *types: type[E]) -> Iterator[E]:
+    def holding[E: Event](self, topic: str, marks: Collection[bytes], *types: type[E]) -> Iterator[E]:
         """Return a topic's events of these types whose JSON line contains any of the byte strings in `marks`."""
         heads = _heads(types)
         lines = (line for line in self._lines(topic) if line.startswith(heads) and any(mark in line for mark in marks))
@@ -240,7 +236,9 @@ class RunDir:
             if path.exists():
                 yield path
 
-    def _decoded(self, topic: str, types: tuple[type[S], ...], lines: Iterable[bytes]) -> Iterator[S]:
+    def _decoded[S: msgspec.Struct](
+        self, topic: str, types: tuple[type[S], ...], lines: Iterable[bytes]
+    ) -> Iterator[S]:
         decoder = cast("msgspec.json.Decoder[S]", msgspec.json.Decoder(cast("Any", reduce(or_, types))))
         try:
             yield from map(decoder.decode, lines)

@@ -1,7 +1,5 @@
 """What a sweep, an experiment and an arena have in common, stored in their folders for the list of runs."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The exact book and the inputs of each row of a sweep. A sweep keeps no logs, so a row is replayed from this file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import reduce
 from operator import getitem

@@ -1,7 +1,5 @@
 """Parses the time options `--from` and `--to`."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from quorum.schemas.errors import BookError

@@ -4,8 +4,6 @@ A trial is known by its result, not by the name of its book or the place of its 
 is one SQLite file outside the runs. Nothing in a run depends on it, and no run fails because of it.
 """
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """The inputs that a live book's journal lacks, stored in its export, because an audit cannot see the topics."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

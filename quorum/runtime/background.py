@@ -1,16 +1,11 @@
 """Runs a function in a thread that neither Ctrl-C nor the end of the process waits for."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future
 from threading import Thread
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def in_background(work: Callable[[], T]) -> Future[T]:
+def in_background[T](work: Callable[[], T]) -> Future[T]:
     """Start `work`, and return the future of its result or its error."""
     result = Future[T]()
 

@@ -3,8 +3,6 @@
 The build runs this file too, so it imports only the standard library.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 PACKAGE = Path(__file__).parents[1]

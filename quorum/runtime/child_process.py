@@ -4,8 +4,6 @@ The parent sends pickles. The child may run a user's code, so it answers in Mess
 type. This needs Unix. `multiprocessing.Process` would run the user's main script again in the child.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess
@@ -114,7 +112,7 @@ def _run(pipe: Connection) -> None:
     try:
         main, arguments = pipe.recv()
         main(pipe, *arguments)
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         watcher.join(1)  # if the parent is gone, this ends the process without a traceback
         raise
 

@@ -1,7 +1,5 @@
 """Stamps an operator's command with its id, time and sender."""
 
-from __future__ import annotations
-
 import getpass
 import time
 from typing import Any

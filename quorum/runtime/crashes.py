@@ -1,7 +1,5 @@
 """Remembers what has crashed in this process, so that the process does not exit with 0."""
 
-from __future__ import annotations
-
 import threading
 from logging import getLogger
 from traceback import walk_tb

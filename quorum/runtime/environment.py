@@ -3,8 +3,6 @@
 This is no sandbox. It stops code that reads its environment, and not code that searches memory or the user's files.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """Pauses garbage collection during a run: each collection would scan everything in memory and free almost nothing."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Iterator

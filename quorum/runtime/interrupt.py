@@ -1,7 +1,5 @@
 """Lets Ctrl-C end long work with a partial result."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Callable, Iterator

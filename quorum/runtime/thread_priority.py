@@ -3,8 +3,6 @@
 Two busy threads get less than half of the speed each, so the UI's long loops wait while the desk decides.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ They give the same bits on every machine and for every order of their arguments:
 operations that IEEE 754 rounds correctly. BLAS would choose its order of additions by the processor.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from math import copysign, fsum, isnan, sqrt

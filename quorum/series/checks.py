@@ -1,7 +1,5 @@
 """The types and decorators for a risk file, in which users write their own pre-trade checks and circuit breakers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Literal, NamedTuple

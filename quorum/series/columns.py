@@ -1,7 +1,5 @@
 """Computes indicators as columns beside a table of bars, with the code that a strategy runs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Where a bar lies in its trading day, week and month. That follows from the calendar, never from later bars."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache, partial
 from typing import get_type_hints

@@ -4,8 +4,6 @@ A series, such as `rsi(14)`, only describes how to compute a value on every bar.
 making the series the default of a parameter. The function receives only the current value, so it cannot see the future.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -226,7 +224,7 @@ class Definition:
 
 
 @dataclass(frozen=True, eq=False)
-class Series:
+class Series:  # noqa: PLW1641 - comparing one raises, and it has no hash
     """A description of a value to compute on every bar of every instrument, such as `rsi(14)` or `close`.
 
     A series holds no data. Make it the default of a rule's parameter, and the rule receives its current value. Series

@@ -1,7 +1,5 @@
 """Adjusts closes for dividends. Prices after a dividend are scaled up, so that past values never change."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from quorum.series.define import Bar, Series, close, indicator

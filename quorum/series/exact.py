@@ -4,8 +4,6 @@ C libraries disagree on the last bit of `log`, and Python versions on that of `s
 operations that IEEE 754 rounds correctly.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

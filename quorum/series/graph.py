@@ -3,8 +3,6 @@
 A node remembers a fixed number of floats per instrument, so the state of a graph is bounded and can be saved.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import blake2b
 from math import isfinite, nan

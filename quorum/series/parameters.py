@@ -10,8 +10,6 @@ An indicator inside another goes by its kind and the periods that the file gives
 twice in a parameter, both change together.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from itertools import count

@@ -3,8 +3,6 @@
 The function sees symbols in alphabetical order, so reordering a book's `instruments` cannot change its weights.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

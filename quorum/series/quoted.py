@@ -1,7 +1,5 @@
 """The series that are derived from quotes without any import: the spread, and the imbalance of the sizes."""
 
-from __future__ import annotations
-
 from quorum.market.frame import Row
 
 SPREAD = "quote.spread_bps"

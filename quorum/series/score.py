@@ -1,7 +1,5 @@
 """The confluence score: a weighted mean of named signals. The log shows how much each signal contributed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import reduce
 from math import inf

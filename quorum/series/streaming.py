@@ -1,7 +1,5 @@
 """Computes indicators one bar at a time, so none can see a later bar."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import isfinite, isnan, nan
@@ -287,7 +285,7 @@ def _checked(node: Node) -> Callable[..., Any]:
         answer = function(bar, last, *arguments)
         try:
             value = float(answer) if kind is float else kind._make(map(float, answer))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             wanted = (
                 "a number, or give `last` a named tuple as default"
                 if kind is float

@@ -1,7 +1,5 @@
 """Estimates when indicators will have values. They do not declare that, so they are tried on invented bars."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ What the child prints passes through the parent. This is no sandbox: ordinary Py
 can.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

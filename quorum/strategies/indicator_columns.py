@@ -1,7 +1,5 @@
 """The standard set of indicator columns."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from quorum import indicators as ta

@@ -3,12 +3,10 @@
 This is not a sandbox: the code has all the permissions of the user who runs it. The library's rules need no process.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from multiprocessing.connection import Connection
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -19,8 +17,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.strategies.library import built_in_name
 from quorum.user_code.consent import Handover
-
-T = TypeVar("T")
 
 
 class _Outcome(msgspec.Struct):
@@ -40,7 +36,7 @@ def environment_for_own_code() -> dict[str, str]:
     return {name: x for name, x in without_venue_keys(os.environ).items() if name not in hidden}
 
 
-def run_isolated(books: list[Book], returns: type[T] | None, function: Callable[..., T], *arguments: object) -> T:
+def run_isolated[T](books: list[Book], returns: type[T] | None, function: Callable[..., T], *arguments: object) -> T:
     """Return `function(*arguments)`, computed in a child process if one of the `books` has code of its own.
 
     `returns` is the type of the result. Raises ValueError if the function does, and BookError if it raises one of

@@ -1,7 +1,5 @@
 """Decides whether a strategy's code may run on this machine. Finding its source in a log is never enough."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from socket import gethostname
 

@@ -1,7 +1,5 @@
 """Runs the checklist for a first live day at a venue's testnet, with the real executor and an in-memory log."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Reads the Python files that a book names."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 from shutil import copyfile
@@ -64,7 +62,7 @@ def _model_files(code: Code) -> list[str] | None:
     """Return the names in `@columns(files=[...])`, or None if the file has no model."""
     try:
         body = ast.parse(code.source).body
-    except (SyntaxError, ValueError, RecursionError, MemoryError):
+    except SyntaxError, ValueError, RecursionError, MemoryError:
         return None  # reported when the file is loaded
     for mark in (each for node in body if isinstance(node, ast.FunctionDef) for each in node.decorator_list):
         call = mark if isinstance(mark, ast.Call) else ast.Call(mark, [], [])

@@ -4,8 +4,6 @@
 file, so code that reaches one by any other way gets no keys unless its digest is trusted.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ A folder counts for the files that are read from it. Code in a topic, lake or ru
 own if the same text has run from such a folder, and otherwise needs its digest.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

@@ -1,7 +1,5 @@
 """Identifies the model files that a book names."""
 
-from __future__ import annotations
-
 from hashlib import file_digest
 from pathlib import Path
 

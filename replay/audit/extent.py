@@ -4,8 +4,6 @@ A quiet topic looks like one that was cut off. Only the desk can tell them apart
 up to the first event that lies beyond the end of its topic. Nothing is compared here: that is left to the audit.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
@@ -118,7 +116,7 @@ def _decisions(run: RunDir, book: str) -> Iterator[tuple[Event, list[Event] | No
                 if span.began:
                     running.restore(span.began)
             events = None if has_failed else running.process(record)
-        except (QuorumError, msgspec.MsgspecError, ValueError, TypeError, LookupError):  # the audit reports it
+        except QuorumError, msgspec.MsgspecError, ValueError, TypeError, LookupError:  # the audit reports it
             events = None
             has_failed = True
         yield record, events, is_own

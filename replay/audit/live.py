@@ -5,8 +5,6 @@ same, can repeat it. At each change of release the log contains the state from w
 proves the spans that it can repeat, and names those that need another one.
 """
 
-from __future__ import annotations
-
 import zlib
 from array import array
 from collections import Counter
@@ -287,7 +285,7 @@ def _rewritten(snapshot: bytes, fresh: RunningBook) -> bytes:
     """
     try:
         fresh.restore(snapshot)
-    except (msgspec.MsgspecError, ValueError, TypeError, LookupError):
+    except msgspec.MsgspecError, ValueError, TypeError, LookupError:
         raise DivergedError("the state saved at an upgrade cannot be read; export the session again") from None
     return fresh.snapshot()
 

@@ -1,7 +1,5 @@
 """Compares a recorded log with rebuilt events: each event must be the next line of its file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from hashlib import sha256
@@ -231,7 +229,7 @@ def _differing_fields(*lines: bytes) -> list[bytes]:
     """
     try:
         one, other = (msgspec.json.decode(line, type=dict[str, object]) for line in lines)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return []
     names = [name for name in one | other if one.get(name) != other.get(name)]
     if not names or {"type", "id"} & {*names}:

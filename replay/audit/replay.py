@@ -1,7 +1,5 @@
 """The audit of a replay: the same engine runs it again, and its log, figures and report are compared."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, closing

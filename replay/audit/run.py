@@ -5,8 +5,6 @@ written. A live session got its prices, texts, answers and fills from outside: t
 agents' decisions are rebuilt. docs/audit.md lists what is proven and what is taken on trust.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compares the code that wrote a log with the code that audits it. What a log says about its code is not verified."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

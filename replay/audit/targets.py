@@ -3,8 +3,6 @@
 Code from a run's folder is never executed. Only the library's rules and the files that the user names are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

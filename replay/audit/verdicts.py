@@ -5,8 +5,6 @@ verdict is taken on trust, and counted. Its envelope is always rebuilt: which mo
 from the question and the latency.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

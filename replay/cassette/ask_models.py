@@ -14,8 +14,6 @@ model has answered once, none gets a second question: with a bad key for one, th
 An agent's questions are asked in order of time, so that no process of it runs beside one that knows its future.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter, deque

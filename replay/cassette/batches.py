@@ -4,8 +4,6 @@ A batch has a file in the cassette from before it is sent until its answers are 
 next collects it instead of paying again. If the provider's receipt was lost, the batch is looked for at the provider.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

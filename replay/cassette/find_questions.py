@@ -6,8 +6,6 @@ A second round is found by the pass after the one that has completed its first r
 If `Book.questions_depend_on_trades`, each answer may change the next question, so one pass asks them as they come.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator

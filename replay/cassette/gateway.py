@@ -5,8 +5,6 @@ log that it replays, byte for byte. Each answer arrives after its own latency, e
 are never called here: `replay.cassette.ask_models` asks them beforehand.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from decimal import Decimal

@@ -4,13 +4,11 @@ A damaged line raises an error with its position. It is never treated as a missi
 calls.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right, insort
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from pathlib import Path
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 
@@ -28,7 +26,7 @@ from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import ArchiveError, BookError, RefusedError
 from quorum.schemas.events.verdicts import NOTHING, VerdictFailed, VerdictGiven, VerdictRequested
 
-Verdict: TypeAlias = VerdictGiven | VerdictFailed
+Verdict = VerdictGiven | VerdictFailed
 Key = tuple[str, str, str]
 """Model, parameters_sha256, and either prompt_sha256 or the id of a request."""
 NO_ANSWERS = frozenset({"not_recorded", "over_budget"})

@@ -4,8 +4,6 @@ A question contains nothing about the portfolio, so runs that differ only in how
 of them asks, and the others reuse its verdicts.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -3,8 +3,6 @@
 The answers are never edited. `make demo-answers` records them again, which any change to the data or the prompt needs.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from quorum.archive.importers.run import import_files

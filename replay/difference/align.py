@@ -5,8 +5,6 @@ on the order of its models. Two events are counterparts if they play the same ro
 stop order of the same approval. Subjects are paired in the same way, back to the moment of a tick or a text.
 """
 
-from __future__ import annotations
-
 import heapq
 import re
 from collections.abc import Hashable, Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ The list that fills a form is also the allow-list. It has only numbers, switches
 name code, a file, an address or an environment variable.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from difflib import get_close_matches

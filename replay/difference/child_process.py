@@ -3,8 +3,6 @@
 Parent and child exchange pickles over private pipes. Nothing from a run's folder or a request is ever unpickled.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle
@@ -12,7 +10,6 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from subprocess import PIPE
-from typing import TypeVar
 
 from quorum.runtime.environment import VARIABLES
 from quorum.runtime.garbage_collection import gc_paused
@@ -21,14 +18,13 @@ from quorum.schemas.errors import QuorumError
 from quorum.strategies.confined_process import limit
 from quorum.strategies.host.errors import described, own_traceback
 
-T = TypeVar("T")
 MAX_S = 300
 MAX_FILE_BYTES = 1 << 30
 MAX_MEMORY_BYTES = 8 << 30
 _INSTEAD = "use `quorum replay RUN`, `quorum explain RUN` or `quorum compare RUN OTHER`, which have no limits"
 
 
-async def in_child(work: Callable[[], T]) -> T:
+async def in_child[T](work: Callable[[], T]) -> T:
     """Call `work` in a child process with limits on time, memory and file size, and return its result.
 
     Raises QuorumError if it fails or exceeds a limit. Cancelling kills the child.

@@ -1,7 +1,5 @@
 """Compares two runs in full: settings and metrics, and the events that differ. Runs no code."""
 
-from __future__ import annotations
-
 import heapq
 import re
 from collections.abc import Collection, Iterator

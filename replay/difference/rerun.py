@@ -4,8 +4,6 @@ A run's folder may come from anyone. The buckets that it names are never contact
 local archive that it names is replayed only if its files have the digests that the run recorded.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from decimal import Decimal
@@ -170,7 +168,7 @@ def _is_unchanged(place: Path, run: Finished, replayed: Replayed) -> bool:
         used = msgspec.convert(run.summary.run.get("warm_up"), WarmUp | None)
         is_same = [each.sha256 for each in archive.inputs()] == input_digests(run.summary)
         return is_same and Past(place, run.book, replayed.start_ns).equals(used)
-    except (QuorumError, msgspec.ValidationError):  # its message could quote a file that is no archive
+    except QuorumError, msgspec.ValidationError:  # its message could quote a file that is no archive
         return False
 
 

@@ -4,8 +4,6 @@ A sweep's folder may come from anyone, so it is treated like a run in a what-if:
 that it names are never contacted, and no outside model is asked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import isclose
 from pathlib import Path

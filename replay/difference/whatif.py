@@ -1,7 +1,5 @@
 """Repeats a backtest with a change into a new run (a what-if), and counts the questions that its answers covered."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -4,8 +4,6 @@ A bar opens, runs to one of its extremes, then to the other, and then to its clo
 but none between the last close and its open. A trade or a quote is a single price.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Literal
 

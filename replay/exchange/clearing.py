@@ -3,8 +3,6 @@
 The last price stands in for the mark price. docs/fills.md lists the assumptions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from math import inf

@@ -3,8 +3,6 @@
 All results are exact decimals. If the book states a tick size, prices are rounded to it against the order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
 from functools import lru_cache

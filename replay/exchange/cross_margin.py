@@ -5,8 +5,6 @@
 3. An order escapes the liquidation if the price reaches it first. What is left after its fill is judged again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
 from functools import partial

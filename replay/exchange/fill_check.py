@@ -3,8 +3,6 @@
 It shares no arithmetic with the matching, so a mistake there stops the run instead of falsifying its result.
 """
 
-from __future__ import annotations
-
 from quorum.market.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.state import Moment, Working
 from quorum.schemas.errors import StoppedError

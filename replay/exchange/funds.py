@@ -7,8 +7,6 @@
 Only orders with a `max_cost` are cut. The others may borrow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal
 from operator import attrgetter

@@ -4,8 +4,6 @@ A bar does not show whether its high or its low came first. Where that matters, 
 Otherwise both ways are tried, and the one that leaves the book with less at the bar's close counts.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from functools import partial
 from math import inf

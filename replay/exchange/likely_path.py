@@ -7,8 +7,6 @@ Always taking the likelier path would still be biased: a tight stop that is hit 
 in all. So what one guess has rounded away is added to the probability of the next.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from math import sinh
 from typing import NamedTuple

@@ -5,8 +5,6 @@
 3. If the margin was used up, all positions are closed where that happened. `cross_margin` has the path of the prices.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Decimal
 from math import fsum, inf

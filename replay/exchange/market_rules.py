@@ -4,8 +4,6 @@ Market data does not name these states, so they are inferred from prices and vol
 of orders and change no state. docs/fills.md has the rules with examples.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ An order trades where the path of a row (`replay.exchange.bar_path`) first reach
 Prices are compared as floats, as in the data; `replay.exchange.costs` computes what an order then pays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from math import ceil, inf, nextafter
 from typing import Literal

@@ -4,8 +4,6 @@ Each midnight UTC counts as 1/365 of a year, on weekends too. It is booked just 
 are counted only while something may be due, so that a book without debts spends no time on them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from itertools import pairwise

@@ -4,8 +4,6 @@ It is pure and deterministic: it has no clock and no I/O, and its state encodes 
 are in docs/fills.md. The host makes all calls in order of observation.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from heapq import heappop, heappush

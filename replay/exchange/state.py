@@ -3,8 +3,6 @@
 Positions follow the venue's own fills, which the book learns about later. Times are in ns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import NamedTuple

@@ -4,8 +4,6 @@
 asks about it, and by then later rows have overwritten what nearly all of them would change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from operator import attrgetter
 

@@ -4,8 +4,6 @@ The path is an assumption: it runs straight between the bar's four prices. If th
 distance, every path gives the same result.
 """
 
-from __future__ import annotations
-
 from quorum.replay.exchange.state import HIGH, LOW, OPEN, Moment, SimulatedLot, Working
 
 

@@ -1,7 +1,5 @@
 """Finds the rows that may affect a working order at a simulated venue."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 The strategy always sees the run's own data. A friction that comes with the data is taken out at the venue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from decimal import Decimal
 from functools import partial

@@ -1,10 +1,8 @@
 """The frictions in the order in which they are added, and how each is taken out of a replay."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,7 +15,6 @@ from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled, RulesChanged
 
-F = TypeVar("F", bound=Fees)
 FINEST_LOT = Decimal("1E-8")
 HALTS: frozenset[type[Event]] = frozenset({BookPaused, BookResumed, KillSwitchPulled})
 COMMANDS = HALTS | {RulesChanged}
@@ -66,7 +63,7 @@ def _without_spread(given: FrictionSetup) -> FrictionSetup:
     return replace(given, book=replace(given.book, venue=venue, instruments=listed), pays_quoted_spread=False)
 
 
-def _free_of(venue: VenueSettings, *costs: str) -> VenueSettings:
+def _free_of[F: Fees](venue: VenueSettings, *costs: str) -> VenueSettings:
     def free(fees: F) -> F:
         return replace(
             fees, **{name: Decimal(0) if isinstance(getattr(fees, name), Decimal) else 0.0 for name in costs}

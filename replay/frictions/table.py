@@ -3,8 +3,6 @@
 Each return is rounded first, and a change is the difference of two of them. So the rows add up at any precision.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from decimal import Decimal
 from itertools import pairwise

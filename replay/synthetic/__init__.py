@@ -4,8 +4,6 @@
 moves, trends and, on request, a flash crash, an attack with fake news, and gaps.
 """
 
-from __future__ import annotations
-
 from quorum.replay.synthetic.market import write_archive
 from quorum.replay.synthetic.random_bars import BarColumns, walk, write_bars
 from quorum.replay.synthetic.scenario import Scenario

@@ -5,8 +5,6 @@ begins with the same data as a shorter one, and adding an instrument leaves the 
 flash crash and of the attack depend on the market's length.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """When the synthetic press publishes, and how its stories move the price some minutes later."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

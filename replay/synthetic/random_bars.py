@@ -4,8 +4,6 @@ It uses only sums, products and square roots, which round alike on every machine
 does not. A longer walk begins with the same bars as a shorter one.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The settings of a synthetic market, and the random generators of its parts."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

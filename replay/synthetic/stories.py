@@ -4,8 +4,6 @@ A story announces what will move the price. It claims no move, because none has 
 wires and authors do not exist.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

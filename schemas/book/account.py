@@ -3,8 +3,6 @@
 Books are shared and journaled, so an account contains no key, no address and no name of an environment variable.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta

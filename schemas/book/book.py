@@ -4,8 +4,6 @@ Every number that influences a decision is set here, so two runs on the same dat
 type of a setting defines its bounds (`schemas.book.settings`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Annotated, Literal

@@ -1,7 +1,5 @@
 """The table of circuit breakers, which is a book's `breakers` section: a limit with a `BreakerRow` is a breaker."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Annotated, Literal, NamedTuple
 

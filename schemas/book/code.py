@@ -1,7 +1,5 @@
 """A user's Python file as part of a book, so that the log records exactly which code decided."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Finds settings that are valid one by one but contradict each other."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

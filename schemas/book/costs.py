@@ -1,7 +1,5 @@
 """What trading and holding cost. docs/fills.md has examples."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Annotated
 

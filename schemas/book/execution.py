@@ -1,7 +1,5 @@
 """How a book's entries are executed, and what each venue charges for them."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from quorum.schemas.book.settings import Costs, Seconds, Section

@@ -1,7 +1,5 @@
 """How a book manages its open positions. The section `exits` is also the table of exits."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, NamedTuple
 
 from quorum.schemas.book.settings import AverageRanges, Minutes, Section, rows_of, within

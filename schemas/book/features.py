@@ -1,7 +1,5 @@
 """How a book builds its bars and indicators."""
 
-from __future__ import annotations
-
 from quorum.schemas.book.settings import (
     Count,
     Seconds,

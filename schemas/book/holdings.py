@@ -1,7 +1,5 @@
 """What the user of `quorum ask` really holds."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Annotated
 

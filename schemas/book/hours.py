@@ -1,7 +1,5 @@
 """Trading hours as data. They are part of a book's settings, so a log needs no calendar from elsewhere."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from itertools import chain

@@ -1,7 +1,5 @@
 """The settings of one instrument of a book. docs/fills.md explains those of perpetuals and futures."""
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections.abc import Container

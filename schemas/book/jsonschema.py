@@ -4,8 +4,6 @@ Editors, the reference page, `quorum new --full` and the forms of the web UI all
 single settings; only `parse.check_book` finds settings that contradict each other.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

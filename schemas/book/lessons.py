@@ -1,7 +1,5 @@
 """The sections in which a book learns from its closed trades: the memory of similar ones, and lessons."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated, get_args
 

@@ -1,7 +1,5 @@
 """Brings the settings of a book of 0.4.0 up to date."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Finds a book's trained model without running it."""
 
-from __future__ import annotations
-
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 

@@ -1,7 +1,5 @@
 """Builds a book from the contents of its file and rejects invalid or contradictory settings."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -195,7 +193,7 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
                     section[step] = {}
                 section = section[int(step) if isinstance(section, list) else step]
             section[int(name) if isinstance(section, list) else name] = value
-        except (AttributeError, IndexError, TypeError, ValueError):
+        except AttributeError, IndexError, TypeError, ValueError:
             raise BookError(f"{place} is not a setting of the book; use a path like risk.order_pct") from None
     return changed
 

@@ -1,7 +1,5 @@
 """The period and the answers that a backtest uses by default."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

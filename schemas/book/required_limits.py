@@ -1,7 +1,5 @@
 """The size and the limits that a book must state before it trades real money. Null counts as stated."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from math import sqrt
 from typing import Any

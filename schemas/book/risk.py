@@ -1,7 +1,5 @@
 """The `risk` section of a book: position sizes and pre-trade limits."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, get_type_hints
 
 from msgspec import Meta

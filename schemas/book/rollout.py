@@ -1,7 +1,5 @@
 """The section of a book in which new models earn a vote. See docs/training.md."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -4,10 +4,8 @@ The bounds hold wherever settings are read: in a file, a log or a command. So a 
 never narrow it.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
-from typing import Annotated, TypeVar, get_type_hints
+from typing import Annotated, get_type_hints
 
 from msgspec import Meta, Struct, ValidationError
 
@@ -81,17 +79,13 @@ class Section(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A section of a book. Unknown names are an error."""
 
 
-S = TypeVar("S", bound=Section)
-R = TypeVar("R")
-
-
-def rows_of(section: type[Section], kind: type[R]) -> dict[str, R]:
+def rows_of[R](section: type[Section], kind: type[R]) -> dict[str, R]:
     """Return the metadata of type `kind` that a section's fields carry in `Annotated[...]`, by the field's name."""
     hints = get_type_hints(section, include_extras=True).items()
     return {name: row for name, hint in hints for row in getattr(hint, "__metadata__", ()) if isinstance(row, kind)}
 
 
-def bounded(section: S) -> S:
+def bounded[S: Section](section: S) -> S:
     """Return a section if all its settings are within their bounds. Raises ValidationError, as decoding it does."""
     if fault := record_test(type(section))(section):
         raise ValidationError(f"{fault.reason}, at `{fault.path}`")

@@ -1,7 +1,5 @@
 """A book's rule, and how votes bear on it."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

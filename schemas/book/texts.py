@@ -1,7 +1,5 @@
 """Which news, posts and documents a book's models may read."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Annotated
 

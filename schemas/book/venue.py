@@ -1,7 +1,5 @@
 """The costs and the fills of the simulated exchange."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from quorum.schemas.base import venue_of

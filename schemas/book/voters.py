@@ -1,7 +1,5 @@
 """The settings of a book's voters, from built-in ones to models that a provider runs, and what they may cost."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from decimal import Decimal

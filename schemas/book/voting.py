@@ -1,7 +1,5 @@
 """When a book asks its models, and how their answers become one signal."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """Recognizes a model that searches the web. In a backtest, it can read what happened next."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A model's file as part of a book. It is too large for the log, which records its digest instead."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from quorum.schemas.fields import Name, PositiveInt, TimeOrZero

@@ -3,8 +3,6 @@
 Money is exact decimals in the book's currency.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """Operator commands, changes of limits and the passing of time."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from quorum.schemas.base import Event, Record, market_id

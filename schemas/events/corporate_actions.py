@@ -1,7 +1,5 @@
 """Corporate actions: what a company did to its shares, and what that does to a book."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from fractions import Fraction
 from typing import Literal

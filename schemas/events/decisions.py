@@ -1,7 +1,5 @@
 """The core's decisions on the way from texts and prices to orders, each with its reason."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """Searches in a book's documents. Embeddings differ between machines, so what was found is an input."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from quorum.schemas.base import Event, derived_event

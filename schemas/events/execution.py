@@ -3,8 +3,6 @@
 `order` is the id of the `OrderRequested`.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Annotated, Literal, get_args
 

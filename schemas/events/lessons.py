@@ -1,7 +1,5 @@
 """Learning from closed trades: the steps of a review, and the life of a lesson, which is a rule to refuse entries."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from quorum.schemas.base import Event, Record

@@ -1,7 +1,5 @@
 """The settings that a book runs with, and the software that decides for it."""
 
-from __future__ import annotations
-
 from quorum.schemas.base import Event
 from quorum.schemas.fields import Blob, Count, Label, Name, Note, SettingsText
 

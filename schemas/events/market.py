@@ -1,7 +1,5 @@
 """Market data: trades, quotes, closed bars, funding, series. Prices and sizes are in quote and base units."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import zip_longest
 from typing import Literal

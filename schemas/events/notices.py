@@ -1,7 +1,5 @@
 """The outbox of the alerts worker: the queued notices, and the state of each delivery."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from quorum.schemas.base import Event

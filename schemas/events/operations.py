@@ -1,7 +1,5 @@
 """Events for operators: alerts, failures, snapshots, progress and refused records."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The parts that a question has only if its prompt shows them. The built-in voters read none of them."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from quorum.schemas.base import Record

@@ -3,8 +3,6 @@
 These events share the topic `fills` with the answers, so a restart reads all of them in the order of writing.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """How a new model earns a vote and loses it: its measured record, and each change of its stage."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from quorum.schemas.base import Event, Record

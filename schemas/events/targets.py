@@ -1,7 +1,5 @@
 """What a strategy wants. Targets are inputs like a model's verdicts, so the desk never runs a user's code."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec.structs import force_setattr

@@ -1,7 +1,5 @@
 """Text from outside. It is always treated as data, never as instructions."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from quorum.schemas.base import Event

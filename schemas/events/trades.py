@@ -1,7 +1,5 @@
 """Closed trades, the situations in which they were opened, and what the book recalls of them."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Annotated, Literal
 

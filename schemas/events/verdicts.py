@@ -1,7 +1,5 @@
 """Questions to models, their answers, and the calls made to get them, with their cost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Annotated, Any, Literal

@@ -1,7 +1,5 @@
 """The decisions of a rebalance that concern the portfolio as a whole. Its orders are proposed one by one."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from quorum.schemas.base import Event

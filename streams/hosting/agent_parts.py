@@ -1,7 +1,5 @@
 """Runs each Faust agent of `streams.app` as a part of Quorum's worker, in an application of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Keeps two live books from sharing a name or an account, whichever logs they run on."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from pathlib import Path

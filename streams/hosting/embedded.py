@@ -1,7 +1,5 @@
 """Assembles and runs the process of one book whose log is in SQLite."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, nullcontext
 from functools import cache, partial

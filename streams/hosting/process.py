@@ -1,7 +1,5 @@
 """What every long-running command assembles: logs without secrets, health pages, and parts that suit any log."""
 
-from __future__ import annotations
-
 import re
 import threading
 import time

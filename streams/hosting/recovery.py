@@ -1,7 +1,5 @@
 """Takes a book's settings from its journal if `books` has lost them, so that its file cannot loosen its limits."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorum.schemas.book.book import Book

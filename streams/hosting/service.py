@@ -1,7 +1,5 @@
 """Assembles and runs the process of `quorum live` or `quorum ops worker`."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress

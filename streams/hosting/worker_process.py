@@ -8,8 +8,6 @@ A worker that has both the sequencer and the strategies keeps them in one proces
 then committed together, which saves a trip through Kafka.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing

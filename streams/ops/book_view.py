@@ -1,7 +1,5 @@
 """The state of a live book: what its events show, plus facts outside the log, such as whether its workers run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from decimal import Decimal

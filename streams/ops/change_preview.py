@@ -1,7 +1,5 @@
 """Describes what new settings would do to a running book, before they are sent."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from quorum.agents.desk import Desk

@@ -1,7 +1,5 @@
 """Requests that change the settings of books, and the current state of a book."""
 
-from __future__ import annotations
-
 import json  # orjson would round a setting's integer of more than 64 bits
 import zlib
 from collections.abc import Iterable

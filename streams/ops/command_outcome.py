@@ -1,7 +1,5 @@
 """The progress of an operator's command, and the message that reports it to the operator."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal
 

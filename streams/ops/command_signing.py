@@ -1,10 +1,8 @@
 """Reads an operator's private key on this machine and signs commands with it."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -19,7 +17,6 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 OTHERS_MAY_READ = 0o077
-C = TypeVar("C", bound=Command)
 
 
 def key_file(operator: str) -> Path:
@@ -27,7 +24,7 @@ def key_file(operator: str) -> Path:
     return user_path("QUORUM_OPERATOR_KEY", "CONFIG", f"{operator}.key")
 
 
-def signed(command: C, event_log: EventLog) -> C:
+def signed[C: Command](command: C, event_log: EventLog) -> C:
     """Return a command signed for this deployment, or unchanged if this machine has no key of its operator.
 
     Raises QuorumError if the key cannot be used.
@@ -77,7 +74,7 @@ def _private_key(path: Path) -> Ed25519PrivateKey:
         key = load_ssh_private_key(path.read_bytes(), password=None)
     except OSError as error:
         raise QuorumError(f"{path}: cannot be read: {error.strerror}") from None
-    except (ValueError, TypeError, UnsupportedAlgorithm):  # TypeError if the key has a passphrase
+    except ValueError, TypeError, UnsupportedAlgorithm:  # TypeError if the key has a passphrase
         key = None
     if not isinstance(key, Ed25519PrivateKey):
         raise QuorumError(f"{path} must be an Ed25519 key without a passphrase; move it away and run `quorum ops key`")

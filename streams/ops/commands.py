@@ -1,12 +1,9 @@
 """Sends an operator's command to `control` and follows it: into the journal, to the desk, and until it takes effect."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from decimal import Decimal
 from itertools import islice
-from typing import TypeVar
 
 import msgspec
 
@@ -34,7 +31,6 @@ from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.ops.command_signing import signed
 from quorum.streams.ops.overview import NEWEST, PORTFOLIO, Watcher
 
-E = TypeVar("E", bound=Event)
 POLL_S = 0.2
 VENUE_S = 3.0
 """Seconds to wait for the executor's answer to a manual trade."""
@@ -136,7 +132,7 @@ def _desk_refusal(event_log: EventLog, event: Command, seq: int) -> str:
     return next((answer.reason for answer in _answers(event_log, BookChangeRefused, event, seq)), "")
 
 
-def _answers(event_log: EventLog, kind: type[E], event: Command, seq: int) -> Iterator[E]:
+def _answers[E: Event](event_log: EventLog, kind: type[E], event: Command, seq: int) -> Iterator[E]:
     """Yield the events of a type that a command has caused. `seq` is its journal record."""
     emitted = emitted_at(event_log, TOPIC_OF[kind], event.key, seq)
     return (each for each in emitted if isinstance(each, kind) and each.cause == event.id)

@@ -5,8 +5,6 @@ last ones again with the same ids: the first of each entry and id counts. The id
 and a news item may have the same id, and then so do the events derived from them.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing

@@ -3,8 +3,6 @@
 The functions run their own event loop, so call them outside of one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from logging import getLogger

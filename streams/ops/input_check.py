@@ -4,8 +4,6 @@ A record may be absent if it was refused, came before the book began, or has not
 are not checked: they name no book, and no log says exactly when a book began to receive each of them.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ Decisions and their results are read from each book's start, so positions and or
 market data and texts, is read only for a recent window. Older decisions move to a shelf. The log is never written.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ Settings are read first. The order of the other topics matters only between a sp
 nothing. Only the newest records are read, so older facts may be missing; `Overview.partial` shows where.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Self

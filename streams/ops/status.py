@@ -1,7 +1,5 @@
 """How a live book is doing now. The terminal, the API, the health pages and messages all show one `BookStatus`."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Shows the status of a process's one book on its health pages and in its metrics."""
 
-from __future__ import annotations
-
 import msgspec
 
 from quorum.streams.ops.status import BookStatus

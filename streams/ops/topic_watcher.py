@@ -1,7 +1,5 @@
 """Reads an overview, or timelines, from the newest records on Kafka. It joins no consumer group."""
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_right
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Reads the latest closed bars of an archive, from which a book that starts to trade live initializes its averages."""
 
-from __future__ import annotations
-
 from quorum.archive.reader.archive import Archive, open_archive
 from quorum.archive.reader.corporate_actions import confirmed
 from quorum.archive.reader.files import Place

@@ -1,7 +1,5 @@
 """Sends new books the latest bars, as commands in their journals."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from logging import getLogger
 

@@ -1,7 +1,5 @@
 """Runs a dress rehearsal: on separate topics, with all parts in this process, from an archive to a log."""
 
-from __future__ import annotations
-
 import secrets
 import threading
 from collections.abc import Callable

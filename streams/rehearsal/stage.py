@@ -8,8 +8,6 @@ On topic `progress`, each part reports under its own key: the desk under BOOK; t
 the last entry `seq` and time `observed_at` that it has processed; the sequencer under `sequencer/BOOK`, with its time.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

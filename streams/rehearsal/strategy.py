@@ -3,8 +3,6 @@
 A live host answers every bar, and its answers take time. This one answers as a replay's does, so the logs are equal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from quorum.agents.settings import started

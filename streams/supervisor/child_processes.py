@@ -4,8 +4,6 @@ A child is a part like any other: it is restarted if it fails, and its state is 
 signals to its parent, and exits as soon as the parent is gone. So from outside, a worker is one process.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import pickle

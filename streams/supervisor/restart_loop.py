@@ -3,8 +3,6 @@
 A part keeps nothing that it cannot read back from the log, so a restart is the same as a first start.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from abc import ABC, abstractmethod
@@ -19,7 +17,7 @@ from quorum.runtime.garbage_collection import tune_collector
 from quorum.schemas.errors import OutageError, QuorumError, UnprotectedError
 from quorum.streams.supervisor.monitoring.health import Health
 
-Turns = Generator[float, None, None]
+Turns = Generator[float]
 Explain = Callable[[str, BaseException], str]
 """Returns why the part of this name has ended with an error, or an empty string if it has crashed."""
 log = getLogger("quorum.worker")

@@ -1,7 +1,5 @@
 """Graceful shutdown: the first SIGTERM or SIGINT stops the parts, the second exits immediately."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Records that have not been decoded in full: inputs, the dead letters of refused ones, and the heads of entries."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from zlib import crc32
 

@@ -1,7 +1,5 @@
 """The accounts, checked against an independent ledger that computes average cost in exact fractions."""
 
-from __future__ import annotations
-
 from decimal import ROUND_UP, Context, Decimal, localcontext
 from fractions import Fraction
 from typing import Any

@@ -1,7 +1,5 @@
 """Funding, fees in the coin and dust reach the accounts once, and leave orders and round trips right."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

@@ -1,7 +1,5 @@
 """The desk's work per trade, counted in calls of Python functions, so that the machine and its load play no part."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from cProfile import Profile
 from typing import Any
@@ -15,6 +13,7 @@ from tests.support.agents.answers import accepted, canceled, filled, stated, vot
 from tests.support.agents.builders import bar
 from tests.support.agents.running import WIDE, Stage
 from tests.support.agents.scene import all_of, tick_of
+from tests.support.profiles import python_calls
 
 RISK = WIDE | {"order_pct": 0.5, "max_orders_per_day": 10_000}
 MOST_CALLS_PER_TRADE = 580
@@ -27,7 +26,7 @@ class Counted:
     def __init__(self, instruments: int, **sections: Any) -> None:
         self.names = [f"N{n}/USD@x" for n in range(instruments)]
         self.stage = Stage(*self.names, **sections | {"risk": RISK | sections.get("risk", {})})
-        self.profile = Profile(builtins=False)
+        self.profile = Profile()
         self.orders = dict[str, OrderRequested]()
 
     def moment(self, events: Iterable[Event], price: float) -> None:
@@ -55,7 +54,7 @@ class Counted:
         self.moment(events, price)
 
     def calls(self) -> int:
-        return sum(each.callcount for each in self.profile.getstats())
+        return python_calls(self.profile)
 
 
 BOOKS: dict[str, dict[str, Any]] = {

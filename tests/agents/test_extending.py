@@ -1,7 +1,5 @@
 """The examples of CONTRIBUTING.md work in a copy of the source: a breaker and an exit."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

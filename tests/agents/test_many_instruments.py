@@ -1,7 +1,5 @@
 """A book with thousands of instruments trades, and what cannot run live is refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.schemas.errors import BookError

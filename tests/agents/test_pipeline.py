@@ -1,7 +1,5 @@
 """The order in which the desk decides within one moment, and the ids of its answers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorum.schemas.base import Event

@@ -1,7 +1,5 @@
 """A running book starts, changes and retires by requests in its journal, even with open orders and votes."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

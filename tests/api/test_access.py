@@ -1,7 +1,5 @@
 """Logins, tokens and limits, against the real server."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import suppress

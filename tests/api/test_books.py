@@ -1,7 +1,5 @@
 """The routes that show a finished run: its state at any moment, its events, its chart, and the reasons."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from decimal import Decimal

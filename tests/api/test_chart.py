@@ -1,7 +1,5 @@
 """The data of a chart, against what the rule logged and what the replay wrote."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

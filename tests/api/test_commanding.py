@@ -1,7 +1,5 @@
 """What the API does after a sequencer has refused a command. Kafka is not needed."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

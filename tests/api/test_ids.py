@@ -1,7 +1,5 @@
 """An id means one folder or one log, whatever else a server finds and whenever it finds it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

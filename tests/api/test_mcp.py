@@ -1,7 +1,5 @@
 """The SDK's client uses the MCP servers on a finished run, over stdio and HTTP. Orders are in tests/integration."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 HYPOTHESIS_PROFILE=deep sends many more, and new ones each time.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Sweeps from a page and their rows as runs, and the names, notes and deletion of results."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sqlite3

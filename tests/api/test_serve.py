@@ -1,7 +1,5 @@
 """`quorum serve` and `quorum ops token`, as a user runs them."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import pty

@@ -1,7 +1,5 @@
 """Another program is the strategy of an embedded book. A refusal causes no order, and says why."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time
@@ -9,7 +7,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx2
 import pytest
@@ -26,7 +24,6 @@ from tests.support.embedded.rig import Rig, running
 from tests.support.patience import wait_for
 
 pytestmark = pytest.mark.slow
-T = TypeVar("T")
 
 
 @dataclass
@@ -40,7 +37,7 @@ class Live:
             self.rig.send(TradeTicked(**self.rig.stamp(), key=COIN, price=price, size=1e6))
             self.rig.host.turn()
 
-    def during(self, call: Callable[[], T]) -> T:
+    def during[T](self, call: Callable[[], T]) -> T:
         """Let the book take turns until a client has its answer."""
         with ThreadPoolExecutor(1) as pool:
             answer = pool.submit(call)

@@ -1,7 +1,5 @@
 """The candles of a chosen timeframe, against a plain loop over the bars in their market's local time."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The files of the web UI. What they do in a browser is tested in tests/browser."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 import httpx2

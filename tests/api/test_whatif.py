@@ -1,7 +1,5 @@
 """Compare and what-if through the API: the result, the limits, and hostile requests."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Uploads, drafts and jobs: a job equals its command line, and neither a request nor a stranger's file gets further."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Every `quorum …` command line in the docs, the examples and the product's hints names a command and its options."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Imports have no cycle and use only declared dependencies. `make lint` checks the layers, with import-linter."""
 
-from __future__ import annotations
-
 import re
 import sys
 import tomllib

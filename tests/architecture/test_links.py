@@ -1,7 +1,5 @@
 """Every relative link in the documentation, and every page that the code names, leads to a file and a heading."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

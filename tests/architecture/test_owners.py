@@ -4,8 +4,6 @@ Two checks complement each other. One watches assignments while books trade, and
 other reads all the code, including rare paths, and also finds changes to the contents of dicts and lists.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

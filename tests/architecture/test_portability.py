@@ -1,7 +1,5 @@
 """A backtest also runs on Windows, so only a few modules may use what Python offers only on Unix."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.architecture.tree import packages, sources

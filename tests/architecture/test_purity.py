@@ -1,7 +1,5 @@
 """The pure core has no outside inputs, and its results depend neither on the machine nor on the order of a set."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The runbook's sections, its index and the alerts match. test_links.py checks that each cited section exists."""
 
-from __future__ import annotations
-
 import re
 
 from quorum.connectors.alerts.message import KINDS

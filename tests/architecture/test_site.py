@@ -1,7 +1,5 @@
 """The site's navigation lists every page once. `make docs` checks the links."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.architecture.tree import ROOT

@@ -1,7 +1,5 @@
 """The command line starts fast: neither help nor a replay loads packages that it does not need."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

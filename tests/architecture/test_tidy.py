@@ -1,7 +1,5 @@
 """The source stays portable: it names no registry URLs and no local paths."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """`quorum data check` finds every kind of fault in an archive and reports no false ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

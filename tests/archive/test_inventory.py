@@ -1,7 +1,5 @@
 """What a new book learns from an archive: its instruments, their bar lengths, and its texts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from quorum.archive.inspection.inventory import take_inventory

@@ -1,7 +1,5 @@
 """The accuracy benchmark: its metrics and splits, and the lead of `finance` over plain VADER."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

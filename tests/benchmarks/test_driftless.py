@@ -1,7 +1,5 @@
 """Random rules earn nothing on driftless walks, and the benchmark notices an exchange on which they do."""
 
-from __future__ import annotations
-
 import pytest
 
 from benchmarks.driftless import MOST_ERRORS, profit

@@ -1,7 +1,5 @@
 """The fault benchmark detects wrong or missing positions and event ids with two contents."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """Stops fill on bars as on the trades behind them, and the benchmark notices an exchange on which they do not."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The files that benchmarks generate are up to date."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The hostile-market benchmark reports each violation with the seed that reproduces it."""
 
-from __future__ import annotations
-
 import pytest
 
 from benchmarks import hostile

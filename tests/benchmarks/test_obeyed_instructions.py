@@ -1,7 +1,5 @@
 """What bounds the harm when an instruction passes the checks, and every voter that sees it obeys."""
 
-from __future__ import annotations
-
 import pytest
 
 from benchmarks.attacks import Days

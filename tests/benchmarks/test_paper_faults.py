@@ -1,7 +1,5 @@
 """The check that follows the kills of `benchmarks.paper` finds what it claims to."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The book of `make bench` trades like a plain Python loop that shares no code with Quorum."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from statistics import fmean
 

@@ -1,7 +1,5 @@
 """On real prices and news, the voters are asked in time."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

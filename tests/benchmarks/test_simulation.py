@@ -1,7 +1,5 @@
 """The whole live system survives its simulated faults, and the simulation finds planted bugs."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

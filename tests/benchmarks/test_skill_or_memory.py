@@ -1,7 +1,5 @@
 """`quorum arena --cutoff` finds what was planted, pays for each answer once, and says when the data can't tell."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """`make bench` fails on other trades, on a broken case and on more calls, but never on a time."""
 
-from __future__ import annotations
-
 import sys
 
 import pyarrow.parquet as pq

@@ -1,7 +1,5 @@
 """The benchmark of a large universe trades what it says."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from benchmarks.universe import fills_of, write_market

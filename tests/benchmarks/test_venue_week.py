@@ -1,7 +1,5 @@
 """A few hours of `benchmarks/venue_week.py`: desk, executor, ccxt and test venue together."""
 
-from __future__ import annotations
-
 import pytest
 
 from benchmarks.venue_week import Week

@@ -3,8 +3,6 @@
 Without `chromium` or `firefox-esr` on the PATH, its tests are skipped; with QUORUM_REQUIRE_BROWSER=1 they fail.
 """
 
-from __future__ import annotations
-
 from tests.support.api.fixtures import ask_folder, book, client, run, server
 from tests.support.browser.fixtures import browser, complaints, firefox, tab
 

@@ -1,7 +1,5 @@
 """What the chart of a book draws, read from the pixels of its canvas."""
 
-from __future__ import annotations
-
 import csv
 import json
 import math

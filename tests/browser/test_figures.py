@@ -1,7 +1,5 @@
 """The offline pages of sweeps, experiments, arenas and gaps draw their charts, and read out the right values."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from decimal import Decimal

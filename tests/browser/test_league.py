@@ -1,7 +1,5 @@
 """The league of a folder of `quorum ask`, on the Models page and in its report."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """One server shows every book of the machine, whenever it was started, and sends each command to the right one."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The page of a live book without Kafka: closing a position, and what is at stake. The journal says what happened."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import time

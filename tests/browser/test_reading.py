@@ -1,7 +1,5 @@
 """Results explain themselves and read well: on the page and in the report, on a phone, and in Firefox."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

@@ -1,7 +1,5 @@
 """A run has one result: in the terminal, on its page and in its report."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

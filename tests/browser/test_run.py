@@ -1,7 +1,5 @@
 """Every page on a finished run. What a page shows is compared with the run's files or the API."""
 
-from __future__ import annotations
-
 import json
 import re
 from decimal import ROUND_HALF_UP, Decimal

@@ -1,7 +1,5 @@
 """A page acts on the run that was chosen, whatever has happened to the other runs and to the server since."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

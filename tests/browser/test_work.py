@@ -1,7 +1,5 @@
 """From a dropped file to compared runs, a saved book and a paper book. What a page shows is compared with the files."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

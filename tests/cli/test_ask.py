@@ -1,7 +1,5 @@
 """`quorum ask` on simulated mornings. Every service is a server on this machine."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

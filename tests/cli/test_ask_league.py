@@ -1,7 +1,5 @@
 """The league of a folder of `quorum ask`: one record everywhere, mended by late data, and open to newcomers."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 from decimal import Decimal

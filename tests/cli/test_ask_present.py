@@ -1,7 +1,5 @@
 """`quorum ask` votes on the present, fits the user's account, and keeps to the daily job."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """`quorum audit`: proving a run from its own log, and reporting the first difference."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

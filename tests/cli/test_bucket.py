@@ -1,7 +1,5 @@
 """Archives in S3: replays, audits and sweeps give the same results as from a local folder."""
 
-from __future__ import annotations
-
 import csv
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`quorum models calibration`: calibration figures per model, over one run or several."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """`quorum venue conformance`: input checks, supervision of the executor under test, and printed findings."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

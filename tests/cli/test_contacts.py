@@ -1,7 +1,5 @@
 """Reading a run never contacts an address that only the run names."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """`quorum control` and `quorum ops letters`: checks before a command is sent, and what is printed."""
 
-from __future__ import annotations
-
 import time
 from decimal import Decimal
 from pathlib import Path

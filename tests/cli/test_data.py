@@ -1,7 +1,5 @@
 """`quorum data check`: its findings and its exit codes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

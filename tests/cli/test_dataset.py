@@ -1,7 +1,5 @@
 """`quorum models dataset`: its summary and its one-sentence errors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

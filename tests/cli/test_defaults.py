@@ -1,7 +1,5 @@
 """A book that states only its costs gives the number that a sum on paper gives."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

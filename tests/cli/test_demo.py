@@ -1,7 +1,5 @@
 """`quorum demo` and the committed examples: both are reproducible."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """`quorum data download`: its report, interruption and resumption, and its errors."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`quorum new examples` writes the bundled files, and never changes one that exists."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.cli.commands import ROOT, quorum, refusal

@@ -1,7 +1,5 @@
 """Commands that need an optional dependency name the extra that installs it."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A recording stops paying a model that keeps failing, and every result says who really decided."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from decimal import Decimal

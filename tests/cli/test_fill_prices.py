@@ -1,7 +1,5 @@
 """From a file to its fills: no guess moves a price, and what a stated tick costs is reported."""
 
-from __future__ import annotations
-
 import csv
 import json
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """What a new user meets: ordinary mistakes get a hint, and their own code is trusted."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A stranger's folder and files: nothing is imported from the folder, and a check runs without secrets, in limits."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

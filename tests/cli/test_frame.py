@@ -1,7 +1,5 @@
 """The command line stays small, answers a wrong name with the right one, and completes in a shell."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """An import stores a file right, or refuses it in one sentence and writes nothing."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`quorum import`: its report, the archive that it writes, and its exit codes."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

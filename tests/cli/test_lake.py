@@ -1,7 +1,5 @@
 """`quorum ops lake`: output and exit codes."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """From prices in which every morning's breakout fails to the lesson in the console, the report and the inbox."""
 
-from __future__ import annotations
-
 import json
 from itertools import pairwise
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`quorum models`: listing and testing a book's models, with a confirmation before money is spent."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from decimal import Decimal
 from pathlib import Path

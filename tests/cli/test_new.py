@@ -1,7 +1,5 @@
 """`quorum new`: short books that trade, match their JSON Schema, and are never overwritten by accident."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

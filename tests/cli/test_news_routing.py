@@ -1,7 +1,5 @@
 """A story about two instruments reaches both, once, and a story about something else says so."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

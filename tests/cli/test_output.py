@@ -1,7 +1,5 @@
 """Outside text cannot control the terminal: every output path escapes control characters."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Variables override a book's file, visibly, and never a stored book."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

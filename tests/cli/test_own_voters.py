@@ -1,7 +1,5 @@
 """Voters of your own in every command, and the examples of docs/voting.md."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from importlib import import_module

@@ -1,7 +1,5 @@
 """`quorum control pending`, `approve` and `decline`: what is listed, and which command an ID leads to."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from unittest.mock import Mock

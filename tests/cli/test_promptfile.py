@@ -1,7 +1,5 @@
 """Prompt files: how a book loads them, and the error for each mistake."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A received book's code gets no keys until it is trusted, and a run's code is not executed by looking at the run."""
 
-from __future__ import annotations
-
 import json
 import os
 import pickle

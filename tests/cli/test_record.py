@@ -1,7 +1,5 @@
 """`quorum models record`, and `--cassette` of `quorum replay` and `quorum sweep`: model calls, cost and exit codes."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """`quorum replay`: the files that it writes, the input that it rejects, and its exit codes."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Real money does not start until its book states a size and limits."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

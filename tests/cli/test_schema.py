@@ -1,7 +1,5 @@
 """`quorum data schema`: published schemas are current, and --validate reports exactly what is wrong with a file."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

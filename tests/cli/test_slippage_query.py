@@ -1,7 +1,5 @@
 """The ready-made query of slippage, on a run."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.cli.commands import quorum

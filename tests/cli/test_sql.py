@@ -1,7 +1,5 @@
 """`quorum data sql`, `quorum ops lake build`, Athena's tables, and the options of the bars and sentiment workers."""
 
-from __future__ import annotations
-
 import csv
 import json
 import os

@@ -1,7 +1,5 @@
 """`quorum status`: the table for people, the JSON document for programs, and configuration errors."""
 
-from __future__ import annotations
-
 import io
 import json
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Untrusted runs, archives and recordings: decompression bombs, links that lead outside, and endless lines."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import os

@@ -1,7 +1,5 @@
 """A user's rule from the command line: the examples of docs/strategies.md, and whose code an audit runs."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

@@ -1,7 +1,5 @@
 """Every command that a page, a caveat or an alert suggests runs as printed, with its capital words filled in."""
 
-from __future__ import annotations
-
 import ast
 import re
 import shlex

@@ -1,7 +1,5 @@
 """`quorum sweep`: its results, the `--vary` syntax, and its errors."""
 
-from __future__ import annotations
-
 import csv
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """From a ticker to a verdict in two commands, and on to paper trading. Every service is a server on this machine."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

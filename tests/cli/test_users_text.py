@@ -1,7 +1,5 @@
 """What users name or type stays text: it is no formula in a CSV file, and no pattern in SQL."""
 
-from __future__ import annotations
-
 import csv
 import io
 import shutil

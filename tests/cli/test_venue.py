@@ -1,7 +1,5 @@
 """What stands between a book's file and real money: keys, confirmation, and the checks of account and book."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from pathlib import Path

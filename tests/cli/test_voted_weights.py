@@ -1,7 +1,5 @@
 """A vote on the portfolio through the commands: a hosted model, a Python voter and a built-in one, behind a mask."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

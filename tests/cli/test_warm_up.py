@@ -1,7 +1,5 @@
 """Indicators warm up before --from wherever a run is made or repeated, and annual figures fit the bars."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`quorum replay RUN` finds a run's inputs again, asks no model, and runs no code from the run's folder."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`quorum why`: verdicts and orders explained from a run, cassette or lake, and inconsistent records reported."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """`quorum why` on a book's file and on a run."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

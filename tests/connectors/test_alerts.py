@@ -1,7 +1,5 @@
 """The routes file, the wording of alerts, and what each channel sends."""
 
-from __future__ import annotations
-
 import html
 import json
 import logging

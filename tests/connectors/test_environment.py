@@ -1,7 +1,5 @@
 """Withheld keys leave the environment, and Quorum's own connectors still find them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Lines that are split in blocks equal those that are read one by one, also where one is too long."""
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Iterable
 from itertools import takewhile

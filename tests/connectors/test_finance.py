@@ -1,7 +1,5 @@
 """Features and scores of the finance voter."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 import pytest

@@ -1,7 +1,5 @@
 """A settings file cannot send a secret to a host of its choice: only the environment binds keys to hosts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The linear model of `finance`: stable scores, confidence curves and reproducible weights."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Each client reaches a host that only a proxy knows, with the proxy's login, and never shows its password."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """The HTTP server keeps answering while other clients hold idle, slow or broken connections."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The contract that folder and bucket stores share, and how a bucket store handles network faults."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Settings files are read exactly or rejected with the line at fault, and never take long to parse."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

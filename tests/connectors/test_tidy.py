@@ -1,7 +1,5 @@
 """Cleanup, length limits and ids of texts, shared by imports and feeds."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Code is trusted by its exact text, per user and machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

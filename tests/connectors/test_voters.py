@@ -1,7 +1,5 @@
 """The offline voters: their opinions, which depend only on the prompt, and the cost of importing them."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """A file is replaced only once its new content is complete."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

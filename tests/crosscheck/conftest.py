@@ -1,7 +1,5 @@
 """Reports that the cross-checks did not run if backtesting.py or TA-Lib is missing."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.crosscheck.peers import MISSING_PEER

@@ -4,8 +4,6 @@ The broker closes positions first in, first out, while the book uses the average
 while a position is open. Equity after every fill and the PnL of a closed position must be equal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal, localcontext
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """`quorum ask` with the real yfinance, whose requests a server on this machine answers."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Boosted trees find a planted pattern, find none in noise, and never know the period that they trade."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The calendars that come with Quorum have the sessions of exchange_calendars, on every day."""
 
-from __future__ import annotations
-
 import msgspec
 import numpy as np
 import pytest

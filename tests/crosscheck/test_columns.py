@@ -1,7 +1,5 @@
 """Strategies over the frames of pandas and Polars: planted look-ahead is found, and honest ones trade as they say."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every standard indicator equals TA-Lib's, on random and on real bars. The run prints the largest differences."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

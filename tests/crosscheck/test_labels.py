@@ -1,7 +1,5 @@
 """When signals, weights, series and extra columns count as known, and what is refused for looking ahead."""
 
-from __future__ import annotations
-
 from itertools import product
 from pathlib import Path
 from typing import Any

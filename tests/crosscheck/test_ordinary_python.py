@@ -1,7 +1,5 @@
 """Strategies that call TA-Lib, scikit-learn and an optimizer trade as in a plain loop, and on paper."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Callable

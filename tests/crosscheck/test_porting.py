@@ -1,7 +1,5 @@
 """What people bring from other engines either gives the number that they expect, or says why not."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Frames of pandas and Polars as bars, signals, weights and series, beside plain loops and backtesting.py."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Downloads through the real yfinance and alpaca-py. Only their HTTP requests are answered here."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

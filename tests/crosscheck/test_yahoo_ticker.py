@@ -1,7 +1,5 @@
 """A book that `quorum new --ticker` writes without a key gets its past and live prices through the real yfinance."""
 
-from __future__ import annotations
-
 import asyncio
 from copy import deepcopy
 from datetime import date

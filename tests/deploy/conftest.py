@@ -1,7 +1,5 @@
 """Report in the test summary that docker-compose.yml was not validated because Docker Compose is missing."""
 
-from __future__ import annotations
-
 import pytest
 
 

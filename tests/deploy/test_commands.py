@@ -1,7 +1,5 @@
 """Every command that a deployment starts exists. This reads the sources; tests/infra renders them with their tools."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """docker-compose.yml: pinned images, health checks and volumes, consistent with Kafka, Prometheus and Grafana."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

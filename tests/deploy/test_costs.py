@@ -1,7 +1,5 @@
 """The table of costs in the manual is the one that the prices give."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from deploy.costs import table

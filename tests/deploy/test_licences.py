@@ -1,7 +1,5 @@
 """Runtime dependencies carry no license that restricts users more than Apache-2.0 does."""
 
-from __future__ import annotations
-
 import re
 from importlib.metadata import PackageNotFoundError, metadata
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The ports that tests and local brokers pick."""
 
-from __future__ import annotations
-
 import secrets
 import socket
 

@@ -1,7 +1,5 @@
 """The Python reference covers every public name, argument, attribute and result."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Iterator

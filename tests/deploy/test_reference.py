@@ -1,7 +1,5 @@
 """The generated reference is current and complete."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

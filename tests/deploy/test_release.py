@@ -1,7 +1,5 @@
 """`make release`, on a small project in a temporary repository and with a key that is thrown away."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The rotation of Kafka's passwords, against moto. tests/integration tries its login on a broker."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from collections.abc import Iterator

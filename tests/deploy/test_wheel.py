@@ -1,7 +1,5 @@
 """The wheel: one top-level package, complete, and free of conflicts with other packages."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """GitHub's workflows run with the least privilege, and every pull request gets the checks of `.ci/run`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Damaged archives and recordings cause no traceback, no long run time, and no file outside the archive."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Untrusted books, feeds and prompts cause no traceback or long run time, leak no secret, and obey their limits."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Arbitrary bytes sent to a port never hang it, log a traceback, or publish unsigned or forbidden events."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import Counter

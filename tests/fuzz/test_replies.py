@@ -1,7 +1,5 @@
 """Arbitrary replies of model providers cause no crash, key leak, long run time or invalid vote."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from functools import partial

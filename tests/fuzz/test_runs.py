@@ -1,7 +1,5 @@
 """Damaged runs cause no traceback, long run time or terminal escapes, and no tampered log passes its audit."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Arbitrary records on input topics never stop a book, take long, or make a desk emit unreadable events."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The definitions of docs/indicators.md, on charts small enough to check by hand."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What the cross-check with TA-Lib leaves open: bad settings, flat markets, crosses, sessions and the score."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Runs the tools that `make infra` installs. Without QUORUM_INFRA=1, which it sets, these tests are skipped."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The Helm chart: lint, Kubernetes' schemas, a policy scan, and pods that start as Quorum's roles must."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

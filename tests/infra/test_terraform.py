@@ -1,7 +1,5 @@
 """The Terraform module: validation, plans against a mock, a policy scan, and what it creates in moto."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 Without either, these tests are skipped and the summary says so; with QUORUM_REQUIRE_KAFKA=1 they fail.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """Creating and deleting the topics on a real broker."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterator
 

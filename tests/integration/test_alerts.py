@@ -1,7 +1,5 @@
 """The alerts worker on Kafka: through kill -9, with two workers, without a broker, and with a Telegram bot."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

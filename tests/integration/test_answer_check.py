@@ -1,7 +1,5 @@
 """The check that every order is answered once, which the tests that kill workers rely on, finds planted faults."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 

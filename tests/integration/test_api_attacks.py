@@ -3,8 +3,6 @@
 Each attack spoils one part of a request that would otherwise succeed. The last tests show that it would.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

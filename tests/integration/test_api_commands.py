@@ -1,7 +1,5 @@
 """Commands through the API, on a real Kafka: the response says what the journal and the desk made of each."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

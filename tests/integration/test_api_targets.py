@@ -1,7 +1,5 @@
 """Targets reach a book on Kafka over HTTP, and its refusals come back."""
 
-from __future__ import annotations
-
 import time
 
 from quorum.schemas.events.decisions import PositionWanted

@@ -1,7 +1,5 @@
 """The lake contains every Kafka record once and unchanged, despite crashes and network faults."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from itertools import takewhile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Invalid input goes to the dead letters with its bytes and the reason; valid input is journaled."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """The web UI on a live book with a real Kafka. What a button did is checked in the journal."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Changing the settings or the software of a running book keeps its positions, and the audit passes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator

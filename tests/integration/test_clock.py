@@ -1,7 +1,5 @@
 """The sequencer while the system clock is wrong, and after its journal was deleted."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The conformance kit on a real broker: our executor and the examples honor the contract, even when killed."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """`quorum control` against a real broker and sequencer: the output matches what happened to each command."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """One day of data end to end: an exchange feed and a news folder, Kafka, the archiver, the lake, and a replay."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """`make demo-kafka` tells its whole story, and leaves no process behind however it ends."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """The desk on a real broker: when killed, it loses no output and repeats only output after its last progress record."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

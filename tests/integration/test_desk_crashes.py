@@ -1,7 +1,5 @@
 """A failed desk ends even if Faust hangs, so that it never decides beside its successor."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

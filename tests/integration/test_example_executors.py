@@ -1,7 +1,5 @@
 """The example executors on a real broker: what they make of bars, late ticks and their own history."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The paper executor on a real broker: when killed at any point, it neither loses nor repeats a fill."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

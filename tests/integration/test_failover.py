@@ -1,7 +1,5 @@
 """Books trade on while brokers of a replicated cluster fail. `benchmarks.failover` runs more seeds."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Faults do not change the outcome: a few runs of `benchmarks.faults`, which covers many more."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

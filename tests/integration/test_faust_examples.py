@@ -1,7 +1,5 @@
 """Quorum's Faust agents, and the examples of users' own, run as ordinary Faust workers."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Exchange data through the real ccxt to a real Kafka: the topic equals the recording, even after disconnects."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

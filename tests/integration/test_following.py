@@ -1,7 +1,5 @@
 """The follower on a real Kafka: a recent window shows the same states as the whole journal."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """Forged records stop no worker, change no result, and are reported."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import closing

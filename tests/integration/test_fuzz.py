@@ -1,7 +1,5 @@
 """No bytes on any topic stop a reader. `python -m benchmarks.fuzz` runs more roles, with more records."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from random import Random

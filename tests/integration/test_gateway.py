@@ -1,7 +1,5 @@
 """The model gateway on a real broker: every request is answered, even if a gateway is killed or a model hangs."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The sequencer's reader of inputs, on a real broker."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """Apache Kafka passes the contract that the simulation's cluster is held to."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

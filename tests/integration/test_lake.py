@@ -1,7 +1,5 @@
 """Archiving and restoring topics on a real Kafka: every record returns to its original offset."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """After an outage of the desk, overdue entry orders expire instead of trading on outdated decisions."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Live equals replay: an audit rebuilds a live session's decisions from its journal, byte for byte."""
 
-from __future__ import annotations
-
 import random
 import time
 from pathlib import Path

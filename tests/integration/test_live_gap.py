@@ -1,7 +1,5 @@
 """A session on Kafka with missing ticks, a pause, delays, higher fees and worse fills: each shows in its own part."""
 
-from __future__ import annotations
-
 import math
 import sys
 import time

@@ -1,7 +1,5 @@
 """After `fills` was lost, the journal gives the executor its memory back, or the restore says why it cannot."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import nullcontext

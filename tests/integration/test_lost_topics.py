@@ -1,7 +1,5 @@
 """A lost topic is named, loosens no limit, and holds the workers up only until it exists again."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """SIGTERM ends a background `make kafka` together with its broker."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

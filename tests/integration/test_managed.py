@@ -1,7 +1,5 @@
 """A paper book with exits, pre-trade checks, a closing breaker and a memory survives the death of its desk."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from itertools import count

@@ -1,7 +1,5 @@
 """MCP clients on a live book: no order reaches the venue without a person. The test plays the venue."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Iterator

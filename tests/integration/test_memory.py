@@ -1,7 +1,5 @@
 """The largest memory on a real broker: it is saved, restored, and handed over to another release."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

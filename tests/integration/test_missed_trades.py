@@ -1,7 +1,5 @@
 """`quorum venue check --missed-trades` writes to either kind of log, and only in the executor's place."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime
 from decimal import Decimal

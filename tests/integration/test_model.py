@@ -1,7 +1,5 @@
 """A live book whose rule is a machine-learning model."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`quorum control learn` and the answers to its lessons, against a real broker and `quorum live`."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from pathlib import Path

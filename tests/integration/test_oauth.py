@@ -1,7 +1,5 @@
 """A broker that verifies signed tokens, and ends each session when its token expires."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Who executes is a fact of the book: no worker simulates fills for one that began with `--executor none`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested

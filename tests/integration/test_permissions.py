@@ -1,7 +1,5 @@
 """Each role as its own user, on a broker that checks permissions: it can do its own work and nothing else."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

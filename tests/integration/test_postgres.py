@@ -1,7 +1,5 @@
 """The tables equal the log, whatever happens to the projector or the server. The log is read with plain `json`."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

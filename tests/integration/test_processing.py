@@ -1,7 +1,5 @@
 """The processing workers on a real Kafka: their output follows the batch rules, even if a worker dies."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence

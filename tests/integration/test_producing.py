@@ -1,7 +1,5 @@
 """Events of the example producer enter the journal; duplicates count once and go to the dead letters."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

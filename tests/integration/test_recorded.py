@@ -4,8 +4,6 @@ The data is sent at high speed to live workers that are killed meanwhile, and th
 byte for byte. `pytest -s tests/integration/test_recorded.py` prints the counts.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

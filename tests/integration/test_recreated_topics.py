@@ -1,7 +1,5 @@
 """A topic is deleted and created again under its readers. Kafka's client may then deliver nothing, and say nothing."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import closing

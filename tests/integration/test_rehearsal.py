@@ -1,7 +1,5 @@
 """The same archive through Kafka and through the local engine produces the same log, byte for byte."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

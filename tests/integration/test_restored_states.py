@@ -1,7 +1,5 @@
 """After a restore, workers continue near the end of the lake, and repeat what its shorter topics lack."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path

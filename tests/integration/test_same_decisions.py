@@ -4,8 +4,6 @@ Each side has its own sequencer, desk and paper executor. The test moves their c
 arrival times and clock events are inputs too. Only the verdicts are recorded on one side and sent to the other.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A broker that requires certificates or passwords: valid clients connect, others learn which setting is wrong."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

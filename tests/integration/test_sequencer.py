@@ -1,7 +1,5 @@
 """The sequencer on a real broker: backlogs keep their timestamps, and books start and stop while it runs."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A session on a real broker is audited, explained and compared from its lake alone."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

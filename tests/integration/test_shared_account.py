@@ -1,7 +1,5 @@
 """A real book on Kafka, through ccxt, while its owner trades, the venue changes, and the desk dies."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from decimal import Decimal

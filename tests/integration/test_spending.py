@@ -1,7 +1,5 @@
 """Outside models on a real broker: every call is logged first, no cap is exceeded, nothing is paid twice."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

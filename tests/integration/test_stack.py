@@ -1,7 +1,5 @@
 """The whole system in one command: the services of docker-compose.yml as processes, and `make live-kafka`."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A lake neither brings back settings that were replaced, nor continues a topic with another history."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing, nullcontext
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A desk whose Faust application stops fetching records is restarted, and its book loses nothing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

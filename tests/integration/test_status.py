@@ -1,7 +1,5 @@
 """`quorum status` against a real broker shows what the sequencer and the desk have written."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

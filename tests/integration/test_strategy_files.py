@@ -1,7 +1,5 @@
 """A user's rule on Kafka: the same log as in a replay, and a change of its file on a machine that trusts nothing."""
 
-from __future__ import annotations
-
 import shutil
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A book of `quorum paper` switches to Kafka as docs/live.md says: it goes flat, retires and starts anew."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Two books on two workers: if one worker is killed, the other takes over its books, and their logs do not show it."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Posts from X to a real Kafka: the topic equals what was posted, despite a disconnect and a restart."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Topics under somebody else's rules, on real brokers."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

@@ -1,7 +1,5 @@
 """What others do to the topics: they add partitions, use their own partitioners, and leave transactions open."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The current workers take over from every release on Kafka, with positions open, and pass an audit across it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The executor of a real account on Kafka: crashes, two at once, and lost connections."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

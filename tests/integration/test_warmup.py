@@ -1,7 +1,5 @@
 """A live book that warms up with the bars of an archive."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

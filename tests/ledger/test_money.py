@@ -1,7 +1,5 @@
 """Decimals print and round the same way under any decimal context."""
 
-from __future__ import annotations
-
 from decimal import ROUND_UP, Context, Decimal, localcontext
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """The real all-MiniLM-L6-v2 finds passages by their meaning."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A real language model votes through llama.cpp. What it votes may differ between machines, and is not tested."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections import Counter

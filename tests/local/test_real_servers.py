@@ -1,7 +1,5 @@
 """A real language model votes through llama.cpp's server and through Ollama, with no setting for either."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """From a ticker to a verdict with a real language model behind llama.cpp's server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

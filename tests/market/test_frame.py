@@ -1,7 +1,5 @@
 """Frames convert to events and back without loss."""
 
-from __future__ import annotations
-
 import msgspec
 import numpy as np
 import pytest

@@ -1,7 +1,5 @@
 """Dividends, splits, renames and delistings, from the imported file to the summary."""
 
-from __future__ import annotations
-
 import csv
 import json
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The audit reports the first difference, for any block size and before any later failure."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Every market is also mirrored at 100 and traded short, which must give the same profit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

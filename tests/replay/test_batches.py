@@ -2,8 +2,6 @@
 reads its responses for the bill.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time

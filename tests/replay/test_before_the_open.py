@@ -1,7 +1,5 @@
 """Stocks are asked about before their open, and the vote trades at that open."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

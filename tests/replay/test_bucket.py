@@ -1,7 +1,5 @@
 """An archive in a bucket yields the same rows as a folder, also with partial fetches and network faults."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

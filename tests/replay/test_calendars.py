@@ -1,11 +1,9 @@
 """Exchange calendars, from an imported file to the fills. Times and holidays are the exchanges' published ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -25,7 +23,6 @@ from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates, import_text, summary_of, write_book
 from tests.support.replay import venue
 
-E = TypeVar("E", bound=Event)
 STOCK = "ACME/USD@x"
 OTHER = "ELSE/USD@x"
 JANUARY = ["2024-01-10", "2024-01-11", "2024-01-12", "2024-01-16", "2024-01-17", "2024-01-18"]  # the 15th is a holiday
@@ -56,7 +53,7 @@ def book_on(folder: Path, calendar: str, wants: str = "LONG", parameters: str = 
     )
 
 
-def logged(book: Path, kind: type[E]) -> list[E]:
+def logged[E: Event](book: Path, kind: type[E]) -> list[E]:
     return list(RunDir(book.parent / "run").events("journal" if kind is OrderFilled else TOPIC_OF[kind], kind))
 
 

@@ -1,7 +1,5 @@
 """Recorded answers match by model, parameters and prompt; questions that were never sent have no answer."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Each kind of cost, against an amount that can be computed independently."""
 
-from __future__ import annotations
-
 from csv import DictReader
 from pathlib import Path
 

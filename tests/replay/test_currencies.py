@@ -1,7 +1,5 @@
 """Books in several currencies, from the import to the report."""
 
-from __future__ import annotations
-
 import csv
 from collections import defaultdict
 from collections.abc import Callable

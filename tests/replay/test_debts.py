@@ -1,7 +1,5 @@
 """Short positions, loans and perpetuals cost a rate by default, and an account that they ruin is liquidated."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

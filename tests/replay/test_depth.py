@@ -1,7 +1,5 @@
 """A quote's depth: it is checked, changes no fill, and reaches MCP. Rules read the series that quotes provide."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A what-if without a change differs in nothing, and a planted change shows where it first acts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

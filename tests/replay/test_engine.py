@@ -1,7 +1,5 @@
 """The log of a replay does not depend on batch size, process, hash seed, resume point or later data."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Timing of the simulated exchange's responses, and its contract with the host."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.replay.exchange.simulated import REMEMBERED_ORDERS, SimulatedExchange

@@ -1,7 +1,5 @@
 """Slippage, fees and the volume cap of the simulated exchange."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

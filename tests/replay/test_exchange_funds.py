@@ -1,7 +1,5 @@
 """Purchases wait for the sales that pay for them, when market data arrives row by row as in paper trading."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

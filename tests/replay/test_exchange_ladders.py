@@ -1,7 +1,5 @@
 """Stop entries, orders that lapse with a bar, limit exits, moved levels, and several entries at once."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

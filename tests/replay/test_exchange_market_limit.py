@@ -1,7 +1,5 @@
 """Fill prices of market and limit orders on bars, trades and quotes."""
 
-from __future__ import annotations
-
 from tests.support.replay.venue import (
     FLAT,
     LONG_BAR,

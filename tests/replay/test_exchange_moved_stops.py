@@ -1,7 +1,5 @@
 """A stop at 90 is moved to 95 after the third bar. No bar slips between the two, and none is seen too early."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A market order at the venue by a bar's open fills there, even if a cancel arrives before the bar is known."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import pairwise
 from typing import Any

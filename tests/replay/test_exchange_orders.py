@@ -1,7 +1,5 @@
 """Rejections, cancellations, expiries and reduce-only orders of the simulated exchange."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import msgspec

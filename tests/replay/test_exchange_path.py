@@ -1,7 +1,5 @@
 """Orders trade in the order in which the path of a bar reaches them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A post-only order rests at the end of the queue, or is rejected."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from quorum.replay.exchange.instrument_orders import WOULD_TAKE

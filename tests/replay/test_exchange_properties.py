@@ -1,7 +1,5 @@
 """Properties of the simulated exchange on random markets and orders, with times and prices that often tie."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import ROUND_UP, Decimal, localcontext
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Entries with a stop and a take_profit, and the `max_notional` limit of a position."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import msgspec

@@ -1,7 +1,5 @@
 """An order costs the simulated exchange the same, however many other instruments have positions and orders."""
 
-from __future__ import annotations
-
 import sys
 from types import FrameType
 from typing import Any

@@ -1,7 +1,5 @@
 """The tape skips most rows, and still shows what a loop over all of them does."""
 
-from __future__ import annotations
-
 from random import Random
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """Fill prices of stops and take-profits, and which comes first if one bar touches both."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import msgspec

@@ -1,7 +1,5 @@
 """A foreign holding is bought with exchanged cash. Other positions have only their profit in the foreign currency."""
 
-from __future__ import annotations
-
 import csv
 import json
 from collections.abc import Callable

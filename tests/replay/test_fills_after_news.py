@@ -1,7 +1,5 @@
 """A vote gets the open of the bar in which it ends only if it knows nothing newer than that open."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """At any time, orders meet one series of an instrument's prices: the finest there is."""
 
-from __future__ import annotations
-
 import csv
 from pathlib import Path
 from typing import Any

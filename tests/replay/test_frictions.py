@@ -1,7 +1,5 @@
 """From the idea to reality: every row against a plain loop or an independent calculation."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from decimal import Decimal

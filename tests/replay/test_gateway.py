@@ -1,7 +1,5 @@
 """The replay gateway returns recorded answers byte for byte, and never takes damage for a missing answer."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The golden session replays to the same bytes, passes its audit, and fails it after tampering."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """A rule gets what it asks for although a second venue, a lesson, a halt or a schedule comes in between."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A book's averages start from the newest closed bars of an archive, built as the book would build them."""
 
-from __future__ import annotations
-
 from operator import attrgetter
 from pathlib import Path
 

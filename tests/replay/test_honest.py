@@ -1,7 +1,5 @@
 """Honest runs pass their audit, even if they were stopped or their archive grew; forged runs fail it."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """A live bar arrives after the clock event of its end, and an archived one before it. A book decides alike on both."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from operator import attrgetter
 from pathlib import Path

@@ -4,8 +4,6 @@ Each test is named after a file in LEAN's `Algorithm.CSharp`. Where a book pays 
 Its `SetHoldings` keeps 0.25 % in cash. Daily bars stand in for the hours and minutes of the three on splits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """On walks whose paths are known, the guesses from their bars hit an entry's exits as often as the walks did."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The log: same bytes and digest for any block size, no writes after a gap, and errors that reach the caller."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Mapping
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Ratios of bars longer than a day are annualized by the number of such bars in a year."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

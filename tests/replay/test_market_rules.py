@@ -1,7 +1,5 @@
 """Orders wait during a suspension, at a locked price limit and on the day of a purchase, and fill afterwards."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from random import Random

@@ -1,7 +1,5 @@
 """The memory in replays: no look-ahead, and recorded answers to questions that show trades."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from pathlib import Path

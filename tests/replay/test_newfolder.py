@@ -1,7 +1,5 @@
 """A command's output appears completely or not at all, even if it is killed or the disk is full."""
 
-from __future__ import annotations
-
 import os
 import resource
 from collections.abc import Iterator

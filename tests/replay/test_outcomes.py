@@ -1,7 +1,5 @@
 """Excursions and scorecards of whole replays: against plain recomputation, and in bulk against one by one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

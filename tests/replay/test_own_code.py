@@ -1,7 +1,5 @@
 """What replays, audits and what-ifs do with a user's code, and with the targets of another program."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Decimal
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """Portfolios on daily bars, from imported files to the fills, through the commands that a user types."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """The unit of prices and of money changes no result."""
 
-from __future__ import annotations
-
 import csv
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Prices below zero, and tick sizes that change."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

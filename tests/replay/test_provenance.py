@@ -1,7 +1,5 @@
 """A log names the code that wrote it, and an audit with other code says so first."""
 
-from __future__ import annotations
-
 import json
 import runpy
 import shutil

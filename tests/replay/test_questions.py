@@ -1,7 +1,5 @@
 """Recorded and shared verdicts give the same replay as the voters, and missing ones are handled as the book says."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any

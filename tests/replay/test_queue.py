@@ -1,7 +1,5 @@
 """How many calls a recording makes at once, against servers that are simulated on a clock of their own."""
 
-from __future__ import annotations
-
 import threading
 from heapq import heappop, heappush
 

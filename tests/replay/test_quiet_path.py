@@ -1,7 +1,5 @@
 """The quiet path leaves the same log and the same state as taking each bar by itself."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

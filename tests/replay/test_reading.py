@@ -1,7 +1,5 @@
 """A reader marks rows as a run only if they need neither sorting nor deduplication."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pyarrow.parquet as pq

@@ -1,7 +1,5 @@
 """Random weights, long and short, beside a plain loop that sizes at the close and trades at the next open."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from fractions import Fraction

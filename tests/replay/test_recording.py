@@ -1,7 +1,5 @@
 """Models are asked once, before the replay and within the budget; later runs reuse their answers."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A replay of a lake omits and counts the records that the live system refused."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

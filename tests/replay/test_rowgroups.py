@@ -1,7 +1,5 @@
 """Reads only the needed parts of an archive: files chosen by folder, row groups by their statistics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

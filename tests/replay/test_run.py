@@ -1,7 +1,5 @@
 """However a run ends, its log is closed with correct checksums, and the audit can rebuild it."""
 
-from __future__ import annotations
-
 import csv
 import errno
 import gc

@@ -1,7 +1,5 @@
 """Passing over the bars between two signals leaves the same log and the same state as answering each bar."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """A sweep gives the same results as single replays, for any number of processes."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Synthetic markets: reproducible from a seed, valid, and with news that precedes price moves."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from pathlib import Path
 

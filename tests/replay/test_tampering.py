@@ -3,8 +3,6 @@
 The forger is careful: each change is plausible, and `SHA256SUMS` and the digest in `summary.json` are recomputed.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import shutil
@@ -85,7 +83,7 @@ def passed(run: Path, forgeries: Iterable[Forgery]) -> list[str]:
         try:
             audit(run)
             missed.append(forgery.name)
-        except (ArchiveError, DivergedError):
+        except ArchiveError, DivergedError:
             pass
         for path, data in before.items():
             path.write_bytes(data)

@@ -1,7 +1,5 @@
 """A cassette on disk loses nothing that was written, and reports damage as an error with its position."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

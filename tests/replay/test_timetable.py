@@ -1,7 +1,5 @@
 """A portfolio of several markets is called once per period, whichever markets come and go."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from itertools import groupby

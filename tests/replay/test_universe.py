@@ -1,7 +1,5 @@
 """Universes that change: members join, leave, pause and are delisted."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Resting entries that end inside a bar: they fill if that is certain, and are counted if it is possible."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

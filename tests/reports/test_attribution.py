@@ -1,7 +1,5 @@
 """Each planted cause of a profit appears in its own row, and every table adds up to the cent."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 from fractions import Fraction

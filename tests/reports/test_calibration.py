@@ -1,7 +1,5 @@
 """Brier score and reliability curve, against worked examples and their identities; savings of a screen."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The candles of a report do not depend on how its market data was batched."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Warnings before a replay of a book that cannot trade, and none for a book that can."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

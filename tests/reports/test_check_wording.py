@@ -1,7 +1,5 @@
 """Every kind of rejection that the desk logs reads as a sentence, wherever it is shown."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, get_args
 

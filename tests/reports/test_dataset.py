@@ -1,7 +1,5 @@
 """Datasets: outcomes never cross the split, questions are unique, and lines have the service's format."""
 
-from __future__ import annotations
-
 import json
 from hashlib import sha256
 from pathlib import Path

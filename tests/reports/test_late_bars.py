@@ -1,7 +1,5 @@
 """A report takes the same bars for late as the book does, for any mix of feeds and any batches."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The league finds skill soon, and finds none in luck or in leaning long, although it is read every day."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The equity curve that is derived from a backtest's few marks equals the one that a mark in every interval gives."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from msgspec.structs import replace

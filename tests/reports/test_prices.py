@@ -1,7 +1,5 @@
 """A report samples the prices that the agents saw, for any data and any batches."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """Every reader of a log counts a call's newest outcome alone, and no answer that was given after its outcome."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

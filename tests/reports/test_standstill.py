@@ -1,7 +1,5 @@
 """A run reports when and why it stopped trading or never began, and what it owes; metrics end at the stop."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A sweep's page has a table and a chart, and marks runs that stopped early."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Outputs do not depend on how little of a run stays in memory, nor on whether its log is followed or read."""
 
-from __future__ import annotations
-
 import csv
 import gc
 import tracemalloc

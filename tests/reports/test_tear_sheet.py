@@ -1,7 +1,5 @@
 """What a run's result says about luck, and which caveats it puts first."""
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

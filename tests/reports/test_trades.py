@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import csv
 from decimal import Decimal, localcontext
 from itertools import pairwise

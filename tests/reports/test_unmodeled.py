@@ -1,7 +1,5 @@
 """What a replay cannot model is refused, or named in a caveat with its instrument. Crypto gets no false alarm."""
 
-from __future__ import annotations
-
 import csv
 import json
 from pathlib import Path

@@ -2,8 +2,6 @@
 
 # ruff: noqa: ARG005 - every rule takes `bar` and `last`
 
-from __future__ import annotations
-
 from math import floor
 from pathlib import Path
 from typing import Any

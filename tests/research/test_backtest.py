@@ -1,7 +1,5 @@
 """The Python API gives the results of the commands, as tables and charts."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The terminal, Python and the pages show the same caveats, which name the user's own symbols and dates."""
 
-from __future__ import annotations
-
 import json
 from html import unescape
 from pathlib import Path

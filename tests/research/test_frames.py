@@ -1,7 +1,5 @@
 """Backtests of data frames. Those of pandas and polars are among the cross-checks."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

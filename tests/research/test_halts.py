@@ -1,7 +1,5 @@
 """Breakers and the volume cap on daily bars, from frames to fills."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A run's figures cover its strategy's own time: from its first signal or the end of its warm-up."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

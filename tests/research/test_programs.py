@@ -1,7 +1,5 @@
 """The Python API works in a fresh interpreter: in any order of imports, in a plain script, and in a notebook."""
 
-from __future__ import annotations
-
 import ast
 import re
 import sys

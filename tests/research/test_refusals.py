@@ -1,7 +1,5 @@
 """A run whose figures are probably wrong is refused, wherever it is started, until its user confirms it."""
 
-from __future__ import annotations
-
 import json
 import pickle
 import re

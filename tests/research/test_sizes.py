@@ -2,8 +2,6 @@
 
 # ruff: noqa: ARG005 - every rule takes `bar` and `last`
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any

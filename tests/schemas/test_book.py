@@ -1,7 +1,5 @@
 """Books whose fields are each valid but contradict one another."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.schemas.book.parse import parse_book

@@ -1,7 +1,5 @@
 """A book's file: its JSON Schema agrees with the reader, and the defaults follow the bar length."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

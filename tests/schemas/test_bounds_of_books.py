@@ -1,7 +1,5 @@
 """Every number in a book's settings has bounds in its type. A new number without bounds fails here."""
 
-from __future__ import annotations
-
 from math import inf, isfinite, nan, nextafter
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """Checks across fields and on times. Each refusal names the event, the field and the reason."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Each event has exactly one encoding, the same in every process, and decodes to an equal event."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

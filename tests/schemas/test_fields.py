@@ -1,7 +1,5 @@
 """Every field of every event accepts values at its bounds and rejects values beyond them."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from math import inf, nextafter
 from typing import Annotated

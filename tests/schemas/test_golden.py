@@ -1,7 +1,5 @@
 """Events written by earlier releases stay readable, and encode to the same bytes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

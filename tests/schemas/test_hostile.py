@@ -1,7 +1,5 @@
 """Input from careless or hostile producers is rejected with a short, readable reason."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

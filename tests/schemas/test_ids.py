@@ -1,7 +1,5 @@
 """Ids never change, are the same on every machine, and differ between events."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The published JSON Schemas: events that match them can be decoded, whichever program wrote them."""
 
-from __future__ import annotations
-
 import json
 import re
 from decimal import Decimal

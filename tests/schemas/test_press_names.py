@@ -1,7 +1,5 @@
 """Companies are found by the names that people use, also as GDELT spells them, and nothing else is."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.schemas.press_names import Mentions, press_names

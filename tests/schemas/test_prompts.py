@@ -1,7 +1,5 @@
 """Prompt templates: their slots are fields of a question's parts, and each mistake is explained."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.schemas.events.verdicts import PricePart

@@ -1,7 +1,5 @@
 """Threads may decode a type for the first time together. Before msgspec 0.23, that ended in a segmentation fault."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

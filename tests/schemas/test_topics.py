@@ -1,7 +1,5 @@
 """The topic table: every event type has exactly one topic, and Kafka accepts all names."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

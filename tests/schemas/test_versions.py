@@ -1,7 +1,5 @@
 """Old event versions are upcast step by step. A version without an upcaster is rejected, never guessed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

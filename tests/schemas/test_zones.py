@@ -1,7 +1,5 @@
 """Time zones come from the pinned edition, and from nowhere else."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

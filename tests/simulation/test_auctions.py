@@ -1,7 +1,5 @@
 """Hostile daily markets whose books trade at the open or the close."""
 
-from __future__ import annotations
-
 from itertools import count
 from random import Random
 

@@ -1,7 +1,5 @@
 """Regression tests: markets that once broke a risk invariant, or seemed to."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any

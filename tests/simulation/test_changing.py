@@ -3,8 +3,6 @@
 `python -m benchmarks.hostile --with changes` tries thousands more seeds.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of the checker itself: a correct log passes, and every planted fault is reported by its kind."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
 from typing import Any

@@ -3,8 +3,6 @@
 `python -m benchmarks.hostile --seed SEED --runs 1 --with "OPTIONS" --show` prints every event of a failed run.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

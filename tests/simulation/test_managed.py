@@ -1,7 +1,5 @@
 """Every exit of the table, alone in hostile markets."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

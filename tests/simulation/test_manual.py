@@ -1,7 +1,5 @@
 """Manual trades in hostile markets: the limits hold, and every command is answered."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.schemas.codec import decode, encode

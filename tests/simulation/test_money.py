@@ -1,7 +1,5 @@
 """Limits and accounts hold in several currencies."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

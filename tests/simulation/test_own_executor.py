@@ -1,7 +1,5 @@
 """A book stays right beside a user's executor that does everything that the guide allows."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.own_executor.session import BUGS, Session

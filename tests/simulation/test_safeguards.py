@@ -1,7 +1,5 @@
 """The hostile markets catch a desk that has one of its safeguards removed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Hostile markets for portfolios."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

@@ -1,7 +1,5 @@
 """The functions of `quorum.portfolios`, against numpy and their definitions."""
 
-from __future__ import annotations
-
 import re
 from math import nan
 from pathlib import Path

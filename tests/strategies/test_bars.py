@@ -1,7 +1,5 @@
 """The bars that a rule sees, and the market event on which each appears."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import groupby, pairwise
 from operator import attrgetter

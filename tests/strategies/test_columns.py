@@ -1,7 +1,5 @@
 """Strategies over columns, on frames of NumPy. tests/crosscheck/test_columns.py has those of pandas and Polars."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from pathlib import Path
 from typing import Any

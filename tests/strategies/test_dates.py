@@ -1,7 +1,5 @@
 """A bar knows its place in the trading day, week and month."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """A strategy sees earlier prices adjusted for the dividends so far, and the newest price as it really is."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A rule writes the same log whole, step by step and resumed, and `check` notices when it does not."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

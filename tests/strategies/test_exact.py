@@ -1,7 +1,5 @@
 """The logarithm that is the same on every machine agrees with Python's to the last few bits."""
 
-from __future__ import annotations
-
 import math
 
 from hypothesis import given

@@ -3,8 +3,6 @@
 Every file would go long at once if its problem went unnoticed.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

@@ -1,7 +1,5 @@
 """What the indicators of a rule and their numbers are called: on a chart, on a form, in a sweep and in a book."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Every indicator and rule that comes with Quorum is documented and works."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

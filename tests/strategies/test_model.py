@@ -1,7 +1,5 @@
 """A machine-learning model as the rule, in training, replays and audits."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A live book with a model, without Kafka: answers that are late, missing, or another model's."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

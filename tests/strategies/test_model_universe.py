@@ -1,7 +1,5 @@
 """A model that compares instruments sees what a rule sees, also with missing bars, late ones and delistings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import groupby
 from pathlib import Path

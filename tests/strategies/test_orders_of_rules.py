@@ -3,8 +3,6 @@
 A full position is 100 units, and nothing costs anything. A rule's `n` is the number of its bar, from 1.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """A user's risk checks and breakers only ever reduce risk, say why, and fail loudly."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

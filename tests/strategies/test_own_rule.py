@@ -1,7 +1,5 @@
 """What a book does with the answers of its own rule."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -3,8 +3,6 @@
 A full position is 8 units, and nothing costs anything. Expected fills are `bar:quantity@price`, computed independently.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

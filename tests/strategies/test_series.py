@@ -1,7 +1,5 @@
 """A strategy reads a series as it was known at the time: from files, frames and events."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a strategy declares survives restarts and edits, and a function needs no file."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

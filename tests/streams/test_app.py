@@ -1,7 +1,5 @@
 """Quorum's Faust application: its agents, the offsets that they commit, and how it stops."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import subprocess

@@ -4,8 +4,6 @@ A run is audited as soon as its folder is written, before its test can alter it.
 nightly tier, or with QUORUM_AUDIT=all.
 """
 
-from __future__ import annotations
-
 import os
 import traceback
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 `python -m tests.support.clones` prints the commands that fetch them into the folder that QUORUM_CLONES names.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from functools import cache

@@ -1,7 +1,5 @@
 """The services of docker-compose.yml, as Docker Compose itself resolves them. That needs no engine."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

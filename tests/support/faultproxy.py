@@ -3,8 +3,6 @@
 It records every request, so that tests can count them.
 """
 
-from __future__ import annotations
-
 import http.client
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Makes HTTP clients cheap to create: these tests create hundreds, and reach only local servers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import certifi

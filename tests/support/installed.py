@@ -3,8 +3,6 @@
 If the tests run as root, as they do in a container, the user is `nobody`.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import re

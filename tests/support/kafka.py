@@ -1,7 +1,5 @@
 """The Kafka broker that tests share. As a pytest plugin, it starts one for all processes of the run."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Collection, Iterator

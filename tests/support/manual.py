@@ -1,7 +1,5 @@
 """Parts of the manual, for tests that run its examples."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 DOCS = Path(__file__).parents[2] / "docs"

@@ -1,15 +1,10 @@
 """How tests wait and limit time, so that a busy machine makes them slower but never fails them."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import time
 from collections.abc import Callable
 from functools import cache
-from typing import TypeVar
-
-T = TypeVar("T")
 
 PATIENCE_S = 300.0
 """Longest wait, in seconds. Healthy tests need a fraction of it, even on a busy machine."""
@@ -30,7 +25,7 @@ def wait_for(is_done: Callable[[], bool]) -> None:
     assert is_reached(is_done), f"not within {PATIENCE_S:g} s"
 
 
-def cpu_limit(references: float, work: Callable[[], T]) -> T:
+def cpu_limit[T](references: float, work: Callable[[], T]) -> T:
     """Return the result of `work`; fail if it takes more processor time than so many runs of a reference job.
 
     The reference is measured in this process, so a slower machine gets more time. Work that imports a module is done
@@ -52,7 +47,7 @@ def _reference_s() -> float:
     return used_s
 
 
-def _measured(work: Callable[[], T]) -> tuple[T, float]:
+def _measured[T](work: Callable[[], T]) -> tuple[T, float]:
     """Return the result of `work` and its processor time, without garbage collection, which earlier tests make slow."""
     gc.disable()
     try:

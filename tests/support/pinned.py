@@ -1,7 +1,5 @@
 """The size, limits and times that the books of benchmarks and tests share, so that no default moves their figures."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

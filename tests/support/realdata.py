@@ -1,7 +1,5 @@
 """Where tests and benchmarks find recorded market data and texts. The README here names their sources."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Lakes and clients on the S3 servers of the tests."""
 
-from __future__ import annotations
-
 import os
 import secrets
 from pathlib import Path

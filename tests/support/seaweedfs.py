@@ -1,7 +1,5 @@
 """A real SeaweedFS, started with the flags and the key of docker-compose.yml."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

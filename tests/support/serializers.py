@@ -1,7 +1,5 @@
 """Writes records with the serializers of Faust and of Confluent's Schema Registry."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from unittest.mock import patch

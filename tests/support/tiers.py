@@ -10,19 +10,15 @@ QUORUM_TIER says how much is tested:
 SeaweedFS do not compete with tests which compute. A test's folder and fixtures decide where it belongs.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from inspect import getfile
 from itertools import combinations, product
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
-
-T = TypeVar("T")
 
 TIER = os.environ.get("QUORUM_TIER", "")
 TESTS = Path(__file__).parents[1]
@@ -53,7 +49,7 @@ QUICK_PATTERNS = [line for line in (TESTS / "quick.txt").read_text("utf-8").spli
 QUICK_FILES = {path for pattern in QUICK_PATTERNS for path in TESTS.glob(pattern)}
 
 
-def sized(usual: T, *, nightly: T) -> T:
+def sized[T](usual: T, *, nightly: T) -> T:
     """Return how many seeds, examples or rows a test uses in this tier."""
     return nightly if TIER == "nightly" else usual
 

@@ -4,8 +4,6 @@ pytest-timeout raises an exception in the test, so that its fixtures stop their 
 a call into C, its process prints its stacks and exits. Whatever is still running at the end of the run is killed.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import secrets

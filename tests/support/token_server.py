@@ -1,7 +1,5 @@
 """An OAuth 2 server that grants signed tokens for client credentials."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -1,7 +1,5 @@
 """The simulation's cluster passes the contract that Apache Kafka passes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -3,8 +3,6 @@
 See docs/measurements.md.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import Executor, ProcessPoolExecutor

@@ -1,7 +1,5 @@
 """The checks of the tests with real workers catch planted bugs."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Bugs that the simulation has found. Each test stages its fault, because a seed changes with the code."""
 
-from __future__ import annotations
-
 import threading
 from dataclasses import replace
 from itertools import count

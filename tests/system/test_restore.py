@@ -1,7 +1,5 @@
 """Paper trading goes on after the journal was restored to an earlier point, or topics have lost records."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """A few seeds of the whole system, and the simulation's own promises. `make simulate` runs thousands."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

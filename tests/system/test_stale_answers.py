@@ -1,7 +1,5 @@
 """What replicated clusters answer for a moment while a leader changes. Real faults seldom hit that moment."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The test venue as a stock broker, through Alpaca's wire format, around Thanksgiving 2024."""
 
-from __future__ import annotations
-
 from datetime import date
 from decimal import Decimal
 from typing import Any

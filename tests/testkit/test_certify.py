@@ -1,7 +1,5 @@
 """`quorum venue certify` at the test venue, and the replay of its recordings through the adapters."""
 
-from __future__ import annotations
-
 import gzip
 from contextlib import closing, suppress
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """An honest executor meets every requirement of the contract, and each requirement catches one that breaks it."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 

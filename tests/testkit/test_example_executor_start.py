@@ -1,7 +1,5 @@
 """The Python example executor reads its history at a cost for each order that does not grow with that history."""
 
-from __future__ import annotations
-
 import sys
 import tracemalloc
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The venues' official Python SDKs trade at the test venue, and are refused with a wrong secret."""
 
-from __future__ import annotations
-
 import subprocess
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """Trains a tiny Llama with random weights, and serves it through llama.cpp. `make training` runs these tests."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable

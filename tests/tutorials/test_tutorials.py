@@ -1,7 +1,5 @@
 """Each tutorial works as written and prints what it shows: installed from a wheel, in an empty folder, not as root."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

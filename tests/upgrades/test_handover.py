@@ -1,7 +1,5 @@
 """An audit checks the state that one release has handed to the next."""
 
-from __future__ import annotations
-
 import zlib
 from itertools import islice
 from pathlib import Path

@@ -3,8 +3,6 @@
 "Stay compatible" in CONTRIBUTING.md says what to do if not.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A book of 0.4.0 keeps its settings and its open calls, although that release scored by another rule."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import msgspec

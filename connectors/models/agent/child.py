@@ -3,8 +3,6 @@
 It starts in a folder with `question.json`, and leaves `answer` or `error` there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json  # the voter's environment may have only the standard library
 import os

@@ -4,8 +4,6 @@ The port and the key last for one question. The server is also the program's HTT
 a library cannot download later prices unnoticed.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 from base64 import b64encode
@@ -132,7 +130,7 @@ def _mcp(session: ToolSession, body: bytes) -> bytes:
     """Return the response to a message of MCP; nothing for a notification."""
     try:
         rpc = json.decode(body, type=_Rpc)
-    except (DecodeError, RecursionError, UnicodeError):
+    except DecodeError, RecursionError, UnicodeError:
         raise StepError(HTTPStatus.BAD_REQUEST, "send one message of JSON-RPC") from None
     if rpc.id is None:
         return b""

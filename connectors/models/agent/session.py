@@ -6,8 +6,6 @@ A program may catch an error and answer anyway. If the error came from the budge
 discarded and the question fails.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 import time
@@ -288,5 +286,5 @@ def _messages_in(body: str) -> str:
     """Return the messages of a refused request as a key; if they are unreadable, one that no later request has."""
     try:
         return repr(msgspec.convert(msgspec.json.decode(body, type=dict).get("messages"), list[Message]))
-    except (msgspec.DecodeError, RecursionError, UnicodeError):
+    except msgspec.DecodeError, RecursionError, UnicodeError:
         return "request"

@@ -3,8 +3,6 @@
 No argument can name a later time than the question's. `replay.point_in_time` has the data.
 """
 
-from __future__ import annotations
-
 import json  # results are hashed into recordings, so their bytes must not change
 from collections.abc import Callable
 from datetime import date

@@ -1,7 +1,5 @@
 """Voters that call tools or models before answering. They are thread-safe and keep no state between questions."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

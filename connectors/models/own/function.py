@@ -1,7 +1,5 @@
 """A voter of kind `python`: the function `vote(question)` in a user's file. Its answer is parsed like any model's."""
 
-from __future__ import annotations
-
 import json  # orjson would turn a voter's NaN into null
 import sys
 from collections.abc import Callable
@@ -78,7 +76,7 @@ def check_function(code: Code) -> None:
         names = symtable(code.source, code.file, "exec").get_identifiers()
     except SyntaxError as error:
         raise BookError(f"{code.file}, line {error.lineno or 1}: {error.msg}") from None
-    except (MemoryError, RecursionError, ValueError):
+    except MemoryError, RecursionError, ValueError:
         raise BookError(f"{code.file} is not valid Python") from None
     if "vote" not in names:
         raise BookError(f"{code.file} has no function `vote`; add `def vote(question):`")
@@ -113,7 +111,7 @@ class FunctionVoter:
             return no_opinion("unparsable", wrong)
         try:
             text = json.dumps(said, default=lambda value: value.tolist())  # for numpy
-        except (AttributeError, RecursionError, TypeError, ValueError):
+        except AttributeError, RecursionError, TypeError, ValueError:
             return no_opinion("unparsable", "vote returned a value that JSON has no type for")
         answer = answer_of(text, lambda text: parse(text, symbols_of(request)))
         return replace(answer, model_version=name_of(str(self._code)))

@@ -4,8 +4,6 @@ A chat model reads the whole question and is constrained to the answer's schema.
 asked in the short form that it was trained on.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from importlib.util import find_spec

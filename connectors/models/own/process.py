@@ -4,8 +4,6 @@ The process starts at the first question and answers one question at a time. It 
 the next question starts a new one. It is not a sandbox: it has the user's rights, and their keys if trusted.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 import weakref
@@ -74,7 +72,7 @@ class ProcessVoter:
             return no_opinion("timeout", NO_TURN, was_asked=False)
         try:
             return self._ask(request, until)
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self.close()
             return no_opinion("unavailable", f"the process of {file} ended without an answer")
 

@@ -4,8 +4,6 @@ Training, evaluation and serving all use these functions, so a model reads the s
 no instrument, date or price level. Its probabilities of the three votes give the action and the confidence.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from math import exp

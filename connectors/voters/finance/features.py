@@ -4,8 +4,6 @@ Extraction is pure and exact. A feature is a string that identifies its trained 
 most once.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """The `finance` voter: scores a text by the integer weights of its features (see `connectors/voters/linear`)."""
 
-from __future__ import annotations
-
 from functools import cache, lru_cache
 from importlib.resources import files
 

@@ -4,8 +4,6 @@ The list is small and our own. The weights of these classes are trained on label
 not a verdict.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 
 _VOWELS = "aeiou"

@@ -4,8 +4,6 @@ Workers read their password only at startup, and MSK takes up to ten minutes to 
 users. The one that is not in use gets a new password, and the workers restart with it once every broker accepts it.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 import os

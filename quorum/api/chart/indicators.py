@@ -3,8 +3,6 @@
 They run over the whole loaded log with the rule's own code, so their values are those that the rule saw.
 """
 
-from __future__ import annotations
-
 import ast
 import asyncio
 from bisect import bisect_left
@@ -191,7 +189,7 @@ def _follows_from_prices(drawn: DrawnIndicator, graph: Graph, every_s: int, time
     try:
         for name, series in drawn.fields.items():
             graph.number(name, series, graph.timeframe(every_s))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     has_series = graph.series.keys() <= timeline.market.series.keys()
     return has_series and not (graph.reads("tone", "position") or graph.dividends)

@@ -1,7 +1,5 @@
 """Names an indicator as a trader would: `EMA 20`, `RSI 11 (1W)`, `SMA 30 of volume`, `EMA 20 - EMA 50`."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from quorum import indicators as ta

@@ -1,7 +1,5 @@
 """The round trips of a book that has no `round_trips.csv`: a live one, or a run that failed."""
 
-from __future__ import annotations
-
 import asyncio
 from decimal import localcontext
 from io import StringIO

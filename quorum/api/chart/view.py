@@ -1,7 +1,5 @@
 """What a chart of one instrument shows of a time span: candles, events, stops and equity, at a bounded size."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from weakref import WeakKeyDictionary
 

@@ -3,8 +3,6 @@
 The docstrings of the tools are what a model reads about them.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Annotated, Any, Literal
 

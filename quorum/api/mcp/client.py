@@ -1,7 +1,5 @@
 """Calls the REST API of one `quorum serve` with one token."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import Any

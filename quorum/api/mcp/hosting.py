@@ -1,7 +1,5 @@
 """Connects an MCP server to its APIs, and serves it over standard input and output or over streamable HTTP."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -4,8 +4,6 @@ It has either the analysts or the trading tools, never both, so it cannot carry 
 docstrings of the tools are what a model reads about them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """What the three servers share: how a method becomes a tool, and how its arguments and results are treated."""
 
-from __future__ import annotations
-
 import inspect
 import json  # orjson cannot escape to ASCII
 from collections.abc import Awaitable, Callable, Sequence

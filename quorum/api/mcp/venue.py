@@ -3,8 +3,6 @@
 The docstrings of the tools are what a model reads about them.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Annotated, Literal
 from urllib.parse import quote

@@ -4,12 +4,10 @@ The server calls no hosted model and runs no code of the book. On request, a liv
 one budget covers all calls. No analysis can lead to an order.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable, Sequence
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -41,7 +39,6 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
 )
 
-E = TypeVar("E", bound=Event)
 PATIENCE_S = 10.0
 """How long a live book may take to put a question, and to log the answers after their deadline."""
 CALLER = "caller"
@@ -211,7 +208,7 @@ async def analyze(subject: AnalysisSubject, problem: str, at: int | None = None,
     )
 
 
-async def ask_now(
+async def ask_now[E: Event](
     sources: ServedBooks, commander: Commander, caller: Credential, subject: AnalysisSubject, key: str
 ) -> list[ModelAnswer]:
     """Have a live book ask its models about an instrument now, and return their answers.

@@ -1,7 +1,5 @@
 """The questions that a book put to its models, each with the answers, the vote and the outcome."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Builds a served book's league and the scores of its models from the same calls, once for all requests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Accuracy, calibration, latency, errors and cost of each model and of the vote. Rates are from 0 to 1."""
 
-from __future__ import annotations
-
 import io
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

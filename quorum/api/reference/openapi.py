@@ -1,7 +1,5 @@
 """Builds the OpenAPI document: FastAPI describes the requests, msgspec the responses."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

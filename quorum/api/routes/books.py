@@ -1,7 +1,5 @@
 """One book over time: its state after any journal record, its events, and why it did or did not trade."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 import msgspec

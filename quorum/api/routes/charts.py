@@ -1,7 +1,5 @@
 """What the page of one book draws: its result, its chart and its round trips. Also the report of a run."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import lru_cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`POST /books/{book}/commands`: an operator's commands. Each becomes a journal record with who gave it and why."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from functools import partial
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """Events in and out, for programs without a Kafka client: market data, texts and fills in, and orders out."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

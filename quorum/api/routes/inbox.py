@@ -1,7 +1,5 @@
 """What needs a person's attention: trades and texts that wait, alerts, gaps in the data, and refused records."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Annotated

@@ -1,7 +1,5 @@
 """All live books and runs at a glance, and server-sent events that tell pages when a live book has changed."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """What the models predict and how well they have done, by book and by symbol. See docs/integrate.md."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from itertools import groupby

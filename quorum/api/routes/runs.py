@@ -1,7 +1,5 @@
 """Many results at once: runs side by side, and the rows of a sweep, an experiment or an arena. No log is read."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from pathlib import Path
 from typing import Annotated, NamedTuple

@@ -1,7 +1,5 @@
 """`POST /books/{book}/targets`: lets a program in any language be the strategy of a live book."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

@@ -1,7 +1,5 @@
 """A book as a venue: its account, candles and manual orders. Every order must pass risk, and a person."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Compares two runs, and replays a run with a change. A what-if is served as a run until newer ones displace it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager

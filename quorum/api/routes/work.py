@@ -1,7 +1,5 @@
 """Starts and keeps work: data, books, replays, sweeps and paper books. Each job runs the commands that it shows."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

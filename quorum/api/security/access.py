@@ -1,7 +1,5 @@
 """The policy of one server: the names it answers to, the scopes it grants, and its limits."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Secrets are not stored. Nothing is cached, so deleting a file revokes its credential in every running server.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import secrets
@@ -151,5 +149,5 @@ class CredentialFolder:
 def _read(path: Path) -> Credential | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=Credential)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return None

@@ -3,8 +3,6 @@
 The application finds the caller's `Credential` in `request.state.caller`. A stream ends when its credential does.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import time

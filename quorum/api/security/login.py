@@ -1,7 +1,5 @@
 """Exchanges a one-time link for a browser session, ends the session, and tells callers who they are."""
 
-from __future__ import annotations
-
 import secrets
 from http import HTTPStatus
 from pathlib import Path

@@ -1,11 +1,8 @@
 """Builds a book's `AccountView` from its timeline, and follows each manual request to risk, a person and the venue."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from functools import partial
-from typing import TypeVar
 
 from quorum.api.trading.views import (
     AccountView,
@@ -38,7 +35,6 @@ MAX_QUOTE_LAG_NS = 5 * NS_PER_S
 """A quote that is older than the last price by more than this no longer says where one can trade."""
 MAX_QUOTE_ROWS = 500
 """Number of the newest market events that are searched for a quote."""
-E = TypeVar("E", bound=Event)
 DETAILS: dict[OrderStatus, str] = {
     "pending": "The request was sent, but the book has not answered yet. Check it later; do not send it again.",
     "awaiting_confirmation": "Nothing is traded unless a person confirms this in the inbox of the web UI.",
@@ -139,7 +135,7 @@ def _open_orders(timeline: Timeline, state: BookState) -> Iterator[OrderView]:
             yield order_of(timeline, request)
 
 
-def order_of(timeline: Timeline, request: TradeRequested) -> OrderView:
+def order_of[E: Event](timeline: Timeline, request: TradeRequested) -> OrderView:
     """Return the current status of a manual order request."""
 
     def since(kind: type[E]) -> list[E]:

@@ -1,7 +1,5 @@
 """Closes one position of a live book at an operator's request, and waits until it is closed."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 from decimal import Decimal

@@ -4,8 +4,6 @@ No field here may contain a tweet, a model's answer, a venue's message or the re
 model would read it with `create_order` at hand.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Literal
 

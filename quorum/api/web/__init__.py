@@ -1,7 +1,5 @@
 """Serves the web UI, which is static files that read the JSON API. main.js is the place to start reading."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from hashlib import sha256

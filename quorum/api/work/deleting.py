@@ -3,8 +3,6 @@
 The log of trials is outside these folders, so the significance test still counts what was deleted.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from quorum.files.untrusted_paths import check_plain

@@ -3,8 +3,6 @@
 A draft has numbers, switches and names from lists. It cannot spell a path, an address, a variable or code.
 """
 
-from __future__ import annotations
-
 import json  # orjson would turn NaN into null, which switches a limit off
 import re
 from collections.abc import Sequence

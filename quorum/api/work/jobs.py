@@ -3,8 +3,6 @@
 Two things outlast a cancel on purpose: answers that were paid for, and the log of a book that has traded on paper.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json  # orjson refuses the lone surrogates of a path that is not UTF-8
 import os

@@ -1,7 +1,5 @@
 """Opens a row of a sweep as a full run. The row is replayed once, and found again after that."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from itertools import count

@@ -3,8 +3,6 @@
 The command calls no model. Asking the models is a replay of the new book, which has its own scope and spending limit.
 """
 
-from __future__ import annotations
-
 from pydantic import BaseModel, Field
 
 from quorum.api.work.drafts import FIRST_RULE, Word, free_name, span_options

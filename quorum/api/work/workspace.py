@@ -4,8 +4,6 @@ A request chooses among what is listed here, or names something new. It never re
 A book may be a stranger's, so being in the folder does not make it trusted.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

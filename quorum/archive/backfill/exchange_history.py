@@ -4,8 +4,6 @@ ccxt's throttle keeps requests within the exchange's limits. Network errors and 
 backoff; any other refusal raises VenueError.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time
@@ -14,7 +12,7 @@ from decimal import Decimal
 from difflib import get_close_matches
 from functools import partial
 from logging import getLogger
-from typing import Any, Self, TypeAlias
+from typing import Any, Self
 
 import aiohttp
 import ccxt.async_support
@@ -45,7 +43,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
 from quorum.schemas.currencies import currency_of
 from quorum.schemas.errors import VenueError
 
-Trade: TypeAlias = dict[str, Any]
+type Trade = dict[str, Any]
 """A ccxt trade: timestamp in ms, id, price, amount, side."""
 CALLS = 8
 """Maximum number of concurrent requests. ccxt enforces the exchange's own limits."""

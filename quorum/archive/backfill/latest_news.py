@@ -4,8 +4,6 @@ All sources are asked at once, each for one page of its newest articles, and wit
 among them, so a source that is slow or refuses leaves no question without news.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, as_completed

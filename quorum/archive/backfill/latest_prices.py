@@ -1,7 +1,5 @@
 """Brings a ticker's prices up to the present: every finished session, and the price in the one that is running."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from threading import Lock, Semaphore

@@ -2,8 +2,6 @@
 at the source.
 """
 
-from __future__ import annotations
-
 from itertools import groupby
 from math import isclose
 from typing import Any

@@ -1,7 +1,5 @@
 """Progress of a backfill: a small file in the archive's folder `_backfill` that lists the completed spans."""
 
-from __future__ import annotations
-
 import msgspec
 
 from quorum.archive.layout import source_digest

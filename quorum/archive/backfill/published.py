@@ -5,8 +5,6 @@ closer to what was known than a later copy. A service that fails on the way ends
 All functions raise FeedError, SecretError, ArchiveError or StoreError.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ as complete. An interrupt therefore loses only the portions in progress, and a r
 uninterrupted one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
@@ -121,8 +119,9 @@ def define_market(
 def portions(span: Span, kind: str) -> list[Span]:
     """Split a span at the beginning of each UTC month, or for trades of each hour."""
     lo, hi = span
-    first, last = np.array([lo, hi - 1], "datetime64[ns]").astype(f"datetime64[{'h' if kind == 'trades' else 'M'}]")
-    borders = np.arange(first + 1, last + 1).astype("datetime64[ns]").astype(np.int64).tolist()
+    unit = f"datetime64[{'h' if kind == 'trades' else 'M'}]"
+    first, last = np.array([lo, hi - 1], "datetime64[ns]").astype(unit).astype(np.int64)
+    borders = np.arange(first + 1, last + 1).astype(unit).astype("datetime64[ns]").astype(np.int64).tolist()
     return list(pairwise([lo, *borders, hi])) if lo < hi else []
 
 
@@ -225,7 +224,7 @@ class _Job:
         self.progress(until - at)
         try:
             number = np.array([int(trade["id"]) for trade in found], np.int64)
-        except (TypeError, ValueError, OverflowError):
+        except TypeError, ValueError, OverflowError:
             raise VenueError(
                 f"{self.venue.name}: its trade ids are not integers, so its trades cannot be fetched"
             ) from None

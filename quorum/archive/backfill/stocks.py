@@ -3,8 +3,6 @@
 The whole period is fetched each time: it takes a request or two, and both sources revise the past.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta

@@ -1,7 +1,5 @@
 """Tells which market a ticker such as `NVDA` or `BTC` means, and downloads its daily bars."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from datetime import UTC, datetime

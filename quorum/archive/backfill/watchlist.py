@@ -1,7 +1,5 @@
 """Downloads all that models are told about some tickers. A source that fails is reported, and the others go on."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the open, high, low and close of bars, and says in the report which of them the file did not state."""
 
-from __future__ import annotations
-
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc

@@ -3,8 +3,6 @@
 A future's settlement price need not be a traded one, and 3 % of the days of Yahoo's currencies have such a close.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import pyarrow as pa
 

@@ -1,7 +1,5 @@
 """A batch: the rows of one kind from one source, on their way from a file into the archive."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial

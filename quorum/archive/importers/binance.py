@@ -3,8 +3,6 @@
 Trades and best bids and offers are imported; messages of other streams are counted in the report.
 """
 
-from __future__ import annotations
-
 import io
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """What a file tells about its instruments: by its name, its folders, its layout and its columns."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

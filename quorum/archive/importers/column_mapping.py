@@ -2,8 +2,6 @@
 by their values.
 """
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

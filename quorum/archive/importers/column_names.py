@@ -1,7 +1,5 @@
 """The names that files give their columns. To recognize another name, add it here."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ A single bad value never raises. An error of a whole column (an unknown time zon
 ArchiveError.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ An action is stored at the start of its ex-date in UTC, or at local midnight if 
 the daily bar before, whether that ends with its session or with its day in UTC.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -202,7 +200,7 @@ def listed_actions(picked: Picked, batch: ImportBatch) -> Iterator[Told]:
         for action, text in [(row["action"], row.get("value", ""))] if is_list else row.items():
             try:
                 told = _told(key, at, action.strip().lower().replace("capital_gain", "dividend"), text.strip())
-            except (ValueError, ArithmeticError):
+            except ValueError, ArithmeticError:
                 raise ArchiveError(
                     f"{place}: {printable(f'{action} {text}')!r} is not a corporate action; write dividend 0.25,"
                     " split 4:1, rename NEW, or delisting with or without a price"

@@ -1,7 +1,5 @@
 """Finds the separator and the header of a CSV file, below any titles."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections import Counter

@@ -5,8 +5,6 @@ Here a cell spans lines only if it ends properly, its row has the right number o
 themselves. Any other quotation mark is part of the text, so a damaged line never costs another.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from itertools import accumulate, islice

@@ -1,7 +1,5 @@
 """Reads the rows of a CSV file as text, and accounts for each of its lines in the report."""
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

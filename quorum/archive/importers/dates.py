@@ -1,7 +1,5 @@
 """Rewrites dates and times of day as ISO 8601. The order of day and month follows from the whole column or is asked."""
 
-from __future__ import annotations
-
 import re
 from calendar import SATURDAY
 

@@ -1,7 +1,5 @@
 """Converts a file's content to UTF-8. If it is in another encoding, chardet says in which, and the report shows it."""
 
-from __future__ import annotations
-
 import io
 from codecs import BOM_UTF8
 from itertools import filterfalse, islice
@@ -27,7 +25,7 @@ def as_utf8(data: bytes, stated: str, report: ImportReport) -> bytes:
     encoding = "utf-8" if is_utf8 else stated or _detected(data)
     try:
         text = data.decode(encoding, "replace")
-    except (LookupError, UnicodeError):
+    except LookupError, UnicodeError:
         raise ArchiveError(f"--encoding {printable(stated)}: no such encoding; write one such as gbk") from None
 
     converted = text.encode(errors="replace").removeprefix(BOM_UTF8)

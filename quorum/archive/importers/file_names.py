@@ -1,7 +1,5 @@
 """Finds the symbol in a file's name, as vendors and their users write it."""
 
-from __future__ import annotations
-
 import re
 
 from quorum.archive.instruments.exchanges import BY_SUFFIX

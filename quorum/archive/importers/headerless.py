@@ -1,7 +1,5 @@
 """Names the columns of a table without a header, by what their values allow."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import numpy as np

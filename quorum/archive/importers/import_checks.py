@@ -1,7 +1,5 @@
 """Refuses an import before anything is written: if it would lose rows, mix symbols, or ignore an option."""
 
-from __future__ import annotations
-
 import numpy as np
 import pyarrow as pa
 

@@ -5,8 +5,6 @@ integers in units of 1/10,000. They are raw, and filed by ticker: `map_files` sa
 `factor_files` has that company's dividends and splits.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator
@@ -189,7 +187,7 @@ def lean_actions(path: Path, batch: ImportBatch) -> Iterator[Told]:
                 yield Told(key, at, "split", ratio)
             if paid != next_paid:
                 yield Told(key, at, "dividend", round(close / ratio * (1 - paid / next_paid), 6))
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         form = "date,ticker" if folder == "map_files" else "date,price factor,split factor,reference price"
         raise ArchiveError(f"is not of the form {form}") from None
 

@@ -1,7 +1,5 @@
 """Converts the bars, ticks and funding rates of any format to the archive's columns."""
 
-from __future__ import annotations
-
 from functools import reduce
 from typing import cast
 

@@ -3,8 +3,6 @@
 One file has one decimal mark. It is taken from the values that can be read in only one way, and never guessed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

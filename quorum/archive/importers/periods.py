@@ -1,7 +1,5 @@
 """Finds the period that each row of a table of statements covers: by its first day, or else by a label such as `Q2`."""
 
-from __future__ import annotations
-
 import re
 from itertools import chain
 

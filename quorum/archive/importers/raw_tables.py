@@ -4,8 +4,6 @@ Compression, file type, encoding, separator and header are told from the content
 number of fields, invalid JSON) are counted in the report, never silently skipped.
 """
 
-from __future__ import annotations
-
 import bz2
 import csv
 import gzip
@@ -266,7 +264,7 @@ def _decode(data: bytes) -> object:
         return msgspec.json.decode(data)
     except RecursionError:
         raise ArchiveError(_TOO_DEEP) from None
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         # Python writes NaN for a missing field, which JSON does not allow.
         return try_decode(re.sub(rb'(?<!\\)": NaN\b', b'": null', data)) if b"NaN" in data else None
 
@@ -299,5 +297,5 @@ def _check_depth(values: list[Any]) -> None:
 def _array(values: list[Any]) -> pa.Array:
     try:
         return pa.array(values)
-    except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):  # mixed types: keep each value as text
+    except pa.ArrowInvalid, pa.ArrowTypeError, OverflowError:  # mixed types: keep each value as text
         return pa.array([None if value is None else str(value) for value in values])

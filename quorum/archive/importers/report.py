@@ -1,7 +1,5 @@
 """The result of an import: counts with an example each. It is printed, and stored as JSON in the archive."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Statistics of imported rows: time span, gaps and unusual price moves."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import numpy as np

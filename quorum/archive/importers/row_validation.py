@@ -1,7 +1,5 @@
 """Checks a batch and turns it into rows for the archive: valid, sorted, without duplicates, and measured."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Runs an import: files in, rows in the archive, one report per source. Files are read one at a time."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Converts a table of dated numbers to series: one for each column of numbers, or for each `name` beside a `value`."""
 
-from __future__ import annotations
-
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc

@@ -1,7 +1,5 @@
 """Options of an import."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container
 from typing import Literal

@@ -3,8 +3,6 @@
 No report is shown for such a table, so a row that cannot be read is an error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

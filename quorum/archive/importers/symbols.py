@@ -1,7 +1,5 @@
 """Finds out which instrument each row is about: from a column, or else from the file's name."""
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Tells a table of texts from one of prices, and finds its columns: by `--map`, by their names, or else by values."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from statistics import fmean

@@ -1,7 +1,5 @@
 """Reads a whole file of news or posts as people have collected it, and fills in what its rows lack."""
 
-from __future__ import annotations
-
 import html
 import re
 from codecs import decode

@@ -1,7 +1,5 @@
 """Finds what each text is about: the symbols in its row, the one in the file's name, its cashtags, or the market."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

@@ -1,7 +1,5 @@
 """Tells texts from other values, and finds the rows of texts in JSON, however an API wraps them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any

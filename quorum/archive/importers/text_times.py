@@ -4,8 +4,6 @@ A text that is known too early lets a backtest see the future, while one that is
 doubt, the later reading is taken.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import groupby
 

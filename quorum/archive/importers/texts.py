@@ -4,8 +4,6 @@ Texts over the limits are truncated, and characters that events do not allow are
 the source's own; otherwise news get a hash of their address, and other texts a hash of author, time and text.
 """
 
-from __future__ import annotations
-
 import pyarrow as pa
 import pyarrow.compute as pc
 

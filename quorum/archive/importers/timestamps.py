@@ -4,8 +4,6 @@ A bar must never be known before it is complete. Its time is therefore taken as 
 close for an open merely delays it.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np
@@ -409,8 +407,9 @@ def _periods(dates: Ints, batch: ImportBatch, *, may_begin_friday: bool) -> tupl
     ends_months = bool(months) and _are_in_another_month(dates, MOST_DAYS_CLOSED)
     is_close = _is_close(batch, ("first day", "last day"), is_shown=bool(ends_weeks or ends_months))
     if ends_months if is_close else months and _are_in_another_month(dates, -MOST_DAYS_CLOSED - 1):
-        first = _months(dates) - (months - 1 if is_close else 0)
-        opened, closed = (each.astype("datetime64[ns]").astype(np.int64) for each in (first, first + months))
+        first = _months(dates) - np.timedelta64(months - 1 if is_close else 0, "M")
+        after = first + np.timedelta64(months, "M")
+        opened, closed = (each.astype("datetime64[ns]").astype(np.int64) for each in (first, after))
         return opened, closed
     if is_close and ends_weeks:  # a holiday may end a week early
         dates = dates + (FRIDAY - _weekdays(dates)) % 7 * NS_PER_DAY

@@ -1,7 +1,5 @@
 """Reads the unit that a header gives a column, as in `Volume (millions)`."""
 
-from __future__ import annotations
-
 import re
 
 from quorum.archive.importers.column_names import KNOWN

@@ -1,7 +1,5 @@
 """The conventions of known data vendors that their files do not state, such as the time zone and the order of dates."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A column that is named only after a symbol does not say what it holds. It is tak
 prices, and refused otherwise.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Mapping

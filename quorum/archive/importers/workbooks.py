@@ -1,7 +1,5 @@
 """Reads the sheets of a workbook of Excel or LibreOffice, with dates and numbers in one plain form."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -3,8 +3,6 @@
 Nothing is filled in: a time without its year, or one such as `2 hours ago`, is unreadable.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import datetime

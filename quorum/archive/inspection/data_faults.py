@@ -4,8 +4,6 @@ Rows are measured as in an import, and nothing is changed. All rows of one instr
 at about 40 bytes each, and so are all imported daily bars.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

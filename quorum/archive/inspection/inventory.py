@@ -1,7 +1,5 @@
 """Lists what an archive offers a new book: its instruments with a sample of their newest data, and its texts."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The file in which an archive keeps its definitions. Every book reads it, so this module loads no data libraries."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

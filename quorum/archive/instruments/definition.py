@@ -1,10 +1,8 @@
 """An instrument's definition: facts that each know where they come from, and the settings that they give a book."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from decimal import Decimal
-from typing import Any, Literal, TypeAlias, get_args
+from typing import Any, Literal, get_args
 
 import msgspec
 
@@ -53,7 +51,7 @@ class InstrumentFact(msgspec.Struct, frozen=True, array_like=True):
         return InstrumentFact(value, "assumed" if self.origin == "assumed" else "source", reason or self.reason)
 
 
-Facts: TypeAlias = dict[str, InstrumentFact]
+type Facts = dict[str, InstrumentFact]
 
 
 def read(reason: str, **values: str) -> Facts:

@@ -1,7 +1,5 @@
 """Collects what one import or download learns about its instruments, and enters it into the catalog."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 

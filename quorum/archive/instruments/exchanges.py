@@ -1,7 +1,5 @@
 """The exchanges that Quorum recognizes, what data vendors call them, and the rules of their stocks."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

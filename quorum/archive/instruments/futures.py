@@ -1,7 +1,5 @@
 """The common futures, from the exchanges' contract specifications, and the ways in which vendors name them."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

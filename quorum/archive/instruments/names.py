@@ -1,7 +1,5 @@
 """What the name of an instrument or of its exchange tells about it, in the notations of the common data vendors."""
 
-from __future__ import annotations
-
 import re
 from itertools import accumulate
 

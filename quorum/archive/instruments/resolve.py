@@ -1,7 +1,5 @@
 """Completes an instrument's definition from what is told about it and from its data. Nothing else guesses."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Sequence

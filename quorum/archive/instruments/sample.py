@@ -1,7 +1,5 @@
 """The part of an instrument's data that tells what it is: when it trades, at which prices, and in which sizes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Checks the facts that a user states with `--define`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from difflib import get_close_matches
 
@@ -68,7 +66,7 @@ def _checked(name: str, value: str) -> str:
                 InstrumentDefinition(facts={name: InstrumentFact(value, "stated")}).settings({"id": "any"}), Instrument
             )
         )
-    except (ValueError, ArithmeticError, msgspec.ValidationError):
+    except ValueError, ArithmeticError, msgspec.ValidationError:
         raise ArchiveError(f"{option}: write {_FORMS.get(name, 'a positive number, such as 0.25')}") from None
     return value
 

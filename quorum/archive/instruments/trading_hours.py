@@ -1,7 +1,5 @@
 """Compares the times of an instrument's prices with the calendars of exchanges."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from functools import cache

@@ -4,8 +4,6 @@ Data is read lazily, in memory that does not grow with the archive, and validate
 first violation stops the replay with an error that names the file, the row, the field and the value.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence

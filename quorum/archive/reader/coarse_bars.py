@@ -4,8 +4,6 @@ A folder of downloads often has one market in hours, four hours and days. A book
 the first file. A longer bar stays where it is all that the archive knows.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from quorum.archive.reader.rows import Rows

@@ -1,7 +1,5 @@
 """Chooses the corporate actions of a replay, so that each counts once and none is applied to prices that include it."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, lru_cache

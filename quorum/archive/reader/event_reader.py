@@ -4,8 +4,6 @@ Duplicates are dropped: if two records within a few thousand of each other have 
 A text that was imported under several keys is no duplicate: each later copy gets an id of its own.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator, Sequence
 from itertools import groupby

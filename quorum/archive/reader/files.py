@@ -6,8 +6,6 @@ or in a bucket, which is read through a local mirror. A replay reads tables lazi
 time.
 """
 
-from __future__ import annotations
-
 import io
 import os
 from collections.abc import Iterable, Iterator, Sequence
@@ -15,7 +13,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
-from typing import BinaryIO, NamedTuple, TypeAlias
+from typing import BinaryIO, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -45,11 +43,11 @@ from quorum.schemas.codec import decode
 from quorum.schemas.errors import ArchiveError, FileAccess, RefusedError
 
 EVERYTHING = RowFilter(frozenset(), *ALWAYS)
-Content: TypeAlias = Path | pa.BufferReader
+type Content = Path | pa.BufferReader
 READ_ROWS = 131_072
 WHOLE_BYTES = 8 << 20
 """Files up to this size are read at once. Larger ones are read in batches, and a second time for their digest."""
-Place: TypeAlias = Path | str
+type Place = Path | str
 """A path to a folder or file, or an `s3://` address."""
 OFFSET = "offset"
 """Column of a lake with the offset of a record in its partition."""

@@ -1,19 +1,16 @@
 """Lists an archive's files between two times, in a folder or a bucket, by the names of its folders."""
 
-from __future__ import annotations
-
 import calendar
 import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from functools import lru_cache
-from typing import TypeAlias
 
 from quorum.connectors.store.protocol import FolderStore, ListedObject, Store
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 
-Times: TypeAlias = tuple[int, int]
+type Times = tuple[int, int]
 """Start (inclusive) and end (exclusive), in ns."""
 ALWAYS: Times = (0, 2**63 - 1)
 """Time span of a file whose bounds are not known yet."""
@@ -54,7 +51,7 @@ def _narrowed(where: str, folder: str) -> Times:
         return ALWAYS
     try:
         at = datetime(parts["year"], parts.get("month", 1), parts.get("day", 1), parts.get("hour", 0), tzinfo=UTC)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise ArchiveError(
             f"{where}/{folder}: not a valid date; name folders like year=2024/month=01/day=31/hour=23"
         ) from None

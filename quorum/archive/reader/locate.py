@@ -1,7 +1,5 @@
 """Finds the files of an archive, a lake or a single file, and the time span of their rows."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """Prefetches files from a bucket: while one file is read, the next ones are fetched."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator, Sequence
 from concurrent.futures import Future
@@ -16,7 +14,7 @@ AHEAD_BYTES = 32 << 20
 keep fetching while the reader is busy."""
 
 
-def prefetch(files: Sequence[SourceFile], row_filter: RowFilter) -> Generator[SourceFile, None, None]:
+def prefetch(files: Sequence[SourceFile], row_filter: RowFilter) -> Generator[SourceFile]:
     """Yield the files in order, while the next ones are fetched.
 
     If a prefetch fails, the reader fetches the file again and gets the error.

@@ -4,8 +4,6 @@ A replay of a lake skips the same records, except those that were refused becaus
 are valid.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace

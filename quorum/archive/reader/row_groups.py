@@ -4,12 +4,10 @@ The minimum and maximum of `observed_at` and `key` are a group's zone map. A gro
 without any of the instruments, is never decoded. A file without statistics is read whole.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby, pairwise
 from operator import itemgetter
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -24,7 +22,6 @@ SPAN_BYTES = 16 << 20
 _TAIL_BYTES = 8
 """A Parquet file ends with the length of its footer and four magic bytes."""
 _TYPES = {"key": str, "observed_at": int}
-T = TypeVar("T")
 
 
 class RowFilter(NamedTuple):
@@ -165,7 +162,7 @@ def as_tables(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.Table]:
     return (pa.Table.from_batches([batch]) for batch in batches)
 
 
-def in_batches(items: Iterable[T], size_of: Callable[[T], int], size: int) -> Iterator[list[T]]:
+def in_batches[T](items: Iterable[T], size_of: Callable[[T], int], size: int) -> Iterator[list[T]]:
     """Split items into lists, each of which ends with the item that brings it to `size`."""
     batch = []
     filled = 0

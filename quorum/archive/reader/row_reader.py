@@ -3,8 +3,6 @@
 The first row that breaks a rule raises an error that names the file, the row (counted from 1), the field and the value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -4,20 +4,16 @@ Rows are ordered by `observed_at`, ticks before bars, instrument, the length of 
 Sources read rows, the merge sorts them, and a frame is a slice of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 
 from quorum.market.frame import BAR, Depths, Floats, Ints, joined_depth
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.fields import MAX_INSTRUMENTS
-
-IntOrInts = TypeVar("IntOrInts", int, Ints)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +103,7 @@ def series(rows: Rows) -> Ints:
     return series_code(rows.kind, rows.instrument, interval_ns)
 
 
-def series_code(kind: IntOrInts, instrument: IntOrInts, interval_ns: IntOrInts) -> IntOrInts:
+def series_code[IntOrInts: (int, Ints)](kind: IntOrInts, instrument: IntOrInts, interval_ns: IntOrInts) -> IntOrInts:
     """Encode an instrument, a kind of market data and a bar length as one integer, or many as an array.
 
     `interval_ns` is 0 for trades and quotes.

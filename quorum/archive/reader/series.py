@@ -1,7 +1,5 @@
 """Reads an archive's series, and its funding rates as the series `funding`. They stay in memory: 32 bytes a number."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 import numpy as np

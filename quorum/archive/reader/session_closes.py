@@ -3,8 +3,6 @@
 An archive knows no calendar: a daily bar lasts until midnight UTC there, and an hourly bar may outlast its session.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 

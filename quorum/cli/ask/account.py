@@ -4,8 +4,6 @@ The book's own account is simulated, and has followed every earlier vote. So the
 exists only for a moment: it has the same settings and prices, but the user's positions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from decimal import Decimal, localcontext

@@ -1,7 +1,5 @@
 """`quorum ask --alerts`: sends the result to the channels of a routes file, as a daily summary."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

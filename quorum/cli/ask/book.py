@@ -3,8 +3,6 @@
 The file belongs to the user. After the first command, only `--save` rewrites it, and only the sections that it names.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -281,7 +279,7 @@ def _registered(ticker: Ticker) -> str:
     try:
         with hurried(PATIENCE_S):
             return Edgar().company(ticker.base).name if ticker.is_us_stock else ""
-    except (SecretError, FeedError):
+    except SecretError, FeedError:
         return ""
 
 

@@ -1,7 +1,5 @@
 """Has new models answer the stored questions of a folder of `quorum ask`, after showing the price."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`quorum ask`: what the models say about some stocks or coins today, and how their earlier calls have turned out."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Finds what the archive of `quorum ask` now says otherwise than the book's journal, and mends the record with it."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Downloads what the questions of `quorum ask` show, for all symbols at once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path

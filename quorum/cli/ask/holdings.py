@@ -1,7 +1,5 @@
 """Reads what the user holds from `--hold` and `--cash`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from decimal import Decimal

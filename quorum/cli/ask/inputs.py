@@ -1,7 +1,5 @@
 """Reads from the archive of `quorum ask` what its book has not seen yet."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """The models that `quorum arena FOLDER` lets catch up."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import NamedTuple

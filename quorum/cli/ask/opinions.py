@@ -1,7 +1,5 @@
 """Reads a vote on an instrument from the book's log and state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import cast
 

@@ -4,15 +4,13 @@ The host, the desk and the paper account are those of `quorum paper`. Only the c
 while the book catches up, so that each simulated fill and stop is booked in its turn, and then follows the real time.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from itertools import chain, groupby
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from msgspec.structs import replace
 
@@ -41,7 +39,6 @@ from quorum.streams.transports.embedded.log import EmbeddedLog
 STATE = ".state"
 """Subfolder with the book's SQLite log. The run's files beside it are an export of that."""
 OPERATOR = "ask"
-E = TypeVar("E", bound=Event)
 
 
 class AskSession:
@@ -111,7 +108,7 @@ class AskSession:
         own = (each for each in verdicts if each.instrument == instrument and not each.question.startswith(ANALYSIS))
         return next((each.observed_at for each in own), 0)
 
-    def since(self, seq: int, topic: str, kind: type[E]) -> list[E]:
+    def since[E: Event](self, seq: int, topic: str, kind: type[E]) -> list[E]:
         """Return the events of a type that have followed from the records after `seq`, oldest first."""
         found: list[E] = []
         for block in self._log.newest(topic, self._log.book):

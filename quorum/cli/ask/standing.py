@@ -1,7 +1,5 @@
 """Finds the votes that still stand, because nothing has changed since their questions."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """Puts the stored questions of earlier mornings to a model that has not answered them."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha256

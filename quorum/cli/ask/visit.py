@@ -1,7 +1,5 @@
 """One run of `quorum ask`, from the downloads to the printed result."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 import time

@@ -1,7 +1,5 @@
 """Holds a vote on one instrument, in which no model is paid twice for the same question."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from concurrent.futures import Future, wait

@@ -1,7 +1,5 @@
 """`quorum compare`: shows a run beside another run, a benchmark or its own backtest."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated

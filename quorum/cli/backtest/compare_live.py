@@ -1,7 +1,5 @@
 """`quorum compare LIVE_RUN`: splits the difference between a live session and its backtest by cause."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from quorum.cli.printing import print_json, say

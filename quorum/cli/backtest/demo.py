@@ -1,7 +1,5 @@
 """`quorum demo`: backtests recorded votes of a language model on invented news, and tells what happened."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

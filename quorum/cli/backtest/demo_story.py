@@ -1,14 +1,11 @@
 """Tells the demo's run as a story. Every headline, vote and figure in it is read from the run's log."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from textwrap import shorten, wrap
-from typing import TypeVar
 
 from quorum.replay.audit.log import Audited
 from quorum.reports.pages.compare import Finished
@@ -35,7 +32,6 @@ INTRODUCTION = (
     " (SmolLM2-1.7B) in two roles. Its answers are real, recorded earlier and unedited, so some are odd. `finance` only"
     " counts good and bad words."
 )
-E = TypeVar("E", bound=Event)
 
 
 class DemoStory:
@@ -142,7 +138,7 @@ class DemoStory:
             return [*lines, "  No two voters agree, so nothing is traded."]
         return [*lines, f"  {result.agree} of {result.of} say {result.action}."]
 
-    def _events(self, kind: type[E]) -> Iterator[E]:
+    def _events[E: Event](self, kind: type[E]) -> Iterator[E]:
         return self._run.events(TOPIC_OF[kind], kind)
 
 

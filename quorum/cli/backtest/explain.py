@@ -1,7 +1,5 @@
 """`quorum explain`: where a run's profit came from, what frictions and voters did to it, and whether it is luck."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path

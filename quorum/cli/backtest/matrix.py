@@ -1,7 +1,5 @@
 """`quorum sweep MATRIX.yaml`: runs a matrix of backtests on this machine or on a Ray cluster."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`quorum replay` and `quorum audit`: backtest a book on an archive, and verify a run against its log."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from pathlib import Path

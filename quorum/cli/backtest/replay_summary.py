@@ -1,7 +1,5 @@
 """Runs a replay for a command, and prints its summary."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`quorum sweep`: replays a book under many combinations of settings, or runs a matrix, and ranks the results."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 from functools import partial

@@ -1,7 +1,5 @@
 """`quorum replay RUN`: repeats a run with other settings, voters or another rule, and shows what that changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`quorum why`: explains a model's verdict, the decisions behind an order, or why there was no trade."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds the log that `quorum why BOOK` reads, and returns the answer."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`quorum new examples` and `quorum new docs`: write out a folder that is installed with Quorum."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

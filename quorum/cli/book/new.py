@@ -1,7 +1,5 @@
 """`quorum new`: writes a starter book."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`quorum strategy`: list the rules and indicators to build on, check a rule, and trust a file."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from pathlib import Path

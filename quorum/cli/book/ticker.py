@@ -3,8 +3,6 @@
 What can be checked without a request is checked first, and the slow download of news comes last.
 """
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Sequence

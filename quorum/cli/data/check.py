@@ -1,7 +1,5 @@
 """`quorum data check`: finds the gaps and other faults of an archive."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Annotated

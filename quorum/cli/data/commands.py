@@ -1,7 +1,5 @@
 """`quorum data`: the commands that download, check and query data."""
 
-from __future__ import annotations
-
 import typer
 
 from quorum.cli.data.check import check

@@ -1,7 +1,5 @@
 """How `import` and `download` show the definitions of instruments, and the option that corrects them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Annotated
 

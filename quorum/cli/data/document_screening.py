@@ -1,7 +1,5 @@
 """Keeps passages that look like prompt injections out of a library of documents."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import pairwise
 

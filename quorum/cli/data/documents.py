@@ -1,7 +1,5 @@
 """`quorum import documents`: adds filings, reports and playbooks to a library."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from quorum.cli.data.document_screening import screened

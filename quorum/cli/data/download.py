@@ -1,7 +1,5 @@
 """`quorum data download`: fetches prices, news and figures of the past, and resumes where it ended."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime

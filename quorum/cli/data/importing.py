@@ -1,7 +1,5 @@
 """`quorum import`: imports market data and texts from other formats into an archive, and reports faults in them."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Writes query results as a table, CSV, JSON or Parquet; on a terminal, control characters are escaped."""
 
-from __future__ import annotations
-
 import json  # orjson cannot write NaN or DuckDB's 128-bit integers
 from datetime import date, datetime
 from decimal import Decimal

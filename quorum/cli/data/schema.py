@@ -1,7 +1,5 @@
 """`quorum data schema`: prints or writes the JSON Schemas of events, and validates a producer's events."""
 
-from __future__ import annotations
-
 import gzip
 import sys
 import zlib

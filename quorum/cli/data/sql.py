@@ -1,7 +1,5 @@
 """`quorum data sql`: queries a lake or a run with SQL."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Annotated, Literal

@@ -1,7 +1,5 @@
 """Loads the books that are about to trade."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`quorum books`: starts, changes, shows, exports, backs up, renames and retires running books."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Container, Sequence

@@ -1,7 +1,5 @@
 """The command line that continues a book. Its log keeps it, for `quorum status` and the web UI."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

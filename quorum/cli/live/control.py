@@ -1,7 +1,5 @@
 """`quorum control`: sends an operator's commands to a book; each becomes an event in the book's journal."""
 
-from __future__ import annotations
-
 import sys
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs one book in one process, with its log in SQLite: `quorum paper`, and `quorum live` without Kafka."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from getpass import getuser

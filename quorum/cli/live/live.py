@@ -1,7 +1,5 @@
 """`quorum live`: trades books as they are written, on an embedded log or on Kafka."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Adds to a live process what `streams` cannot know: the test venue, the web UI, and remarks on the terminal."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING

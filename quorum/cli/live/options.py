@@ -1,7 +1,5 @@
 """The options that `quorum live`, `quorum paper` and `quorum ops worker` share."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """`quorum paper`: trades a book on live prices with simulated fills, whatever accounts it names."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 

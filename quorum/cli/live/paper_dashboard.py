@@ -3,8 +3,6 @@
 On a terminal that is a panel, above which trades and warnings scroll. Elsewhere each change is a line.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ The sender of a text chooses its ID, and may choose one that looks like a trade'
 kinds is therefore refused, even if it equals one of them, or if the trade has lapsed since it was listed.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import time

@@ -1,7 +1,5 @@
 """`quorum ops worker executor BOOK.yaml --venue NAME`: trades a book's real money on Kafka."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import closing
 from functools import partial

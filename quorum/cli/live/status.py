@@ -1,7 +1,5 @@
 """`quorum status`: shows the state, equity, positions and lag of every book."""
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack, suppress
 from functools import lru_cache

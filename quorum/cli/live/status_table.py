@@ -1,7 +1,5 @@
 """Renders the table of `quorum status`, with control characters in outside text escaped."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """`quorum arena`: compares models, prompts and agents on the same data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 

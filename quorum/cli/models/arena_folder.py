@@ -1,7 +1,5 @@
 """`quorum arena FOLDER`: prints the league of a run, and lets new models catch up in a folder of `quorum ask`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`quorum models calibration`: measures how reliable each model's confidence was, over one or more runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 

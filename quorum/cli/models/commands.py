@@ -1,7 +1,5 @@
 """The commands of `quorum models`, in the order of its help."""
 
-from __future__ import annotations
-
 import typer
 
 from quorum.cli.models import arena, calibration, configured, dataset, record, train, versions

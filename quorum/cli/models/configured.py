@@ -1,7 +1,5 @@
 """`quorum models list` and `quorum models test`: a book's models with prices and caps, and whether they answer."""
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`quorum models dataset`: writes questions, answers and outcomes of runs as fine-tuning data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 

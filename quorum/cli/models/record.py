@@ -1,7 +1,5 @@
 """`quorum models record`: asks models the questions of a replay and saves the answers, or estimates the cost."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 from typing import Annotated

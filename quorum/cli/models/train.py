@@ -1,7 +1,5 @@
 """`quorum models train`: makes examples, trains an adapter or a boosted rule, and measures the result."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Registers trained models as versions, puts them on trial in a book, and promotes or demotes them."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Annotated

@@ -1,7 +1,5 @@
 """`quorum ops acl`: verifies, applies and prints the Kafka ACLs of each role."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,7 +1,5 @@
 """`quorum ops alerts`: shows where a routes file sends alerts, tests its channels, and writes one for Telegram."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import time

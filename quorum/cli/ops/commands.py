@@ -1,7 +1,5 @@
 """`quorum ops`: the commands that start workers, grant access, maintain the lake and test a deployment."""
 
-from __future__ import annotations
-
 import typer
 
 from quorum.cli.ops import lake

@@ -1,7 +1,5 @@
 """`quorum ops lake`: sets up, verifies and compacts a lake, and builds bars, topics and tables from the log."""
 
-from __future__ import annotations
-
 import sys
 from datetime import date
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The steps of `quorum ops lake restore`: first the lake's topics, then what only the journal has of `fills`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import structs

@@ -1,7 +1,5 @@
 """What `quorum ops lake status` prints: a row for each topic, and how far the lake is behind Kafka."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorum.cli.live_connection import cluster, is_kafka_chosen

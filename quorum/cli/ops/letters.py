@@ -1,7 +1,5 @@
 """`quorum ops letters`: lists dead letters, the records that were refused, and shows their bytes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from heapq import merge

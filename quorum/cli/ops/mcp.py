@@ -1,7 +1,5 @@
 """`quorum ops mcp`: runs one of the three MCP servers."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """`quorum ops token` and `quorum ops key`: access to `quorum serve`, and the keys that sign commands."""
 
-from __future__ import annotations
-
 import getpass
 import re
 import sys

@@ -1,7 +1,5 @@
 """`quorum ops worker`: runs one role of live trading."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal

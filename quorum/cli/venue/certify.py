@@ -1,7 +1,5 @@
 """`quorum venue list` and `quorum venue certify`: what is known about each venue, and how to learn more."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from pathlib import Path

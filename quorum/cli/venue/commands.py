@@ -1,7 +1,5 @@
 """`quorum venue`: the commands that test an account, an executor or a book before it trades real money."""
 
-from __future__ import annotations
-
 import typer
 
 from quorum.cli.venue.certify import certify, list_venues

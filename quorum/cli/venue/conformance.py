@@ -1,7 +1,5 @@
 """`quorum venue conformance`: tests whether your own executor follows Quorum's contract."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """`quorum venue check`: reads an account, and changes nothing there."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """`quorum venue simulate`: a local exchange to test an executor or any other bot against."""
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack
 from decimal import Decimal

@@ -5,8 +5,6 @@ continue. New records of a partition are buffered in memory until they make a se
 stores. However an archiver ends, the next one finds the plan of the unfinished segment and writes the same segment.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait

@@ -1,7 +1,5 @@
 """Compares the end of a lake with Kafka: what is not archived yet, and what never can be. It writes to neither."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

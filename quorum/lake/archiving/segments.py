@@ -3,8 +3,6 @@
 Archiving continues at the end of the lake's own chain. A segment planned by a previous archiver is written as planned.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from concurrent.futures import Future
 from typing import NamedTuple

@@ -1,17 +1,12 @@
 """The records that make up the lake's hash chain: manifests of segments, merges, plans, and the pointer to its end."""
 
-from __future__ import annotations
-
 from hashlib import sha256
-from typing import TypeVar
 
 import msgspec
 
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import StoreError
-
-S = TypeVar("S", bound=msgspec.Struct)
 
 
 class File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -101,7 +96,7 @@ def file_of(name: str, data: bytes, rows: int) -> File:
     return File(name, digest_of(data), len(data), rows)
 
 
-def read_link(store: Store, key: str, data: bytes, kind: type[S]) -> S:
+def read_link[S: msgspec.Struct](store: Store, key: str, data: bytes, kind: type[S]) -> S:
     """Decode a manifest or another record of the lake's hash chain from JSON. Raises StoreError if it is invalid."""
     try:
         return msgspec.json.decode(data, type=kind)

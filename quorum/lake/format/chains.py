@@ -1,7 +1,5 @@
 """Reads and checks the manifest chains of a lake: what the lake contains, and where the chains are inconsistent."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

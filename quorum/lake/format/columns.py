@@ -3,12 +3,10 @@
 The columns are those of an archive, so a replay reads a lake like an archive.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from hashlib import blake2b
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 import pyarrow as pa
@@ -23,7 +21,7 @@ from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked,
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.wire import headers_of, key_of
 
-Part: TypeAlias = pa.Array | bytes
+type Part = pa.Array | bytes
 """A binary column, or the same bytes in every row."""
 SIDES = {"buy": 1, "sell": -1, "unknown": 0}
 """Codes in the column `side`."""

@@ -4,8 +4,6 @@ A merge is planned, written, and recorded in its own chain before the replaced f
 next run completes the plan. The records described by the manifests do not change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 

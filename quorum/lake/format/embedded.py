@@ -4,8 +4,6 @@ A segment is a range of positions. It has a file for each topic, and a manifest 
 manifest before, as in the lake of a cluster. `event` has an event's exact bytes, and the other columns serve queries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

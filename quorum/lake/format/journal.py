@@ -5,8 +5,6 @@ its position in the record, from which the record's value is restored. A value w
 stored whole.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """A Kafka record, and the digest of a sequence of records, which does not depend on how the lake encodes them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from itertools import pairwise

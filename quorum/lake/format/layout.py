@@ -1,7 +1,5 @@
 """Layout of a lake: its folders, the names of its files, and the columns that all records have."""
 
-from __future__ import annotations
-
 from calendar import timegm
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise

@@ -4,8 +4,6 @@ A segment is committed by atomically creating one object, so a crash leaves neit
 crash, the plan makes the next archiver write the same segment again, under the same file names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pyarrow as pa

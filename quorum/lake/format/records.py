@@ -4,8 +4,6 @@ Nothing is stored twice. Key, headers and value are stored beside an event's col
 event itself would give. Records that are not valid events are stored unchanged, in files that replays skip.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache, reduce
 from itertools import compress, pairwise

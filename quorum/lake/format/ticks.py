@@ -4,8 +4,6 @@ A record is regular if its value matches a template of canonical JSON, with the 
 it breaks no rule. Such a record gives the same row as decoding it would. All others are left to the decoder.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

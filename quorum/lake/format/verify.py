@@ -5,8 +5,6 @@ A chain cannot show that its newest end was cut off together with the head. To d
 time.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ A trade belongs to the bar of its `occurred_at` if it was observed before the ba
 end. Bars therefore depend only on the trades, not on who builds them or when, and there is no look-ahead.
 """
 
-from __future__ import annotations
-
 from math import fsum
 
 import numpy as np

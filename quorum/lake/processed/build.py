@@ -4,8 +4,6 @@ A file contains what was observed on one day. The rules are those of the live wo
 records gives the same bytes. Bars have the columns of an archive, and a replay can read them as one.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from datetime import date

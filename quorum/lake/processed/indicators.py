@@ -4,8 +4,6 @@ An indicator depends on all earlier bars, so every build starts at the lake's fi
 depend on which days were asked for. The caller supplies the arithmetic, which belongs to the core.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from datetime import date
 

@@ -5,8 +5,6 @@ contain nothing that was unknown at the end of the hour. They use word lists tha
 (`connectors/voters/lexicons`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import groupby

@@ -3,8 +3,6 @@
 Opening a log checks its files against their manifests, and fixes where it ends, so an archiver may go on writing.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence

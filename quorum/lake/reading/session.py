@@ -5,8 +5,6 @@
 Every event in the folder was recorded live; none is simulated or rebuilt. The steps stream through temporary files.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Opens what a user has named as a run: its folder, or a live book's session in a lake."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

@@ -4,8 +4,6 @@ A lake ends before the loss of a topic, but the journal has every record that a 
 the originals in `observed_at`, which the journal may have moved forward, and their offsets are only near the old ones.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Lets readers continue at the end of restored topics, where they would otherwise start again at the first record."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Collection

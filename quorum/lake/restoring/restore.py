@@ -4,8 +4,6 @@ Offsets stored in journals and snapshots therefore stay valid. Nothing is writte
 and nothing is written after records that are not the lake's. Of the saved states, only recent and sound ones return.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import threading

@@ -5,13 +5,11 @@ may come back if the lake lacks an event before it. A quiet topic looks like one
 book's journal is decided again to tell them apart. Old states are left out too, as compaction would delete them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import cache, cached_property
 from itertools import dropwhile
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -57,7 +55,6 @@ STRETCH_NS = 5 * NS_PER_MIN
 KEPT_NS = NS_PER_HOUR
 MIN_KEPT = 3
 """Which snapshots are restored: those up to `KEPT_NS` older than the newest usable one, and `MIN_KEPT` at least."""
-E = TypeVar("E", bound=Event)
 
 
 class _State(NamedTuple):
@@ -193,7 +190,7 @@ class StateChoice:
             if each.observed_from <= until and each.observed_to >= since:
                 yield from (event.id for _, event in self._events(topic, Event, each.first, each.next))
 
-    def _events(
+    def _events[E: Event](
         self, topic: str, kind: type[E], start: int = 0, end: int | None = None
     ) -> Iterator[tuple[KafkaRecord, E]]:
         for batch in records_in(self._store, self._chains[topic], start, end) if topic in self._chains else ():

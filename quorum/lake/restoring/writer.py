@@ -5,8 +5,6 @@ ordinary records that its readers skip, and travel in the same batches as the ot
 the remaining topics. There, fillers belong to an aborted transaction, which hides them but costs two requests a gap.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property

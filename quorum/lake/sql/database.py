@@ -1,7 +1,5 @@
 """Runs DuckDB over a lake or a run in a sandbox: queries can only read the files behind the views."""
 
-from __future__ import annotations
-
 import glob
 import re
 from collections.abc import Callable, Container, Iterator, Mapping

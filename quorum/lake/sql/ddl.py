@@ -3,8 +3,6 @@
 Athena finds partitions by projection: it computes the folders of the hours that a query covers.
 """
 
-from __future__ import annotations
-
 import re
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """Ten common queries by name: `quorum data sql --query NAME`."""
 
-from __future__ import annotations
-
 from inspect import cleandoc
 from typing import NamedTuple
 

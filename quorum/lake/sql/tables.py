@@ -3,8 +3,6 @@
 Views and DDL are generated from this list, which in turn is based on the catalog of topics.
 """
 
-from __future__ import annotations
-
 from itertools import groupby
 from typing import NamedTuple
 

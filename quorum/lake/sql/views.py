@@ -5,8 +5,6 @@ lists and maps DuckDB's own types. Fields omitted from the encoded event have th
 """
 
 # ruff: noqa: S608 - the queries are built only from the catalog of topics, never from outside input
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache

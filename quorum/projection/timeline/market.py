@@ -1,7 +1,5 @@
 """The market data in a book's journal, by instrument: the price after any entry, and candles of any length."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ A run's journal omits market data, so that comes from the run's archive, provide
 changed. Otherwise the prices sampled for the report stand in, and the timeline says so.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import repeat
 from pathlib import Path
@@ -138,7 +136,7 @@ def _archived_frames(run: RunDir, book: Book, facts: _Facts) -> list[Frame] | No
             frames = list(archive.frames())
             if _market_digests(archive.inputs()) == _market_digests(facts.archive):
                 return frames
-        except (QuorumError, OSError):
+        except QuorumError, OSError:
             continue
     return None
 

@@ -3,8 +3,6 @@
 It is only a copy of what the log has. A file without a name ends with the process, also after `kill -9`.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import weakref
 import zlib

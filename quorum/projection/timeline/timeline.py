@@ -3,8 +3,6 @@
 Events may be added in any order and more than once, as they arrive from several topics.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter, defaultdict, deque
@@ -27,7 +25,7 @@ from quorum.projection.timeline.market import PriceHistory
 from quorum.projection.timeline.valuation import Valuation, decoded_book
 from quorum.runs.log import DERIVED_TOPICS
 from quorum.runtime.thread_priority import give_way
-from quorum.schemas.base import NS_PER_S, E, Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked, Command
@@ -216,7 +214,7 @@ class Timeline:
                 return found
         return None
 
-    def _shelved(self, first: int, last: int, kind: type[E], count: int | None = None) -> list[E]:
+    def _shelved[E: Event](self, first: int, last: int, kind: type[E], count: int | None = None) -> list[E]:
         if self._shelf is None or first >= self._shelved_before or kind is BookChanged:
             return []
         return self._shelf.between(first, min(last, self._shelved_before), kind, count)
@@ -233,18 +231,18 @@ class Timeline:
                 return replace(prices.event(row, self.book.name), id=id)
         return None
 
-    def of(self, *types: type[E]) -> list[E]:
+    def of[E: Event](self, *types: type[E]) -> list[E]:
         """Return a new list of the events of these types, in log order."""
         events = list(chain.from_iterable(self.between(0, NEVER, kind) for kind in types))
         return events if len(types) == 1 else sorted(events, key=log_order)
 
-    def between(self, first: int, last: int, kind: type[E]) -> list[E]:
+    def between[E: Event](self, first: int, last: int, kind: type[E]) -> list[E]:
         """Return the events of a type, or all for `Event`, from one journal record to another, both included."""
         events: list[Any] = self.events if kind is Event else self._by_type[kind]
         found = events[bisect_left(events, first, key=seq_of) : bisect_right(events, last, key=seq_of)]
         return sorted(older + found, key=log_order) if (older := self._shelved(first, last, kind)) else found
 
-    def up_to(self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
+    def up_to[E: Event](self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
         """Return the last `count` events of these types up to a journal record."""
         found: list[E] = []
         for kind in types:
@@ -254,7 +252,7 @@ class Timeline:
             found += self._shelved(newest[0].seq if end >= count > 0 else 0, seq, kind, -count) + newest
         return sorted(found, key=log_order)[-count:]
 
-    def after(self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
+    def after[E: Event](self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
         """Return the first `count` events of these types after a journal record."""
         found: list[E] = []
         for kind in types:

@@ -1,7 +1,5 @@
 """Adds to the projection what depends on prices and settings: equity, drawdown, margin, and the votes in force."""
 
-from __future__ import annotations
-
 from copy import copy
 from decimal import Decimal
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Follows an event back to the inputs that led to it, and forward to what came of it."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
 

@@ -1,7 +1,5 @@
 """Puts a risk check's reason, limit and measured value into words. Every page and command takes them from here."""
 
-from __future__ import annotations
-
 from quorum.display.formats import in_full
 from quorum.reports.explain.reasons import FACTS, because, open_breaker
 from quorum.schemas.events.decisions import Checked, TradeRejected

@@ -1,7 +1,5 @@
 """Describes any event in one sentence. Sentences may quote outside text, so callers must escape them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from decimal import Decimal

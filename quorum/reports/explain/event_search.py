@@ -4,8 +4,6 @@ Each event is found by a mark, a piece of its canonical line, so that one event 
 million lines. A mark may also occur elsewhere in a line, so callers must check the events that they get.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, Protocol
@@ -15,7 +13,7 @@ import msgspec
 from quorum.runs.cassette import SUFFIX, is_cassette, read_cassette
 from quorum.runs.log import JOURNAL
 from quorum.runs.rundir import RunDir
-from quorum.schemas.base import E
+from quorum.schemas.base import Event
 from quorum.schemas.codec import UNREADABLE, decode, encode
 from quorum.schemas.errors import ArchiveError, RefusedError, StoreError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -40,7 +38,7 @@ class Finder(Protocol):
         """What messages call the run, cassette or lake that is searched."""
         ...
 
-    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
+    def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         """Yield the events of these types whose JSON contains one of the byte patterns in `marks`, in stored order.
 
         The types must belong to one topic. `span` limits `observed_at`, but an implementation may ignore it. Raises
@@ -66,7 +64,7 @@ class RunFinder:
         self.where = str(root)
         self.run = RunDir(root)
 
-    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
+    def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         topic = TOPIC_OF[types[0]]
         return self.run.holding(JOURNAL if topic in _INPUTS else topic, marks, *types)
 
@@ -81,7 +79,7 @@ class CassetteFinder:
             raise ArchiveError(f"{root}: not a cassette: it has no *{SUFFIX} file; check the path")
         self._lines = [(encode(event), event) for _, event in read_cassette(root)]
 
-    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
+    def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         for line, event in self._lines:
             if isinstance(event, types) and any(mark in line for mark in marks):
                 yield event
@@ -96,7 +94,7 @@ class LakeFinder:
         self.where = where
         self._store = open_store(where)
 
-    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
+    def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         from quorum.lake.sql.database import lake_database  # noqa: PLC0415 - DuckDB is slow to load
         from quorum.lake.sql.views import sql_literal  # noqa: PLC0415
 
@@ -123,7 +121,7 @@ class CombinedFinder:
         self.where = " and ".join(place.where for place in places)
         self._places = places
 
-    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
+    def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         found: set[str] = set()
         for place in self._places:
             for event in place.find(marks, span, *types):

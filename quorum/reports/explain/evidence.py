@@ -5,8 +5,6 @@ contain the texts and prices and cite their ids. The proposal also leads to the 
 A log is read once for any number of orders.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from typing import Any, NamedTuple, get_args

@@ -1,7 +1,5 @@
 """Turns the reason for a rejection into a clause, for the sentences that count or quote rejections."""
 
-from __future__ import annotations
-
 from quorum.schemas.book.breakers import BREAKERS
 
 _CLAUSES = {

@@ -1,7 +1,5 @@
 """Lays out explanations as lines. They contain outside text, so callers must escape them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 

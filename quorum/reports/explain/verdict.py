@@ -4,8 +4,6 @@ verdict -> request -> calls; verdict -> vote -> outcome; request -> the events t
 found stay empty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from operator import attrgetter
 from pathlib import Path
@@ -23,7 +21,7 @@ from quorum.connectors.models.prompts import WITH_RESULTS, Rendered, render, sen
 from quorum.connectors.models.provider import corrected
 from quorum.reports.explain.event_search import Finder, SearchSpan, id_prefix_mark, mark_of
 from quorum.reports.explain.evidence import Answer, Signal
-from quorum.schemas.base import NS_PER_DAY, E, Event
+from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
@@ -145,7 +143,7 @@ def order_or_verdict(place: Finder, id: str) -> Event:
     return _only(events, place, id, "order or verdict")
 
 
-def _only(events: Iterable[E], place: Finder, id: str, what: str) -> E:
+def _only[E: Event](events: Iterable[E], place: Finder, id: str, what: str) -> E:
     found = {event.id: event for event in events if event.id.startswith(id)}
     if id in found:
         return found[id]
@@ -159,7 +157,7 @@ def _only(events: Iterable[E], place: Finder, id: str, what: str) -> E:
     return next(iter(found.values()))
 
 
-def _first(place: Finder, field: str, id: str, span: SearchSpan | None, *types: type[E]) -> E | None:
+def _first[E: Event](place: Finder, field: str, id: str, span: SearchSpan | None, *types: type[E]) -> E | None:
     """Return the first event of these types whose field names this id."""
     return next((event for event in place.find([mark_of(id)], span, *types) if getattr(event, field) == id), None)
 

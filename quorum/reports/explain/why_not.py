@@ -4,8 +4,6 @@ The obstacles at one moment are halts first, then data, signals, and the last re
 entries that risk refused and the votes that fell short, with what each lacked, the nearest first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf, isfinite
 from operator import itemgetter

@@ -4,8 +4,6 @@ Events may come in any order between their types. Ids are kept as hashes, and ro
 long backtest has millions.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from itertools import count

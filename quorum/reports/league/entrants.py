@@ -1,7 +1,5 @@
 """Sorts a log's calls by way of asking: a model with its prompt, role, inputs and horizon, or a vote of such models."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Says what a league shows: who has skill, whether the vote beats its best member, or how long it will take to know."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from math import sqrt
 from operator import attrgetter

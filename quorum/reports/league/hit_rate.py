@@ -1,7 +1,5 @@
 """How often a table of calls came true, with an interval that allows for their overlap."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Lists the latest calls of a league's rows, each with its reason and its outcome."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Literal

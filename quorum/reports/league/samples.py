@@ -1,7 +1,5 @@
 """Carries an entrant's record out of a backtest, and joins the records of repeated backtests into one entrant."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -4,8 +4,6 @@ Each call's profit goes in equal parts to the voters that agreed with it. Where 
 Shapley value, as in a backtest.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from decimal import Decimal
 

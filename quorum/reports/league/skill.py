@@ -7,8 +7,6 @@ by their own squares. Its value reaches 1/p with a chance of at most p, however 
 only for a known variance, so `python -m benchmarks.league` measures the error rates.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from math import log, sqrt
 from operator import attrgetter

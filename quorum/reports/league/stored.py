@@ -1,7 +1,5 @@
 """Reads the league that a run's summary has stored."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec
@@ -23,6 +21,6 @@ def stored_league(folder: Path, journal_entries: int = 0) -> League | None:
     """Return a run's league; None if it has no readable one that covers so many records of its journal."""
     try:
         summary = msgspec.json.decode((folder / SUMMARY).read_bytes(), type=_Summary)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
     return summary.league if summary.run.journal_entries >= journal_entries else None

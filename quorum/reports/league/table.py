@@ -4,8 +4,6 @@ Following means to put a stake on each call for its horizon, and to pay a round 
 divided by the number of calls that overlap, so that a model that always says BUY holds one full position.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
 from math import ceil

@@ -1,7 +1,5 @@
 """What choosing the best of many trials does to a result. Returns have one row per period and one column per trial."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import combinations

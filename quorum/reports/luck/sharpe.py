@@ -3,8 +3,6 @@
 Sharpe ratios are per period unless they are called annual. Kurtosis is plain: 3 for a normal distribution.
 """
 
-from __future__ import annotations
-
 from math import e, inf, sqrt
 from statistics import NormalDist
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Every test runs on the edge: the daily returns less what a constant share of the
 docs/results.md explains the tests, and `python -m benchmarks.luck` measures how often they are right.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import ceil, isfinite, sqrt
 from typing import Literal

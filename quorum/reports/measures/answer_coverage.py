@@ -1,7 +1,5 @@
 """Counts how the models' requests were answered in a run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
 

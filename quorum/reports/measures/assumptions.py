@@ -3,8 +3,6 @@
 Most of that is ordinary, and becomes a note. What is likely to make the result wrong becomes a caveat.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from quorum.display.formats import number

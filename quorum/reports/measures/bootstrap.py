@@ -4,8 +4,6 @@ It draws blocks of consecutive rows with random lengths. That keeps the dependen
 drawing single days would destroy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import chain

@@ -5,8 +5,6 @@ probability score. Here a forecast is a BUY or SELL, its probability is the conf
 moved that way within the horizon.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import fsum
 from statistics import fmean

@@ -4,8 +4,6 @@ The candles get longer as the run does, so the file stays small. An audit must g
 of rows, so nothing here depends on where a batch ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import numpy as np

@@ -4,8 +4,6 @@ Some caveats mean that a figure is probably wrong. A run with one of those is re
 in `replay.allow`. docs/results.md lists all codes.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Chooses the caveats to show beside a result, so that the many small ones do not bury those that can void it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from quorum.reports.measures.caveat import CONFIRMABLE, Caveat

@@ -3,8 +3,6 @@
 Pure functions of arrays. Times are ns since 1970 (UTC), ascending; values are in the book's currency.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Counts are complete; lists stop at `LISTED`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from decimal import Decimal
@@ -21,7 +19,7 @@ from quorum.reports.measures.calibration import Calibration
 from quorum.reports.spool import Column
 from quorum.runs.log import JOURNAL
 from quorum.runs.rundir import RunDir
-from quorum.schemas.base import E, Event
+from quorum.schemas.base import Event
 from quorum.schemas.events import control, decisions
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.events.lessons import ReviewRequested
@@ -227,6 +225,6 @@ def _count(counts: dict[str, int], *names: str) -> None:
         counts[name] = counts.get(name, 0) + 1
 
 
-def _list(events: list[E], event: E) -> None:
+def _list[E: Event](events: list[E], event: E) -> None:
     if len(events) < LISTED:
         events.append(event)

@@ -4,8 +4,6 @@ A backtest logs a mark only if something was booked. Until the next one, its pos
 the points in between follow from the prices.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """What a run's positions were worth over time, also between its equity marks. Times are in ns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 from math import fsum, nan

@@ -1,7 +1,5 @@
 """Follows a run's events to tell whether it stopped trading before its end, and when and why."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple

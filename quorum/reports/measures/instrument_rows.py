@@ -1,7 +1,5 @@
 """Groups rows by instrument, so that numpy can follow all instruments from one frame to the next at once."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from quorum.market.frame import Ints

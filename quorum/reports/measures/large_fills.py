@@ -1,7 +1,5 @@
 """Judges the fills that were large for their bar's volume, which a book without `venue.max_volume_pct` gets whole."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

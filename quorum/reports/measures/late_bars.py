@@ -3,8 +3,6 @@
 The rows that can matter pass through the book's own ingestion. Times are in s.
 """
 
-from __future__ import annotations
-
 from math import gcd
 
 import numpy as np

@@ -4,8 +4,6 @@ Sums have a fixed order and results are rounded to 6 decimals, so every machine 
 without a value is None, never NaN or infinity. Run as a module, this prints the tables of `docs/results.md`.
 """
 
-from __future__ import annotations
-
 import sys
 from array import array
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Says why a book will not trade on an archive, or why its run has not traded, and what to change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from quorum.archive.reader.archive import Archive

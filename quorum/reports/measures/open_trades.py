@@ -1,7 +1,5 @@
 """Says which trades are open at the end of a run. They count in its return, but not in its win rate."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import fsum
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Names the rates that a run has paid on its short positions, its loans and its perpetuals without funding data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from quorum.display.formats import number

@@ -4,8 +4,6 @@ Before that signal, the strategy was warming up or had nothing to say. An instru
 such as an exchange rate, does not begin it either. Times are in ns.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

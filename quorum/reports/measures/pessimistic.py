@@ -3,8 +3,6 @@
 See docs/fills.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The history of a run's positions in one instrument, kept in a temporary file."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from decimal import Decimal

@@ -4,8 +4,6 @@ A split moves the price between two bars, by a whole ratio or 3 for 2, and leave
 the opens and volumes that show this, so it notes such gaps. A move inside a daily bar is real, unless it is huge.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

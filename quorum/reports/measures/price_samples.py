@@ -3,8 +3,6 @@
 The times at which the spread of a roll is measured end an interval too.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 from pathlib import Path
 from typing import Any

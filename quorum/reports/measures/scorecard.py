@@ -1,7 +1,5 @@
 """Accuracy, profit factor and calibration of predictions, by model, instrument, timeframe and regime."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 

@@ -1,7 +1,5 @@
 """Counts where a run traded less than its strategy wanted, and says so."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """What fills have paid beyond the market's price, measured from the fills themselves."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 

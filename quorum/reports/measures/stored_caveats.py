@@ -1,7 +1,5 @@
 """Reads the caveats of a stored run. Quorum 0.4.0 and earlier stored only their sentences."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

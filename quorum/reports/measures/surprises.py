@@ -1,7 +1,5 @@
 """Finds likely mistakes in a run: settings in the wrong unit, and a strategy's answers of the wrong kind."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from math import inf, sqrt
 

@@ -1,7 +1,5 @@
 """The outcomes of a sweep: the result of each setting, their ranking, and the settings that made no difference."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from typing import Literal

@@ -4,8 +4,6 @@ A replay hands its events over as it writes them, and an audit reads them from t
 forgotten once no order can follow from them, and fills, round trips, marks and predictions wait in temporary files.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from decimal import localcontext

@@ -4,8 +4,6 @@ Built from `PositionChanged` (the book's own accounting) and the `OrderFilled` t
 The core's `OpenTrade` decides where a round trip ends, so breakers, similar trades and reports count the same ones.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal

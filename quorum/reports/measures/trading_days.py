@@ -4,8 +4,6 @@ A trading day is a date on which a traded instrument has a price. It ends with t
 last price, so nights and weekends belong to the day after them. Dates are days since 1970, and times are in ns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

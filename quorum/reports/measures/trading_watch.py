@@ -3,8 +3,6 @@
 A stored log and a sweep process the same events in the same order, so they give the same answer.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from decimal import Decimal
 from functools import partial

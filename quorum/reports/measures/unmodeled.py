@@ -4,8 +4,6 @@ Without a calendar, a replay takes a daily bar to last from midnight to midnight
 checks apply only to markets that close.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache

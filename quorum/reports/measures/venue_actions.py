@@ -1,7 +1,5 @@
 """What the venue did to a run's positions: funding, forced closes and corporate actions."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

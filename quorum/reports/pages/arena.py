@@ -3,8 +3,6 @@
 docs/training.md defines the figures.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from pathlib import Path

@@ -3,8 +3,6 @@
 A round trip, with its adds and partial exits, belongs to the group of its first entry.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence

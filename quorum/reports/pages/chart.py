@@ -1,7 +1,5 @@
 """The data of a book's chart. The server fills it from a timeline, the report from samples; one script draws it."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ Sweeps and experiments store their choice, so that `quorum explain` can judge it
 come from anyone; reading it runs no code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, NamedTuple

@@ -1,7 +1,5 @@
 """Compares two finished runs: their metrics, the settings that differ, and what makes the comparison unfair."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import localcontext
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Describes the charts of the offline pages, which quorum/reports/web/figures.js draws."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """The league as a table and notes for people. The terminal, the report, the page and the alert show these cells."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from quorum.display.output import dollars

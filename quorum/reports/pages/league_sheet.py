@@ -1,7 +1,5 @@
 """What the Models page and the report draw of a league. quorum/reports/web/parts/league.js lays it out."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

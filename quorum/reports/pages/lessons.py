@@ -1,7 +1,5 @@
 """Tables of win rates by condition and of the evidence for lessons, for the report and the console."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from math import fsum
 from typing import Any

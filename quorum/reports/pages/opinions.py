@@ -1,7 +1,5 @@
 """What `quorum ask` has found out, as data for programs and as lines for people."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from textwrap import shorten, wrap

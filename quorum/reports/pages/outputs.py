@@ -3,8 +3,6 @@
 It only reads the log: a second run writes the same bytes, except for the host's `timing`.
 """
 
-from __future__ import annotations
-
 from decimal import localcontext
 from itertools import chain
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads and measures a finished run, for `summary.json` and the report."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 

@@ -2,8 +2,6 @@
 chart of accuracy.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec

@@ -4,8 +4,6 @@ Tweets, news and model answers are hostile text. The templates escape all of the
 element, and the page's content security policy allows only the page's own scripts and no requests.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from base64 import b64encode

@@ -4,8 +4,6 @@ One varied parameter is drawn as lines and two as a heat map. More are drawn as 
 others or, if those are too many, as one panel per parameter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import product
@@ -55,7 +53,7 @@ def _setting_column(
     """Return the column of a setting, as texts if its values have no common type."""
     try:
         return pa.array([outcome.setting[place] for outcome in outcomes]).type, lambda x: x.setting[place]
-    except (pa.ArrowException, OverflowError):
+    except pa.ArrowException, OverflowError:
         return TEXT, lambda x: str(x.setting[place])
 
 

@@ -1,7 +1,5 @@
 """The page of a sweep or an experiment: the significance, the charts, and the ranking."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple

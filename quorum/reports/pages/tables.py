@@ -1,13 +1,11 @@
 """Tables, defined by their columns, as CSV files and as Arrow; and the columns of fills and round trips."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from decimal import Context, Decimal, localcontext
 from itertools import count, islice
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, TextIO, TypeVar
+from typing import Any, TextIO
 
 import msgspec
 import numpy as np
@@ -44,8 +42,7 @@ def valued_trades(trips: Iterable[RoundTrip], trading: RoundTripBuilder, prices:
 _SPREADSHEET = Context(prec=15, rounding=CONTEXT.rounding)
 _text_of = CONTEXT.to_sci_string
 """`str` of a decimal, without looking up the thread's context."""
-T = TypeVar("T")
-Columns = Mapping[str, tuple[pa.DataType, Callable[[T], Any]]]
+type Columns[T] = Mapping[str, tuple[pa.DataType, Callable[[T], Any]]]
 """The type of each column, and how to get its value from an item: a time in ns, a number, a text, or None."""
 TIME = pa.timestamp("ns", tz="UTC")
 TEXT = pa.string()
@@ -99,18 +96,18 @@ def _rounded(quotient: Decimal | None) -> Decimal | None:
     return quotient and _SPREADSHEET.plus(quotient)
 
 
-def write_csv(path: Path, columns: Columns[T], items: Iterable[T]) -> None:
+def write_csv[T](path: Path, columns: Columns[T], items: Iterable[T]) -> None:
     """Write items to a CSV file, one per row, in the format of `write_items`."""
     with path.open("w", encoding="utf-8", newline="") as file:
         write_items(file, columns, items)
 
 
-def write_items(file: TextIO, columns: Columns[T], items: Iterable[T]) -> None:
+def write_items[T](file: TextIO, columns: Columns[T], items: Iterable[T]) -> None:
     """Write a row per item, with ISO times and plain decimals. A missing value is an empty cell."""
     write_rows(file, list(columns), _rows(columns, iter(items)))
 
 
-def _rows(columns: Columns[T], items: Iterator[T]) -> Iterator[tuple[object, ...]]:
+def _rows[T](columns: Columns[T], items: Iterator[T]) -> Iterator[tuple[object, ...]]:
     while batch := list(islice(items, BATCH_ROWS)):
         yield from zip(*(_written(kind, list(map(get, batch))) for kind, get in columns.values()), strict=True)
 
@@ -123,7 +120,7 @@ def _written(kind: pa.DataType, values: list[Any]) -> list[Any]:
     return [Number(_text_of(plain(value))) if type(value) is Decimal else value for value in values]
 
 
-def arrow_table(columns: Columns[T], items: Iterable[T]) -> pa.Table:
+def arrow_table[T](columns: Columns[T], items: Iterable[T]) -> pa.Table:
     """Return a row per item, with amounts as float64."""
     with localcontext(CONTEXT):  # the caller may have changed the precision of decimals
         items = list(items)

@@ -4,8 +4,6 @@ The terminal, `report.html` and the web UI all show what `result_of` returns, an
 needs the run's market data, so the web UI can show it before it has read the log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from pathlib import Path

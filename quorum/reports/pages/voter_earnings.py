@@ -3,8 +3,6 @@
 `research.earnings` computes them. The format is here because an audit rebuilds the report.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """What a portfolio wanted and what it held: every rebalance for `weights.csv`, and each instrument for the report."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from math import fsum
 from typing import Any

@@ -4,8 +4,6 @@ A module here is imported by a name such as `reports/lib/dom.js`, which each pag
 would not work in an offline page, where every module is a data: URL.
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An arena from start to end: price it, ask the models, replay every entrant, and write the leaderboard."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Builds the list of models that compete in an arena, as an experiment with one set of voters for each entrant."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from copy import deepcopy
 from functools import partial

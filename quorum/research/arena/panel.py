@@ -1,7 +1,5 @@
 """What an arena says about the voters together: how alike they are, and what their second round was worth."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 

@@ -1,7 +1,5 @@
 """Turns the backtests of an arena into its league, and into the standings of their accounts."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 

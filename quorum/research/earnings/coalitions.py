@@ -6,8 +6,6 @@ The orders of two coalitions are paired by origin, instrument, side and purpose.
 caused the order, or else its time. Ids would not do: they depend on which voter completed the quorum.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Generator, Sequence
 from contextlib import closing
@@ -237,7 +235,7 @@ def replay_coalitions(
 
 def _play_each(
     order: Sequence[Silent], book: Book, sources: Sources, workers: int
-) -> Generator[CoalitionResult | None, None, None]:
+) -> Generator[CoalitionResult | None]:
     """Yield each coalition's result in order; None if its process died. Each process reads the data once."""
     if workers == 1:
         inputs = RerunInputs(book, sources, in_memory=True)

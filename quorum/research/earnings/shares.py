@@ -4,8 +4,6 @@ A voter's Shapley share is what it adds to the profit, averaged over all sequenc
 are linear in the profit, so each day has its own, and a bootstrap of the days gives their intervals.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from decimal import Decimal

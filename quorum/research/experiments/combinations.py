@@ -1,7 +1,5 @@
 """Lists the combinations of settings that a sweep or a matrix tries."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import product
 from typing import Any

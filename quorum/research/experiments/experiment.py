@@ -5,8 +5,6 @@
 3. Trade each split's winner on its test windows. Chained into paths, these say what such choosing is worth.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Sequence

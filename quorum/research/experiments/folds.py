@@ -8,8 +8,6 @@ Every bar belongs to exactly one window. A bar that closes at midnight belongs t
 replay begins with the last price before its days, which earns nothing there: it is what the first bar is measured from.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Reads a MATRIX.yaml and the books that it names."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import chain, pairwise
 from pathlib import Path

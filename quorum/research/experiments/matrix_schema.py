@@ -1,7 +1,5 @@
 """These types describe a MATRIX.yaml."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 import msgspec

@@ -4,8 +4,6 @@ All calls belong to one recording, which never ends. The cassette lists each cal
 experiment knows what a killed one spent.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Writes an experiment's tables, summary and page. None of them depends on where or in which order the rows ran."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Fills the page that an experiment shares with a sweep."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorum.display.formats import measured, number

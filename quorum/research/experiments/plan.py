@@ -4,8 +4,6 @@ Books, models and parameters can be chosen, so each combination is a candidate. 
 candidate is judged on all of them together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import product

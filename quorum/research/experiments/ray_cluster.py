@@ -1,7 +1,5 @@
 """Runs tasks on a Ray cluster. Ray reuses its worker processes, and repeats the tasks of a node that dies."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Callable, Iterator, Sequence
@@ -19,7 +17,7 @@ from ray.exceptions import (
     WorkerCrashedError,
 )
 
-from quorum.replay.process_pool import Result, Task, safe_imports
+from quorum.replay.process_pool import safe_imports
 from quorum.runtime.import_path import STANDARD_LIBRARY
 from quorum.schemas.errors import QuorumError
 
@@ -45,7 +43,9 @@ class RayPool:
         except (OSError, ValueError, RuntimeError, RayError) as error:
             raise QuorumError(f"--ray {address}: cannot connect ({error}); see docs/results.md") from None
 
-    def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result | None]]:
+    def run[Task, Result](
+        self, work: Callable[[Task], Result], tasks: Sequence[Task]
+    ) -> Iterator[tuple[int, Result | None]]:
         """Yield each task's index and result as it ends; None if its process died every time. Raises QuorumError."""
         remote = ray.remote(work).options(num_cpus=1, max_retries=RETRIES)
         waiting = enumerate(tasks)
@@ -56,7 +56,7 @@ class RayPool:
             (done,), _rest = ray.wait(list(running))
             try:
                 result = ray.get(done)
-            except (WorkerCrashedError, NodeDiedError, OutOfMemoryError, ObjectLostError):
+            except WorkerCrashedError, NodeDiedError, OutOfMemoryError, ObjectLostError:
                 result = None
             except RayError as error:
                 why = str(error).strip().splitlines()[-1]

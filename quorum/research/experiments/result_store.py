@@ -1,7 +1,5 @@
 """Keeps an experiment's finished backtests in SQLite, each as soon as it ends, for one process at a time."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Container
 from pathlib import Path

@@ -4,8 +4,6 @@ A stored result is reused while its inputs have not changed. A failed backtest i
 run tries it again.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Scores each configuration of an experiment over all its backtests, and ranks the configurations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from math import fsum
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Batches have a fixed size, and scores arrive in the order of asking. So the prop
 scores, not on the number of workers, and a resumed search retraces its steps from the stored rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 

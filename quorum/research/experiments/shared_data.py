@@ -4,8 +4,6 @@ Books share the answers to their questions, and each loads its strategy anew. An
 of `quorum replay` with the same book.
 """
 
-from __future__ import annotations
-
 from array import array
 from functools import cache, lru_cache, partial
 from itertools import accumulate

@@ -3,8 +3,6 @@
 A path is a chain of test windows, as if one account had traded them all.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The log of a sweep's backtest. It keeps in memory only what the outcome is computed from."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 
 from quorum.ledger.position import OpenTrade

@@ -1,7 +1,5 @@
 """Asks a sweep's models before its backtests, once for all books that lead to the same questions."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 

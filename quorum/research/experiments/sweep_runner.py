@@ -1,7 +1,5 @@
 """Runs a sweep from start to end: asks the models, screens and proves, judges the best row, and writes the folder."""
 
-from __future__ import annotations
-
 import dataclasses
 import threading
 from collections.abc import Callable, Iterator, Sequence

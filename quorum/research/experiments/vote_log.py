@@ -1,7 +1,5 @@
 """Keeps what an arena needs of a backtest's votes: the calls as the desk has scored them, and the failed answers."""
 
-from __future__ import annotations
-
 from quorum.reports.league.calls import Calls
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.league.samples import Sample

@@ -3,8 +3,6 @@
 A job has digests of everything besides its book that the result depends on: code, market data and recorded answers.
 """
 
-from __future__ import annotations
-
 import faulthandler
 from collections.abc import Callable
 from functools import cache
@@ -19,7 +17,6 @@ import quorum
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.series import may_read_series
 from quorum.files.untrusted_paths import file_sha256
-from quorum.replay.process_pool import Result
 from quorum.replay.provenance import library_versions
 from quorum.replay.settings import Sources
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
@@ -91,7 +88,7 @@ def screen(job: BacktestJob) -> SweepOutcome | str:
     return _guarded(job, screened)
 
 
-def _guarded(job: BacktestJob, work: Callable[[SharedData], Result]) -> Result | SweepOutcome:
+def _guarded[Result](job: BacktestJob, work: Callable[[SharedData], Result]) -> Result | SweepOutcome:
     if job.timeout_s:
         faulthandler.dump_traceback_later(job.timeout_s, exit=True, file=STDERR)  # works inside compiled code, too
     try:

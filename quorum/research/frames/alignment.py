@@ -1,7 +1,5 @@
 """Turns a user's signals, weights and series into published series, and notes what makes them doubtful."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 

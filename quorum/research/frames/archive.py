@@ -1,7 +1,5 @@
 """Saves the frames of one call as an archive: the bars, and signals, weights and other numbers as series."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import replace

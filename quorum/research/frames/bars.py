@@ -1,7 +1,5 @@
 """Imports a table of bars, once in a process, and tells which bar each of its rows has become."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

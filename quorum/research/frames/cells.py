@@ -1,7 +1,5 @@
 """Reads a signal, weights or a series of any shape as numbers, each with its label and its instrument."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -180,6 +178,6 @@ def _numbers(given: Any, name: str) -> Floats:
         is_arrow = hasattr(given, "__arrow_c_stream__") and not is_pandas(given)
         column = pa.chunked_array(given if is_arrow else [array_of(given)])
         values: Floats = column.cast(pa.float64(), safe=False).to_numpy()
-    except (TypeError, ValueError, pa.ArrowException):
+    except TypeError, ValueError, pa.ArrowException:
         raise BookError(f"{name} must be a column of numbers, or the name of one in bars") from None
     return values

@@ -1,7 +1,5 @@
 """Finds out which columns of its frame a vectorized strategy depends on, by changing them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import cast

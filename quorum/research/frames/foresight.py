@@ -4,8 +4,6 @@ A column foretells the prices if its values, or its changes, agree with later mo
 Arrays are float64[bars, instruments].
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cached_property
 from math import comb, sqrt

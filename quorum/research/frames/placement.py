@@ -3,8 +3,6 @@
 A step is an index into the sorted, distinct timestamps of the bars.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

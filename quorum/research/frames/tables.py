@@ -1,7 +1,5 @@
 """Reads the frames of pandas and Polars as Arrow tables, and their times as labels. Imports neither library."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import accumulate
 from typing import Any, NamedTuple
@@ -74,7 +72,7 @@ def table_of(frame: Any, name: str) -> pa.Table:
     try:
         frame = frame.collect() if hasattr(type(frame), "collect") else frame
         table = _of_pandas(frame) if is_pandas(frame) else pa.table(frame)
-    except (TypeError, ValueError, pa.ArrowException):
+    except TypeError, ValueError, pa.ArrowException:
         raise BookError(f"{name} must be a frame of pandas, Polars or Arrow, with one type in each column") from None
     if not len(table):
         raise BookError(f"{name} has no rows")
@@ -107,7 +105,7 @@ def array_of(column: Any) -> pa.Array:
     """Convert a sequence to an array. A mix of booleans and numbers, as from `shift().fillna(0)`, becomes numbers."""
     try:
         return pa.array(column, from_pandas=True)
-    except (pa.ArrowInvalid, pa.ArrowTypeError):
+    except pa.ArrowInvalid, pa.ArrowTypeError:
         return pa.array(np.asarray(column, np.float64))
 
 

@@ -4,8 +4,6 @@ An order is worth the cash that it moved plus the quantity that it traded, at th
 orders and payments is the profit, so their differences add up to the difference between two replays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
 

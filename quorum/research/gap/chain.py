@@ -5,8 +5,6 @@ difference between two neighbors, so the amounts add up exactly. docs/results.md
 limits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from decimal import Decimal, localcontext
 from pathlib import Path

@@ -3,8 +3,6 @@
 Unlike in an ordinary backtest, settings may change midway, and events may arrive with their live timing and order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from heapq import heappush
 from itertools import pairwise

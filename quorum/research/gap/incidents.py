@@ -1,7 +1,5 @@
 """Finds in a session what a backtest never meets: downtime, faulty candles and refused orders."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
 from typing import Literal

@@ -3,8 +3,6 @@
 Questions are answered by built-in voters and from the session's verdicts. No model is ever called.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Shows why live trading differed from its backtest: a table, and a page with a waterfall chart and the orders."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from itertools import accumulate

@@ -1,14 +1,12 @@
 """Reads the export of a live book, and finds the session's counterparts of a replay's market data and orders."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum, auto
 from operator import attrgetter
 from pathlib import Path
-from typing import Generic, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 import numpy as np
@@ -19,7 +17,7 @@ from quorum.replay.audit.live import read_journal
 from quorum.replay.engine import CLOCK_RANK
 from quorum.runs.log import JOURNAL, matches_sums
 from quorum.runs.rundir import RunDir
-from quorum.schemas.base import E, Event
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.schemas.events.decisions import ConfirmationRequested
@@ -228,11 +226,11 @@ class LiveSession:
     def _columns(self, rows: Sequence[Event]) -> SessionData:
         return SessionData(Frame.of_events(rows, tuple(self.instruments)), np.array([*map(live_rank, rows)], np.int64))
 
-    def derived(self, kind: type[E]) -> list[E]:
+    def derived[E: Event](self, kind: type[E]) -> list[E]:
         """Return the events of one type that the desk emitted, in order."""
         return sorted(self._run.events(TOPIC_OF[kind], kind), key=attrgetter("seq"))
 
-    def journaled(self, kind: type[E]) -> list[E]:
+    def journaled[E: Event](self, kind: type[E]) -> list[E]:
         """Return the journal's entries of one type."""
         return [entry for entry in self.entries if isinstance(entry, kind)]
 
@@ -244,13 +242,13 @@ def live_rank(entry: Event) -> int:
     return CLOCK_RANK + entry.seq
 
 
-def nearest(events: Sequence[E], at: int) -> E | None:
+def nearest[E: Event](events: Sequence[E], at: int) -> E | None:
     """Return the event that was observed closest to a time, of events in order of time."""
     after = bisect_left(events, at, key=attrgetter("observed_at"))
     return min(events[max(0, after - 1) : after + 1], key=lambda each: abs(each.observed_at - at), default=None)
 
 
-class Counterparts(Generic[E]):
+class Counterparts[E: Event]:
     """Finds the order or question of one replay that corresponds to one of another, even if their ids differ."""
 
     def __init__(self, events: Iterable[E], *fields: str) -> None:

@@ -1,13 +1,11 @@
 """Runs a book's own code in a replay of its session. As live, it answers every bar, and may fail or be replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 
 from quorum.agents.desk import Desk
 from quorum.agents.state.snapshot import NEVER
-from quorum.schemas.base import E, Event
+from quorum.schemas.base import Event
 from quorum.schemas.events.targets import StrategyFailed, TargetsStated
 from quorum.strategies.host.errors import for_topic
 from quorum.strategies.host.host import CodeHost
@@ -73,6 +71,6 @@ class SessionStrategy:
         self.due = NEVER
         return self._event(StrategyFailed, now, file="strategy", error=for_topic(error))
 
-    def _event(self, kind: type[E], now: int, **fields: Any) -> E:
+    def _event[E: Event](self, kind: type[E], now: int, **fields: Any) -> E:
         name = self._desk.book.name
         return kind(id=f"{name}/{kind.__name__}/{self._desk.seq}", key=name, occurred_at=now, observed_at=now, **fields)

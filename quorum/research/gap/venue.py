@@ -1,7 +1,5 @@
 """The simulated exchange, made more like the session's venue with each step: delays, fees, prices, rejections."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from functools import partial
 

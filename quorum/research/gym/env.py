@@ -1,7 +1,5 @@
 """Episodes behind Gymnasium's interface, built from the arguments of `gymnasium.make` and `make_vec`."""
 
-from __future__ import annotations
-
 from datetime import date
 from functools import partial
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ The policy is hosted like a rule that returns its latest action, so it states ta
 stops, fills and accounts are the desk's and the simulated exchange's, and nothing here repeats them.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The card of a trained model: which file to serve, what it was made from, and how it measured."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

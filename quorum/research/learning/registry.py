@@ -3,8 +3,6 @@
 The card contains the digest of the weights, so the name covers both.
 """
 
-from __future__ import annotations
-
 import re
 from io import StringIO
 from os.path import relpath

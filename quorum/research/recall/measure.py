@@ -3,8 +3,6 @@
 docs/prompts.md has the formulas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple, get_args
 

@@ -3,8 +3,6 @@
 The choice depends on a hash of instrument and time, so a larger sample contains a smaller one and reuses its answers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from hashlib import sha256
 from typing import Literal, NamedTuple

@@ -1,7 +1,5 @@
 """What both ways of screening share: the terms of trading in floats, and the record of what an account has done."""
 
-from __future__ import annotations
-
 from math import copysign, floor, inf
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Decides from a book's settings whether it can be screened. A setting that is not listed must have its default."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

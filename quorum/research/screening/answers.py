@@ -1,7 +1,5 @@
 """What the strategy of a book with one instrument wants, bar by bar, given what has become of its trades."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from bisect import bisect_right
 from math import inf, isnan

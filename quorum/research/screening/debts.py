@@ -1,7 +1,5 @@
 """The borrowing fee of screened short positions. Every other rule for debts hands the book to the full engine."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from quorum.market.frame import Floats

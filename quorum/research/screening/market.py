@@ -1,7 +1,5 @@
 """The market data that all settings of a sweep share, as tables with a row per bar and a column per instrument."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from decimal import localcontext

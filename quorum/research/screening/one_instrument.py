@@ -4,8 +4,6 @@ Quantities are signed and in lots. An order is sized at one close, and fills at 
 possible.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import ceil, floor, inf, isfinite, isnan
 from typing import NamedTuple

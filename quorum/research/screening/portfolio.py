@@ -4,8 +4,6 @@ Quantities are signed and in lots. An order is sized at one close, and fills at 
 trading is possible. Sales come first, and purchases that the cash does not pay for are all cut by the same share.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Screens one book: computes what its strategy wants, and trades that in floats."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import cast
 

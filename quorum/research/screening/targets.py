@@ -1,7 +1,5 @@
 """What the strategy of a portfolio wants, as a table. It does not depend on what has become of the trades."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Reads whatever a function over columns has returned as arrays with one row per bar."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -163,7 +161,7 @@ def _numbers(column: Any, name: str) -> Floats:
             values = np.where(column.isna(), np.nan, values)
         if column is not None and values.dtype.kind in "biufO":
             return values.astype(np.float64)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         pass
     raise ColumnsError(f"it returned a {type(column).__name__} without numbers as its {name}; return one per row")
 

@@ -1,7 +1,6 @@
 """The `@columns` decorator, and what the parameters of such a function ask for."""
 
-from __future__ import annotations
-
+from annotationlib import Format
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -59,7 +58,7 @@ class ColumnsDefinition(Definition):
 
     @cached_property
     def _signature(self) -> list[Parameter]:
-        found = signature(self.function).parameters.values()
+        found = signature(self.function, annotation_format=Format.FORWARDREF).parameters.values()
         return [each for each in found if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)]
 
     @property

@@ -1,7 +1,5 @@
 """Presents a table in the strategy's library. Each call gets copies, so a function may change its frame."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cache
 from importlib import import_module

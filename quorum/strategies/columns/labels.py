@@ -4,8 +4,6 @@ The rule is that for finished columns. Only labels that start periods need no `k
 the test for look-ahead refuses the function if their values come from later bars.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 Trying every bar would take quadratic time, so the sample aims at the bars where look-ahead shows, or pays most.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 

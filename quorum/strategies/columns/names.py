@@ -1,7 +1,5 @@
 """The column names that a vectorized strategy may return, and their likely misspellings."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from difflib import get_close_matches

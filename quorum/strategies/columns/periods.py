@@ -3,8 +3,6 @@
 The value of such a label may be known at once, or only when its period ends. Times are in ns, sorted, on one clock.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal, get_args
 
 import numpy as np
@@ -32,6 +30,7 @@ DENSE = 0.75
 SPARSE = 0.1
 """A trend signal that is reduced to its changes still occupies this share of its periods."""
 MOST_CHANCE = 1e-4
+_MONTH = np.timedelta64(1, "M")
 
 
 def check_known_at(known_at: object) -> None:
@@ -96,7 +95,7 @@ def even_ends(dates: Ints) -> Ints:
     """Return the ends of periods that these dates are known to start. A single date starts a day."""
     months = _months(dates)
     if start_months(dates) and (count := spacing(months.astype(np.int64))):
-        return _ns(months + count)
+        return _ns(months + count * _MONTH)
     return dates + max(spacing(dates), NS_PER_DAY)
 
 
@@ -112,7 +111,7 @@ def start_months(labels: Ints) -> bool:
 
 
 def _end_months(labels: Ints) -> bool:
-    lasts = (_months(labels) + 1).astype("datetime64[D]") - 1
+    lasts = (_months(labels) + _MONTH).astype("datetime64[D]") - np.timedelta64(1, "D")
     return bool(((labels == _ns(lasts)) | (labels == _ns(np.busday_offset(lasts, 0, "backward")))).all())
 
 
@@ -158,9 +157,9 @@ def _ends_of_months(labels: Ints, bars: Ints) -> Ints | None:
     middles = starts + 14 * NS_PER_DAY
     if not np.diff(months).astype(np.int64).all():
         are_halves = len(labels) >= FEWEST_LABELS and ((labels == starts) | (labels == middles)).all()
-        return np.where(labels == starts, middles, _ns(months + 1)) if are_halves else None
+        return np.where(labels == starts, middles, _ns(months + _MONTH)) if are_halves else None
     if start_months(labels) or (len(labels) >= FEWEST_LABELS and _precede_bars(labels, starts, bars)):
-        return _ns(months + spacing(months.astype(np.int64)))
+        return _ns(months + spacing(months.astype(np.int64)) * _MONTH)
     return None
 
 

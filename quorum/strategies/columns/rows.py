@@ -1,7 +1,5 @@
 """Keeps a row of numbers for each closed bar, and arranges the rows as tables."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

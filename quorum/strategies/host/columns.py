@@ -4,8 +4,6 @@ The signal for a bar is the last row of a call on all bars so far. For speed, a 
 and tests them for look-ahead. It uses a row only if the bar that arrives is the one that the row was computed from.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from copy import copy

@@ -5,8 +5,6 @@ from a topic or a run's folder, so each pickle is signed with a key that stays i
 machines share one through QUORUM_STATE_KEY.
 """
 
-from __future__ import annotations
-
 import hmac
 import pickle
 import secrets

@@ -3,8 +3,6 @@
 The newest bar always keeps its real prices, so a level that is computed from it is a real price too.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from quorum.series.graph import OWN, Node, NodeInput

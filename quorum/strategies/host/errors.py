@@ -1,7 +1,5 @@
 """Puts the errors of a user's code into words."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ It uses neither a clock nor a log. The journal alone determines when the code is
 the journal after a crash leads to the same answers, with the same ids. An answer is owed until the journal has it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from logging import getLogger

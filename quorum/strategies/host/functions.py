@@ -1,9 +1,8 @@
 """Takes a function that was passed in a notebook as a strategy, and writes down what a log can record of it."""
 
-from __future__ import annotations
-
 import inspect
 import re
+from annotationlib import Format
 from collections.abc import Iterator
 from textwrap import dedent, indent
 from typing import cast
@@ -21,7 +20,10 @@ def as_strategy(function: Function) -> Definition:
     """
     if isinstance(function, Definition):
         return function
-    names = tuple(inspect.signature(function).parameters) if inspect.isfunction(function) else ()
+    names: tuple[str, ...] = ()
+    if inspect.isfunction(function):
+        # An annotation may name what is imported only for type checkers.
+        names = tuple(inspect.signature(function, annotation_format=Format.FORWARDREF).parameters)
     try:
         if names[:1] == ("day",):
             return portfolio(function)
@@ -38,7 +40,7 @@ def text_of(strategy: Definition) -> str:
     """Return a strategy function's source for the log, with its decorator and the outside numbers that it uses."""
     try:
         source = dedent(inspect.getsource(strategy.function))
-    except (OSError, TypeError):  # it was typed at a prompt, or is a `partial`
+    except OSError, TypeError:  # it was typed at a prompt, or is a `partial`
         source = ""
 
     mark = "columns(weights=True)" if isinstance(strategy, ColumnsDefinition) and strategy.weights else strategy.role

@@ -1,7 +1,5 @@
 """Advice for errors in a strategy that come from the habits of other engines."""
 
-from __future__ import annotations
-
 import re
 from difflib import get_close_matches
 

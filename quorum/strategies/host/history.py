@@ -1,7 +1,5 @@
 """Gives a strategy its past bars as arrays or data frames. Only closed bars are stored, so it cannot look ahead."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from importlib import import_module
 from typing import Any

@@ -1,7 +1,5 @@
 """Runs all of a book's own code beside its desk: the strategy and the risk file. It only reads the desk's state."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain

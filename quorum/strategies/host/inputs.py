@@ -4,8 +4,6 @@ A strategy sees prices per share as of its start, so a split makes no jump in an
 lowers the earlier prices, so that a change in price is a total return while the newest price stays real.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

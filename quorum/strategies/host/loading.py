@@ -1,7 +1,5 @@
 """Runs a strategy file as an ordinary module. It may import anything, so the caller decides whether to trust it."""
 
-from __future__ import annotations
-
 import linecache
 import re
 import sys

@@ -1,7 +1,5 @@
 """The one place that waits for late bars, so that a strategy which compares instruments gets a whole period."""
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Iterable, Iterator
 

@@ -3,8 +3,6 @@
 Warm-ups, charts and training tables get their values here, so these are the values that the strategy sees.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from decimal import localcontext

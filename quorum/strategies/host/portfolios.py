@@ -1,7 +1,5 @@
 """Calls a `@portfolio` at the end of each period, and turns its weights into targets. See docs/strategies.md."""
 
-from __future__ import annotations
-
 from collections import Counter
 from copy import deepcopy
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Keeps the newest number of each series from outside that a strategy reads. See docs/data.md."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from math import nan
 

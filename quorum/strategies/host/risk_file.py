@@ -3,13 +3,11 @@
 Breakers are checked after fills, before entries and at equity marks. A function that fails halts the book's entries.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import localcontext
 from math import ceil, isfinite
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
@@ -34,8 +32,6 @@ from quorum.strategies.host.wants import MAX_MINUTES
 
 MAX_CHECKS = 32
 """Maximum number of functions in a risk file, so that an approval can list all their cuts."""
-T = TypeVar("T")
-E = TypeVar("E", bound=Event)
 
 
 class Watched(Struct):
@@ -94,7 +90,7 @@ class RiskFile:
         """Return the name and the function of each `risk_check` or each `breaker` in the file."""
         return [(printable(each.function.__name__), each.function) for each in self._functions if each.role == role]
 
-    def _call(self, function: Callable[..., object], checked: Callable[[object], T], *arguments: object) -> T:
+    def _call[T](self, function: Callable[..., object], checked: Callable[[object], T], *arguments: object) -> T:
         """Call a user's function and validate its answer with `checked`. An error gets the file's name and the time."""
         try:
             return checked(function(*arguments))
@@ -147,7 +143,7 @@ class RiskFile:
                         HaltRequested, name, desk.book.name, reason=reason, until=0 if until == NEVER else until
                     )
 
-    def _answer(self, kind: type[E], about: str, key: str, **fields: Any) -> E:
+    def _answer[E: Event](self, kind: type[E], about: str, key: str, **fields: Any) -> E:
         """Build an event of the risk file. Its id comes from `about` and the desk's `seq`, so it is repeatable."""
         book = self._desk.book.name
         now = self._desk.now

@@ -3,8 +3,6 @@
 See docs/strategies.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import deepcopy
 from math import ceil

@@ -4,8 +4,6 @@ Each answer contains every target that the journal has not shown yet. So the new
 and it depends only on the journal, not on which answers were published, lost or repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct

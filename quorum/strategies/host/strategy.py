@@ -1,7 +1,5 @@
 """Hands closed bars to a strategy, and its targets to the journal. It reads the desk's state, and never writes it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 

@@ -1,7 +1,5 @@
 """Finds the bars that a backtest may pass over together, because they repeat the moment before them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

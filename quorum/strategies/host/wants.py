@@ -1,7 +1,5 @@
 """Checks what a strategy has returned, and turns its `Want`s into legs."""
 
-from __future__ import annotations
-
 from math import copysign
 from numbers import Real
 from typing import Any

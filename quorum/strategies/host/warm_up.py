@@ -4,8 +4,6 @@ The past may span years of bars of many instruments, with their series and divid
 the inputs of a live book, and the journal carries the resulting numbers.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -73,7 +71,7 @@ def adopt(inputs: StrategyInputs, series: bytes) -> str:
         trial.restore(given)
         states = given.instruments.values()
         fits = given.bar_s == own.bar_s and all([*state.values] == inputs.graph.keys for state in states)
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         fits = False
     if not fits:
         return "the history was computed for other settings"

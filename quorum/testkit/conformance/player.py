@@ -3,8 +3,6 @@
 Orders that do not end by themselves are canceled, so that nothing is left at a venue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from decimal import Decimal

@@ -5,8 +5,6 @@ they were read, so the requirements apply on paper and at any venue. A requireme
 read.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from decimal import Decimal

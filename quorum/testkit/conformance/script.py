@@ -1,7 +1,5 @@
 """The script of orders that `quorum venue conformance` plays, scenario by scenario."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from decimal import Decimal

@@ -4,8 +4,6 @@ It writes to `orders` as a desk would. For executors that simulate a market, it 
 `journal` and `progress` as sequencer and desk would write them. It reads the fills and changes nothing else.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from abc import ABC, abstractmethod

@@ -1,7 +1,5 @@
 """Keeps a user's executor running during the test, and kills it on request."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

@@ -3,8 +3,6 @@
 A record that the sequencer would refuse counts as not written.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import NamedTuple

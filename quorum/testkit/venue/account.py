@@ -1,7 +1,5 @@
 """The test venue's records: orders, balances, positions, and a ledger with one entry for every change of a balance."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, field
 from decimal import Decimal

@@ -2,8 +2,6 @@
 
 # ruff: noqa: C408 - keywords keep the rows short
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
 from decimal import Decimal

@@ -4,8 +4,6 @@ The caller gives the clock, the sessions and unadjusted prices. Nothing trades o
 a stock's first price in it. That price is the opening auction's, and the last one is the closing auction's.
 """
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_right
 from collections import Counter

@@ -2,13 +2,11 @@
 first order.
 """
 
-from __future__ import annotations
-
 import base64
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import partial
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 from uuid import UUID
 
 import orjson
@@ -23,7 +21,6 @@ from quorum.testkit.venue.engine import fee_rates
 from quorum.testkit.venue.server import SIDES, ExchangeApi, HttpRequest, ResponseError, Route, Row
 from quorum.testkit.venue.tape import candles
 
-T = TypeVar("T")
 PAGE = 100
 EPOCH = datetime.fromtimestamp(0, UTC)
 KEY = Ed25519PrivateKey.from_private_bytes(b"the test venue's public test key")
@@ -105,7 +102,7 @@ class Coinbase(ExchangeApi):
                 and method == request.method
                 and address.endswith(request.path)
             )
-        except (InvalidSignature, KeyError, ValueError):
+        except InvalidSignature, KeyError, ValueError:
             is_valid = False
         if not is_valid:
             raise ResponseError(401, "Unauthorized")
@@ -307,7 +304,7 @@ def _span(params: Row, name: str) -> range:
     )
 
 
-def _page(params: Row, rows: list[T]) -> tuple[list[T], str]:
+def _page[T](params: Row, rows: list[T]) -> tuple[list[T], str]:
     """Return a page of rows, newest first, and the cursor of the next one."""
     end = int(params.get("cursor") or len(rows))
     start = max(0, end - min(int(params.get("limit", PAGE)), PAGE))

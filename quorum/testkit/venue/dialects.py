@@ -5,8 +5,6 @@ Answers have the fields that our adapters, our feeds and the venues' own SDKs ne
 
 # ruff: noqa: ANN401, C408, PLR2004 - JSON, with the venues' own numbers; keywords keep the rows short
 
-from __future__ import annotations
-
 import hmac
 from base64 import b64encode
 from datetime import datetime

@@ -1,11 +1,8 @@
 """The test venue behind the `Venue` port, without a wire format, for simulations that need thousands of runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.book.instrument import Instrument
@@ -24,7 +21,6 @@ from quorum.schemas.venue import (
 from quorum.testkit.venue.engine import MatchingEngine, RejectedError, Why
 from quorum.testkit.venue.faults import Call, FaultError, Faults
 
-T = TypeVar("T")
 _REFUSALS: dict[Why, Refusal] = {
     "duplicate": Refusal(kind="duplicate", reason="the client order id is in use"),
     "would_trigger": Refusal(kind="would_trigger", reason="the order would trigger at once"),
@@ -99,7 +95,7 @@ class DirectVenue(Venue):
     def holdings(self) -> Holdings:
         return self._ask("account", self.engine.holdings)
 
-    def _ask(self, call: Call, action: Callable[[], T], instrument: str = "") -> T:
+    def _ask[T](self, call: Call, action: Callable[[], T], instrument: str = "") -> T:
         if instrument and instrument not in self.engine.markets:
             raise VenueError(f"test venue: {instrument} is not listed")
         try:

@@ -5,8 +5,6 @@ one. A resting limit order fills at its own price once the opposite quote reache
 close waits until the caller holds that auction. Not thread-safe: hold `lock`.
 """
 
-from __future__ import annotations
-
 import time
 from bisect import insort
 from collections import deque

@@ -3,19 +3,16 @@
 Faults are injected one by one or drawn at seeded rates. docs/venues.md says what each does.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from random import Random
-from typing import Literal, NamedTuple, TypeVar, get_args
+from typing import Literal, NamedTuple, get_args
 
 from quorum.schemas.base import NS_PER_S
 from quorum.testkit.venue.account import AcceptedOrder
 from quorum.testkit.venue.engine import MatchingEngine, RejectedError
 
-T = TypeVar("T")
 Call = Literal["place", "cancel", "orders", "trades", "account", "public"]
 Fault = Literal[
     "lost_before",
@@ -80,7 +77,7 @@ class Faults:
         """
         self._planned += [_Planned(fault, on, seconds)] * times
 
-    def run(self, call: Call, action: Callable[[], T]) -> T:
+    def run[T](self, call: Call, action: Callable[[], T]) -> T:
         """Handle a request by calling `action`, unless an injected or random fault delays or prevents that.
 
         `call` is the type of the request. Raises FaultError if the client does not get its answer.
@@ -110,7 +107,7 @@ class Faults:
             self.engine.fill(order)
         return order is not None and self.engine.cancel(order)
 
-    def garble(self, trades: list[T]) -> list[T]:
+    def garble[T](self, trades: list[T]) -> list[T]:
         """Return a page of trades, duplicated or reversed if such a fault strikes the current request.
 
         Call it within `run`.

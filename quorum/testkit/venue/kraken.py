@@ -1,7 +1,5 @@
 """Kraken's spot REST API. Errors come with status 200, and a pair has several names: XXBTZUSD, XBTUSD, XBT/USD."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

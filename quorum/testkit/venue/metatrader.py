@@ -3,8 +3,6 @@
 The methods that the routes name return what the functions of the MetaTrader5 package do.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The exchanges' private WebSockets, as far as it takes to log in and hear of fills. Any key is let in."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from select import select
 from socket import socket

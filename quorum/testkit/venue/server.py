@@ -3,8 +3,6 @@
 Clients keep the exchange's paths and replace only its scheme and host. The server listens on loopback only.
 """
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping

@@ -4,8 +4,6 @@ Each asset goes through stories of good, bad or dull news. Most stories move the
 seconds after the first headline; the others move it the opposite way. The first ones are true, so a trade comes soon.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """What `quorum venue simulate` runs: a dialect, a seeded random walk of prices, and the `/control` endpoints."""
 
-from __future__ import annotations
-
 import math
 import re
 import time

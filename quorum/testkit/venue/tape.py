@@ -1,7 +1,5 @@
 """The test venue's public trades, and their candles."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Reversible
 from decimal import Decimal
 from itertools import groupby, takewhile

@@ -4,8 +4,6 @@ A message is a length and NUL-terminated fields, the first of which is its numbe
 empty. A contract's symbol is its market's `base`. Later fills are not pushed; clients must ask.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """The state of a worker's parts, and whether the worker is alive and ready."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ An object contains `time`, `level`, `logger`, `message` and `worker`, then the f
 is always one line. Secrets that are passed to `configure` never appear, nor does a proxy's password.
 """
 
-from __future__ import annotations
-
 import json  # orjson cannot escape to ASCII, which keeps a line safe for terminals
 import logging
 import sys

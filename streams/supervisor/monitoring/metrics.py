@@ -4,8 +4,6 @@ Hot paths count in plain Python and update the metrics once per turn (sequencer)
 books cover only the books on this worker; `DeskMeter.forget` removes them when a book moves.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ secrets, and by default listens only on this machine. It answers only requests t
 known name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

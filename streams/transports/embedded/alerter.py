@@ -1,7 +1,5 @@
 """The role `alerts` on an embedded log."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Generator, Sequence
 from itertools import chain
@@ -39,7 +37,7 @@ class EmbeddedAlerter(Alerting):
         deleted = [f"{NOTICES}/{key}" for key in changes if isinstance(key, str)]
         self._store.append(events, time.time_ns(), deleted=deleted)
 
-    def _scan(self, outbox: Outbox) -> Generator[bool, None, None]:
+    def _scan(self, outbox: Outbox) -> Generator[bool]:
         """Read the log's new rows for ever, and yield each time that its end is reached."""
         store = self._store
         now = time.time_ns()

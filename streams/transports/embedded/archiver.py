@@ -6,8 +6,6 @@ Each step can be repeated, and none deletes what the one before has not made dur
 outage of S3 only delays it. All that an ordinary start reads stays in SQLite.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from logging import getLogger
 

@@ -1,7 +1,5 @@
 """Copies an embedded log, as of one commit, while its book runs. The copy is a book's folder that needs no other."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

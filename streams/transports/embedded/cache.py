@@ -4,8 +4,6 @@ A cache can always be deleted. It counts only for the same code and the same his
 is a pickle, because no other version reads it, and it is signed like a strategy's state, because a pickle can run code.
 """
 
-from __future__ import annotations
-
 import hmac
 import pickle
 import zlib

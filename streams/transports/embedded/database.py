@@ -4,8 +4,6 @@ A commit is on the disk before it returns. The table `events` has the rows in th
 few values about the log.
 """
 
-from __future__ import annotations
-
 import secrets
 import sqlite3
 import threading
@@ -138,7 +136,12 @@ class Database:
         """Open a connection whose commits are durable. Raises LogError if the file has an unknown format."""
         uri = f"{self.path.absolute().as_uri()}?mode=rw"
         connection = sqlite3.connect(
-            uri, BUSY_S, isolation_level=None, check_same_thread=False, cached_statements=_CACHED_STATEMENTS, uri=True
+            uri,
+            timeout=BUSY_S,
+            isolation_level=None,
+            check_same_thread=False,
+            cached_statements=_CACHED_STATEMENTS,
+            uri=True,
         )
         try:
             connection.executescript("PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA cache_size = -512;")

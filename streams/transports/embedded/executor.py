@@ -3,8 +3,6 @@
 The lock on the book's folder prevents a second executor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from copy import deepcopy
 from itertools import chain

@@ -1,7 +1,5 @@
 """The gateway on an embedded log. The folder's lock makes it the only one that spends the book's budget."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from itertools import chain

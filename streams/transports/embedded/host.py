@@ -9,8 +9,6 @@ dropped and built again from the log, as after a crash.
 In a busy market, a turn on which nobody acts waits for a later turn's commit, so the disk is free for an order.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ They are stored only there, so a price is written once. A crash loses what has w
 a socket's buffer, and the feeds continue from the newest journal records.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """The event log of one book in a SQLite file, as commands, feeds and viewers use it."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -33,7 +31,7 @@ from quorum.schemas.topics import (
     VERDICTS,
     topic_for,
 )
-from quorum.streams.event_log import E, EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, OrderTopic, TimelineFollower
 from quorum.streams.ops.overview import NEWEST, Watcher
@@ -134,7 +132,7 @@ class EmbeddedLog(EventLog):
         start = row.position if host and row and isinstance(saved, StateSaved) and host.restore(saved) else 0
         return (self._events_in(rows, book) for rows in self.store.pages({JOURNAL: start}))
 
-    def find(self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
+    def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         topic = TOPIC_OF[types[0]]
         since = span.lo - MAX_SKEW_NS if span else 0
         stored_in = JOURNAL if topic in {*PUBLIC, TARGETS} else topic

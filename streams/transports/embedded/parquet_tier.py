@@ -1,7 +1,5 @@
 """The old rows of an embedded log, which have moved to Parquet files. The table `parts` lists the files."""
 
-from __future__ import annotations
-
 import json
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Arrow and its buffers take 90 MB that a process never gives back, and the desk w
 The writer only reads the log, and a repeat writes the same files, so one that outlives its parent does no harm.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections import defaultdict

@@ -4,8 +4,6 @@ Any number of processes may read the log and append inputs, but only the one tha
 Readers get old rows from the `ParquetTier` without asking.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 import time
@@ -16,7 +14,7 @@ from itertools import chain, count, groupby, islice
 from math import inf
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from quorum.files.locks import lock_file
 from quorum.lake.format.embedded import StoredEvent
@@ -29,7 +27,6 @@ from quorum.streams.transports.embedded.parquet_tier import ParquetTier, is_publ
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import PUBLIC
 
-T = TypeVar("T")
 LOCK = "lock"
 POLL_S = 0.1
 """Interval at which a waiting reader looks for the rows of other processes."""
@@ -264,7 +261,7 @@ class SqliteStore:
         """Yield the rows that follow each topic's position in `after`, page by page, up to the end of the log."""
         return Cursor(self, after).catch_up()
 
-    def entries(self, decode: Callable[[bytes], T], after: int, until: int = LAST_POSITION) -> Iterator[list[T]]:
+    def entries[T](self, decode: Callable[[bytes], T], after: int, until: int = LAST_POSITION) -> Iterator[list[T]]:
         """Yield the decoded journal records between two positions in blocks, faster than `pages`.
 
         SQLite joins each block into one value, because every row of a query gives up the interpreter lock.

@@ -1,7 +1,5 @@
 """The strategy's access to an embedded log. Its answers are stored only in the journal, since it repeats lost ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """The process of a book with an embedded log. The host starts first and stops last, because all other parts need it."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping

@@ -4,8 +4,6 @@ Kafka's clients do not report them clearly: some retry forever, others fail with
 therefore asks the brokers.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Collection, Iterable
 from concurrent.futures import Future
@@ -49,7 +47,7 @@ def await_rights(kafka: Kafka, roles: Collection[Role], health: Health, stopping
         try:
             missing = missing_rights(kafka, roles)
             absent = Cluster(kafka).absent(topics)
-        except (KafkaError, KafkaException):
+        except KafkaError, KafkaException:
             return probe.reason  # the roles report a cluster that does not answer
         reason = denied(kafka, [right._replace(name=kafka.name(right.name)) for right in missing]) if missing else ""
         if absent and not reason:

@@ -4,8 +4,6 @@ Only rules limited to this namespace's own topics, groups and transactional ids 
 others on the same cluster, so they are only reported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from shlex import join

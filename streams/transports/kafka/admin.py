@@ -3,8 +3,6 @@
 Idempotent: existing topics remain as they are, and are rejected if the workers could not use them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from logging import INFO, WARNING, getLogger

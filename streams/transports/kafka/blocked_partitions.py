@@ -4,8 +4,6 @@ A consumer of committed records stops at the first record of the oldest open tra
 after it. It reports no error, and believes that it has reached the partition's end.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

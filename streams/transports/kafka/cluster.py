@@ -3,15 +3,13 @@
 A failure is reported in one sentence that names the setting to correct.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Collection, Container, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 from confluent_kafka import KafkaError as ClientError
@@ -39,7 +37,6 @@ NO_TOPIC = (ClientError.UNKNOWN_TOPIC_OR_PART, ClientError._UNKNOWN_TOPIC, Clien
 HIDDEN = ClientError.TOPIC_AUTHORIZATION_FAILED
 """Error for a topic that this user may not see, whether or not it exists."""
 ABSENT = ClientError.UNKNOWN_TOPIC_OR_PART
-T = TypeVar("T")
 _WATCHING = WeakValueDictionary[Kafka, AdminClient]()
 _CAUSES: tuple[tuple[re.Pattern[str], str], ...] = (
     (
@@ -96,14 +93,14 @@ class Cluster:
         self.admin = self._connect()
         return len(self.admin.list_topics(timeout=timeout_s).brokers)
 
-    def ask(self, request: Callable[[float], T], timeout_s: float) -> T:
+    def ask[T](self, request: Callable[[float], T], timeout_s: float) -> T:
         """Return the answer to a request to `admin`, even if a broker fails. Raises KafkaException.
 
         `request` takes a timeout in seconds, and must be safe to repeat. See `persist`.
         """
         return persist(request, self._reconnect, timeout_s)
 
-    def verified(self, request: Callable[[], T], is_expected: Callable[[T], bool]) -> T:
+    def verified[T](self, request: Callable[[], T], is_expected: Callable[[T], bool]) -> T:
         """Call `request` and return its answer.
 
         On a cluster with several brokers, an answer that fails `is_expected` may come from a broker that lags, so the

@@ -5,13 +5,10 @@ goes to the broker that the client last knew, and fails or waits there. The clus
 until its session has expired, which takes nine seconds by default.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import TypeVar
 
 from confluent_kafka import OFFSET_INVALID, KafkaException, TopicPartition
 from confluent_kafka import KafkaError as Code
@@ -35,7 +32,6 @@ _PASSING = frozenset(
 """Errors while a partition, a group or the cluster gets a leader."""
 _UNKNOWN = frozenset({"UNKNOWN_TOPIC_OR_PART", "_UNKNOWN_TOPIC", "_UNKNOWN_PARTITION", "_NOENT"})
 """Errors for a topic that does not exist, or that one broker has not heard of yet."""
-T = TypeVar("T")
 
 
 def listed_offset(answer: Future[ListOffsetsResultInfo]) -> int:
@@ -60,7 +56,7 @@ def without_errors(answers: list[TopicPartition]) -> list[TopicPartition]:
     return answers
 
 
-def persist(request: Callable[[float], T], refresh: Callable[[float], int], timeout_s: float, *also: str) -> T:
+def persist[T](request: Callable[[float], T], refresh: Callable[[float], int], timeout_s: float, *also: str) -> T:
     """Call `request`, retrying while another broker takes over, and return its result. It must be safe to repeat.
 
     `refresh` makes the client look for the leaders again, and returns the number of brokers. Both functions take a

@@ -4,8 +4,6 @@ End offsets are those of committed records. Every transaction leaves a marker th
 one offset behind.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping
 from logging import getLogger

@@ -5,8 +5,6 @@ runs in a thread as long as this worker has the partition. A part that fails is 
 on Kafka.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import closing

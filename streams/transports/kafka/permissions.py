@@ -3,8 +3,6 @@
 The topic table defines who reads and writes which topic. This module adds consumer groups and transactional ids.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from contextlib import suppress

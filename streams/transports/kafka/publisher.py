@@ -1,7 +1,5 @@
 """Publishes events to their topics and confirms their delivery."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager

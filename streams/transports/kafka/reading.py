@@ -1,13 +1,11 @@
 """Reads topics: `Reader` is the only code that connects a consumer, and the functions read ranges with it."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
 from logging import getLogger
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from confluent_kafka import OFFSET_INVALID, Consumer, KafkaException, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
@@ -37,8 +35,6 @@ MAX_BLOCK_OFFSETS = 4096
 """Maximum number of offsets per block. A whole block is held in memory."""
 MAX_RECORDS = 500
 """Default for the number of records that one read returns."""
-E = TypeVar("E", bound=Event)
-T = TypeVar("T")
 log = getLogger("quorum.reading")
 
 
@@ -190,7 +186,7 @@ class Reader:
         found = self._ask(lambda wait_s: without_errors(self.client.committed(queries, wait_s)))
         return {(each.topic.removeprefix(self._kafka.namespace), each.partition): each for each in found}
 
-    def _ask(self, request: Callable[[float], T]) -> T:
+    def _ask[T](self, request: Callable[[float], T]) -> T:
         return persist(
             request, lambda wait_s: len(self.client.list_topics(timeout=wait_s).brokers), TIMEOUT_S, _NEW_TOPIC
         )
@@ -244,7 +240,7 @@ def read_back(
                 yield from records
 
 
-def read_events(kafka: Kafka, topic: str, partition: int, kind: type[E], start: int = 0) -> Iterator[E]:
+def read_events[E: Event](kafka: Kafka, topic: str, partition: int, kind: type[E], start: int = 0) -> Iterator[E]:
     """Yield a partition's events of one type, up to its current end."""
     return (event for each in read_back(kafka, topic, partition, start) if (event := read_own(each, kind)) is not None)
 

@@ -4,11 +4,9 @@ Whoever may write to a topic chooses every byte of a record, so all readers go t
 logged, once per ten seconds with a count; the lake keeps every record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from logging import getLogger
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from confluent_kafka import Message
 
@@ -23,7 +21,6 @@ from quorum.streams.supervisor.monitoring.logs import Repeats
 from quorum.streams.transports.kafka.wire import ALREADY_JOURNALED, SequencerCheckpoint, read_frame
 from quorum.streams.transports.raw_records import EntryHead, read_head
 
-E = TypeVar("E", bound=Event)
 LOST_HEADERS: Headers = [("unreadable-headers", None)]
 """Takes the place of a record's headers if one of their names is not UTF-8, because no client returns them then."""
 log = getLogger("quorum.records")
@@ -45,7 +42,7 @@ def headers_in(messages: Sequence[Message]) -> list[Headers | None]:
     while len(found) < len(messages):
         try:
             found.extend(remaining)
-        except (SystemError, UnicodeDecodeError):
+        except SystemError, UnicodeDecodeError:
             message = messages[len(found)]
             message.set_headers(LOST_HEADERS)
             report_skipped(message, "headers whose names are not UTF-8")
@@ -63,7 +60,7 @@ def is_already_journaled(message: Message) -> bool:
     return header_of(message, ALREADY_JOURNALED) is not None
 
 
-def read_own(message: Message, kind: type[E]) -> E | None:
+def read_own[E: Event](message: Message, kind: type[E]) -> E | None:
     """Decode a record that one of Quorum's workers wrote, without a limit on its size.
 
     Return None unless it is a valid event of the type `kind`.

@@ -3,8 +3,6 @@
 Secrets come from the environment or AWS Secrets Manager, and no text that this module produces contains one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import partial

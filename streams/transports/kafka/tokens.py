@@ -4,8 +4,6 @@ All clients of a process share one token. Workers open short-lived clients every
 support would ask the server for each of them. No error quotes a secret, a token or a server's free text.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 import time
@@ -13,7 +11,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from functools import cache, partial
 from logging import getLogger
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -28,7 +26,6 @@ ASSUMED_LIFE_S = 60.0
 """Life of a token whose server does not state one."""
 _BEARER = re.compile(r"[A-Za-z0-9._~+/-]+=*")  # RFC 6750
 _OAUTH_ERRORS = ("invalid_request", "invalid_client", "invalid_scope", "unauthorized_client", "unsupported_grant_type")
-C = TypeVar("C")
 log = getLogger("quorum.tokens")
 
 
@@ -146,7 +143,7 @@ def _aws_session(region: str) -> Any:  # noqa: ANN401 - boto3 has no types
     return new_session(region)
 
 
-def new_client(kind: Callable[[dict[str, Any]], C], config: Mapping[str, Any]) -> C:
+def new_client[C](kind: Callable[[dict[str, Any]], C], config: Mapping[str, Any]) -> C:
     """Return a producer, consumer or admin client of confluent-kafka. Raises KafkaError if it gets no token.
 
     With tokens, the constructors end by sleeping for a whole second while another thread delivers the first one. A

@@ -4,8 +4,6 @@ Unsafe settings keep a book from beginning, but never from continuing. A worker 
 record, and would leave open positions without their exits and the kill switch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import Future
 from contextlib import suppress

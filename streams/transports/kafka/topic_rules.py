@@ -3,8 +3,6 @@
 One table of rules serves to create topics, to print them for an administrator, and to judge existing ones.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from shlex import join, quote

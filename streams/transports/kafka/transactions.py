@@ -1,7 +1,5 @@
 """Writes in transactions, and fences off earlier writers with the same id."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -5,8 +5,6 @@ journal. The header `position` contains the last position of each book and the n
 the last record of a partition is all that a sequencer needs to resume.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 

@@ -8,8 +8,6 @@ Commands from Telegram come back through chat_listener.py.
 A sentinel watches the log itself, and reports an outage without it.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 import time
@@ -78,7 +76,7 @@ class Alerting(WorkerPart):
         """Become the only writer of `notices`, and return the outbox that they describe."""
 
     @abstractmethod
-    def _scan(self, outbox: Outbox) -> Generator[bool, None, None]:
+    def _scan(self, outbox: Outbox) -> Generator[bool]:
         """Read the topics in `READ` for `POLL_S` at a time, and yield whether their ends have been reached."""
 
     def _own_problems(self, known: dict[str, NoticeQueued]) -> Iterable[OpenProblem]:

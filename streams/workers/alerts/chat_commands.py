@@ -3,8 +3,6 @@
 `chat_listener.py` has already checked that the sender is allowed to give them.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Collection, Iterator

@@ -3,8 +3,6 @@
 A request is recorded in the outbox before it is followed, so neither a restart nor another worker follows it again.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Finds the problems for which nobody emits an event: missing workers, stale prices, and losses without a breaker."""
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from decimal import Decimal

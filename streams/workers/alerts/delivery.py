@@ -1,7 +1,5 @@
 """Delivers the outbox. Each channel has its own thread, so one that hangs or fails delays no other."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Turns the events on `alerts` and `risk-decisions` into notices."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

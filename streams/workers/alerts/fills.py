@@ -1,7 +1,5 @@
 """Writes the notification for each fill: whether the money was real, what was traded, and why."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from logging import getLogger
 
@@ -10,7 +8,7 @@ from msgspec.structs import replace
 from quorum.display import formats
 from quorum.projection.state import MONEY_WORDS, Money, kind_of_money
 from quorum.reports.explain.evidence import OrderReason
-from quorum.schemas.base import E
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed
@@ -25,7 +23,9 @@ TOLD = (None, "fee", "dust")
 log = getLogger("quorum.alerts")
 
 
-def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[PositionChanged]) -> Iterator[NoticeQueued]:
+def fill_notices[E: Event](
+    event_log: EventLog, book: Book | None, changes: Sequence[PositionChanged]
+) -> Iterator[NoticeQueued]:
     """Yield a notification for each fill among one book's position changes.
 
     Pass only changes caused by a fill, by a fee in the base asset or by dust (see `TOLD`).
@@ -68,7 +68,7 @@ def _netted(changes: Sequence[PositionChanged]) -> list[PositionChanged]:
     return netted
 
 
-def _find(event_log: EventLog, topic: str, book: str, kind: type[E], ids: set[str]) -> dict[str, E]:
+def _find[E: Event](event_log: EventLog, topic: str, book: str, kind: type[E], ids: set[str]) -> dict[str, E]:
     """Return the events with these ids, searching back from the topic's end."""
     found: dict[str, E] = {}
     try:

@@ -4,8 +4,6 @@ Every change is recorded before it takes effect, so another worker can rebuild t
 that is delivered and over is deleted after `KEEP_NS`, which bounds both memory and the topic.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence

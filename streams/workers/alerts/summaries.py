@@ -3,8 +3,6 @@
 A summary that was due while no worker ran is sent late, with the figures at the time of sending.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import chain
 

@@ -3,8 +3,6 @@
 Of several workers, the one with the partition of `notices` delivers, and its transactional id fences the one before.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
 from functools import partial
@@ -88,7 +86,7 @@ class Alerter(Alerting):
         self._lake = LakeLag(routes.lake_lag_min, is_late=INCIDENT in outbox.open_incidents())
         return outbox
 
-    def _scan(self, outbox: Outbox) -> Generator[bool, None, None]:
+    def _scan(self, outbox: Outbox) -> Generator[bool]:
         with Reader(self._kafka, group="watcher", reset="earliest", finds_ends=True) as reader:
             reader.assign(self._starts(reader, outbox.offsets))
             while True:

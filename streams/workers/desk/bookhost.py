@@ -1,7 +1,5 @@
 """A running book, fed with journal records, and the journal position that its state reflects."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import blake2b, sha256
@@ -267,7 +265,7 @@ class BookHost:
             running.restore(state.book)
             if running.desk is None:  # saved by a version that could not read the settings
                 return False
-        except (msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error):
+        except msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error:
             return False
 
         self.running = running

@@ -4,8 +4,6 @@ Nothing here changes a decision. It follows the journal and the desk's events, r
 and tells the operator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import msgspec

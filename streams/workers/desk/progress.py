@@ -4,8 +4,6 @@ Each part has its own keys. The desk's key is the name of the book, and only the
 executor's states use the same keys as its progress.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorum.agents.state.snapshot import NEVER

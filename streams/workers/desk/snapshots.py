@@ -3,8 +3,6 @@
 It is logged and counted. Recovery then starts from an older state and takes longer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from logging import getLogger
 from typing import Protocol

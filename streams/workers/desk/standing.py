@@ -4,8 +4,6 @@ A desk may read neither `fills` nor `executors`. Unlike `quorum status`, it cann
 or whether a stop rests at the venue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from quorum.agents.desk import Desk

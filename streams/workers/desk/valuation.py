@@ -1,7 +1,5 @@
 """What a book is worth at its desk's latest prices, and whether those are current. It changes nothing in the desk."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import localcontext
 

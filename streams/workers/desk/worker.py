@@ -10,8 +10,6 @@ In case `orders` has lost them, unanswered requests are repeated after a recover
 an executor reports a difference, such as that loss. An unanswered exit is repeated until an answer comes.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Compares a book's file with its account and with the running book. Nothing here changes anything."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator
 from decimal import Decimal

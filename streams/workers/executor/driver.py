@@ -4,8 +4,6 @@ The driver keeps one rule: the events of a step are durable before its command r
 the stops that cannot wait for that.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 It keeps nothing but what the log contains. After any failure of the log it starts over from there.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 import time

@@ -4,8 +4,6 @@ Each must belong to one of the book's orders, and the venue must confirm the qua
 filled, or by what the account holds. Prices and fees are the operator's word.
 """
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime

@@ -5,10 +5,7 @@ the desk repeats those. A copy counts only with the executor's own signature. An
 is canceled, because a desk whose journal was restored may not know it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
 
 from quorum.agents.executor.messages import Request, original_of
 from quorum.schemas.base import Event, derived_event
@@ -16,7 +13,6 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.placements import DifferenceFound, RequestCopied
 
-E = TypeVar("E", bound=Event)
 LOST = "topic `orders` has lost records"
 ADVICE = "The executor cancels the lost entries, and keeps their stops and exits; see docs/runbook.md#lost-topic."
 
@@ -74,7 +70,7 @@ def recover(
     return [*decided, *cancels], found
 
 
-def _derived(kind: type[E], request: Request, now: int, /, **fields: object) -> E:
+def _derived[E: Event](kind: type[E], request: Request, now: int, /, **fields: object) -> E:
     """Return an event about a request. Its id has the time, since a new secret needs new copies."""
     fields |= {"key": request.instrument, "cause": request.id}
     return derived_event(kind, request.id, kind.__name__, now, book=request.book, at=now, **fields)

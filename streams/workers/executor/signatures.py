@@ -5,8 +5,6 @@ therefore signed with a key that follows from the account's secret. Others can o
 the first signature is fixed: it is inherited, from an embedded log or from an executor with an earlier secret.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Iterable, Sequence
 from hashlib import sha256

@@ -4,8 +4,6 @@ Every placement is committed to `fills` before it is sent, under one transaction
 that opens the id therefore finds everything that its predecessor may still send, and the predecessor can add nothing.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import takewhile

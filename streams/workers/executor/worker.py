@@ -1,7 +1,5 @@
 """Runs the executor of a real account on Kafka. If a second executor starts, it takes over from the first."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from quorum.agents.executor.messages import Halt

@@ -4,8 +4,6 @@ A book that lacks bars first gets the venue's history, and its feed continues wh
 do its feeds. If the new ones cannot be used, the old ones go on, because open positions need their prices.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ The daily cap holds across restarts: an hour's cost is in Kafka before its first
 nobody reads from. If the topic already has an hour's result, it is published again unchanged, and not paid twice.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal

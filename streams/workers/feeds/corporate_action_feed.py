@@ -3,8 +3,6 @@
 Feeds of US stocks fetch their own. This is for other markets, and for an action that their source lacks.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

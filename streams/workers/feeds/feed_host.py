@@ -3,8 +3,6 @@
 A feed's position is read from the log; there is no other cursor. Only the host uses clock and randomness.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,7 +1,5 @@
 """Creates a feed of the kind that its settings name."""
 
-from __future__ import annotations
-
 from pkgutil import resolve_name
 
 from quorum.connectors.feeds.protocol import Feed

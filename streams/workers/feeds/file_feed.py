@@ -4,8 +4,6 @@ The formats are those of an import, and watchfiles reports changes. No position 
 read again keep their ids, and those more than an hour older than the newest published text are skipped.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

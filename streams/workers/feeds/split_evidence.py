@@ -3,8 +3,6 @@
 There are two proofs: a broker still counts the book's shares, or an operator has resumed the book since that price.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from logging import getLogger

@@ -4,8 +4,6 @@ An interval is over once a record has been seen that was observed `LATENESS_NS` 
 numbers stores the progress: a successor that continues from it publishes the same results again, with the same ids.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from hashlib import blake2b

@@ -8,8 +8,6 @@ commits after its results have arrived. If it dies in between, its successor pub
 they count once. If the offsets are lost, its newest published result shows where to continue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Mapping

@@ -3,8 +3,6 @@
 The key is everything that determines the answer: the model, its parameters, and the prompt as sent. Memory is bounded.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Sequence
 from typing import NamedTuple

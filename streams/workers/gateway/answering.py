@@ -4,8 +4,6 @@ Calls over a network cost money: `budgets.py` decides whether a call is allowed,
 whether it is needed at all. The host reads the questions and opens the accounts. Call all methods from its thread.
 """
 
-from __future__ import annotations
-
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -3,8 +3,6 @@
 A gateway reads back the last day's spending and answers, and only then allows calls. So caps hold across restarts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from queue import SimpleQueue
 from typing import Protocol

@@ -5,8 +5,6 @@ log, which fences the previous writer, because both use the same transactional i
 call that was ever allowed, and two gateways never spend the same money.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence

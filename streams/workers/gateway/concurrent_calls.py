@@ -6,15 +6,13 @@ and its calls per minute. A request fails at once if its model's circuit breaker
 call before its deadline. Call all methods from the owner's thread.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Mapping
 from heapq import heappop, heappush
 from logging import getLogger
 from queue import Empty, SimpleQueue
-from typing import Literal, TypeVar
+from typing import Literal
 
 from quorum.connectors.voters import Voter
 from quorum.connectors.voters.protocol import NO_TURN
@@ -29,7 +27,6 @@ from quorum.streams.workers.gateway.rate_limits import ModelLimits
 MAX_HANGING = 100
 """Maximum number of calls to one model that timed out and still hold a thread. Beyond it, new requests fail."""
 log = getLogger("quorum.gateway")
-T = TypeVar("T")
 Name = tuple[str, str]
 """Book and model."""
 
@@ -224,7 +221,7 @@ def latency_ms(request: VerdictRequested, now: int) -> int:
     return max(0, -((request.observed_at - now) // NS_PER_MS))
 
 
-def drained(queue: SimpleQueue[T]) -> Iterator[T]:
+def drained[T](queue: SimpleQueue[T]) -> Iterator[T]:
     """Yield the items of a queue until it is empty."""
     while True:
         try:

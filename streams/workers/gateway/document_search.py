@@ -1,7 +1,5 @@
 """Searches the books' documents on a thread of its own, so that no vote and no order waits for an embedding."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 

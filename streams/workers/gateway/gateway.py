@@ -5,8 +5,6 @@ group never commits past an open request. After a crash, open requests are asked
 drop the second answer. Unreadable requests go to the dead-letter topic.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from logging import getLogger

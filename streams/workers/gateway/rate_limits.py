@@ -3,8 +3,6 @@
 Pure: callers pass the time, in ns. Each object belongs to one thread; other threads may read a circuit's state.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Literal, NamedTuple

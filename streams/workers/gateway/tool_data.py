@@ -1,7 +1,5 @@
 """The data behind the tools of a live book: its journal, and its decisions on texts. Both are read when needed."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from quorum.connectors.models import model_clients

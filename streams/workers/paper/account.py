@@ -12,8 +12,6 @@ Unlike in a replay, a fill observed at the time of the row that shows it (a stop
 row, not before it. The fills that follow from either journal are exact.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
@@ -518,7 +516,7 @@ class PaperBook:
             book = book_of(state.settings)
             exchange = SimulatedExchange(book)
             exchange.restore(state.exchange)
-        except (msgspec.MsgspecError, BookError, ValueError, zlib.error):
+        except msgspec.MsgspecError, BookError, ValueError, zlib.error:
             return False
         self._exchange = None
         self._apply_settings(book)

@@ -9,8 +9,6 @@ where another executor could take them for new. An account is rebuilt from its b
 journal lacks entries that the account reflects, or has an answer that the account did not give.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from logging import getLogger

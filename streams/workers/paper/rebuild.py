@@ -5,8 +5,6 @@ history it came from, so its cash and positions are right. Its resting stops and
 other orders are canceled, after which it requests the exits that it still needs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Connects to PostgreSQL and applies the migrations. No message of this module contains the password."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -54,7 +52,7 @@ def _parse(dsn: str) -> dict[str, Any]:
     invalid = QueryError("the DSN is invalid; write postgresql://USER@HOST/DATABASE and put the password in PGPASSWORD")
     try:
         settings = conninfo_to_dict(dsn)
-    except (psycopg.Error, UnicodeError):
+    except psycopg.Error, UnicodeError:
         raise invalid from None
     # With an unescaped @ or / in a URL's password, parts of it end up in these settings, which errors do quote.
     if any("@" in str(settings.get(name)) for name in ("host", "port", "dbname")):

@@ -3,8 +3,6 @@
 Kafka keeps no position for the projector, which therefore needs only the rights of the role `viewer`.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext

@@ -4,8 +4,6 @@ A source is a run or a Kafka namespace. Rows are keyed by source, book and event
 Projecting a run needs no Kafka client.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

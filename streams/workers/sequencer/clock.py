@@ -4,8 +4,6 @@ A time server, a hypervisor or a person can set a wall clock wrong for seconds. 
 book that followed a clock one hour ahead would stand still for the next hour.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 There is no reading thread: whichever sequencer waits reads for all.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator, Mapping

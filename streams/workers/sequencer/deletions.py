@@ -3,8 +3,6 @@
 Nobody knows what those records were, so every book that could have had one among them is told.
 """
 
-from __future__ import annotations
-
 from quorum.schemas.base import derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.operations import AlertRaised

@@ -5,8 +5,6 @@ observed. A `BacklogFound` precedes them, because no position may be opened on o
 by itself, such as a slow operator's command, is no backlog.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from quorum.display.formats import moment, span

@@ -6,8 +6,6 @@ order as far as each partition is in order itself. A partition that runs ahead i
 cannot be read does not hold up the others.
 """
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence

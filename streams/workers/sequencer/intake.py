@@ -4,8 +4,6 @@ A refused record is not lost: its bytes, its position and the reason go to the d
 no book reads are skipped, not refused, because nothing is wrong with them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress

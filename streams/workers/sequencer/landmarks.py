@@ -6,8 +6,6 @@ A hole in the middle goes unnoticed only if the topic regains its length before 
 that is newer than the journal.
 """
 
-from __future__ import annotations
-
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.operations import AlertRaised

@@ -4,14 +4,11 @@ Desks write the topic as they process the journal. Workers therefore need no boo
 disagreement between them is short.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from itertools import chain
 from logging import getLogger
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -33,8 +30,6 @@ LOST_SETTINGS = (
     " (docs/runbook.md#lost-topic)"
 )
 log = getLogger("quorum.registry")
-
-F = TypeVar("F", bound=Fees)
 
 
 class Registry(WorkerPart):
@@ -191,5 +186,5 @@ def file_of(settings: str) -> Book:
     return replace(book, venue=venue)
 
 
-def _with_usual_rates(fees: F) -> F:
+def _with_usual_rates[F: Fees](fees: F) -> F:
     return replace(fees, borrow_pct=fees.borrow_pct or None, funding_pct=Fees().funding_pct)

@@ -8,8 +8,6 @@ clock may differ, so a sequencer that finds a record of its own books in the fut
 refuse the same record write letters with the same id.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

@@ -7,8 +7,6 @@ falls too far behind, or whose reader has failed or lacks partitions that were a
 There is no reading thread: whichever sequencer needs records reads them for all. No thread blocks with the lock held.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

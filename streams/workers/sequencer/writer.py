@@ -5,8 +5,6 @@ after the last committed transaction: no input is lost or processed twice. Trans
 thought dead.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress

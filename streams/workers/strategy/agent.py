@@ -4,8 +4,6 @@ Two workers that both believe they have a partition give the same answers under 
 each once. If their answers differ, the journal shows that to one of them, which then blocks the book's entries.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, partial

@@ -6,20 +6,16 @@ The writer's thread runs only the library's rules, and waits only briefly for a 
 the log, as after a start, is left to this part's own thread. Answers that miss their commit go through `targets`.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from typing import TypeVar
 
 from quorum.schemas.base import Event
 from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
 from quorum.streams.workers.strategy.worker import MAX_WAITING, JournalBatch, Strategies, StrategyLog
 
 WAIT_S = 0.5
-T = TypeVar("T")
 
 
 class AttachedStrategies(WorkerPart):
@@ -56,7 +52,7 @@ class AttachedStrategies(WorkerPart):
         """Start the strategies again from the log, because they may have seen records that were not committed."""
         self._is_outdated = True
 
-    def _call(self, work: Callable[[Strategies], T]) -> T | None:
+    def _call[T](self, work: Callable[[Strategies], T]) -> T | None:
         """Return the result of `work`, or None if the strategies are not ready for it."""
         if self._waiting or not self._working.acquire(blocking=False):
             return None

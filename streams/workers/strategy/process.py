@@ -4,8 +4,6 @@ The child gets none of Quorum's keys and no connection to the log. Its replies a
 is not a sandbox: the code has all the permissions of the user who runs it.
 """
 
-from __future__ import annotations
-
 import subprocess
 import threading
 import time

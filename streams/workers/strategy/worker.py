@@ -8,8 +8,6 @@ A writer in this process may `ask` before its commit. A strategy that has seen u
 and neither publishes nor saves anything until they are committed.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 import zlib

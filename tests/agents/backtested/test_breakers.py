@@ -1,7 +1,5 @@
 """When each breaker trips, and with which value."""
 
-from __future__ import annotations
-
 from random import Random
 
 from msgspec.structs import replace

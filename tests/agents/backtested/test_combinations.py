@@ -1,7 +1,5 @@
 """Goals where two features meet: adds, partial fills, halts, rolls and splits. A full position is worth 10,000."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum import FLAT, LONG, SHORT, Bar, Want, rule

@@ -1,7 +1,5 @@
 """Exits act on closes whatever else the data has, unless the book asks for ticks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

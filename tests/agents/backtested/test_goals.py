@@ -1,7 +1,5 @@
 """What each kind of target trades. The figures are computed independently: a full position is worth 10,000."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import msgspec

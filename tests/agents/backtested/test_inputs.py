@@ -1,7 +1,5 @@
 """The desk trusts neither a strategy nor an executor. These tests play both."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

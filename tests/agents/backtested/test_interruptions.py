@@ -1,7 +1,5 @@
 """After any interruption, a book trades once towards its newest goal."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

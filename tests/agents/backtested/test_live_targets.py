@@ -1,7 +1,5 @@
 """A live book ends with the same position and stop, whatever has delayed or interrupted its strategy."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cached_property
 

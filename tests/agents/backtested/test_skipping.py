@@ -1,7 +1,5 @@
 """Skipping quiet ticks changes neither the log nor the state."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

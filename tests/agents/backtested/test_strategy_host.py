@@ -1,7 +1,5 @@
 """A strategy is an ordinary program, and the desk is deterministic whatever that does."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from itertools import accumulate
 from random import Random

@@ -1,7 +1,5 @@
 """Old prices: a book updates its indicators and keeps its orders, but follows no target until it has caught up."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What trips each breaker, what it blocks, and when it resets."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the book makes of reports from the executor that are implausible, or that a person has to know of."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any

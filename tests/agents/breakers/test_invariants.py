@@ -1,7 +1,5 @@
 """Each invariant, broken on purpose: an alert is raised, and entries stop until an operator resumes the book."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

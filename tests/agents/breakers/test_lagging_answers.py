@@ -1,7 +1,5 @@
 """A live book whose bars follow each other faster than its strategy answers."""
 
-from __future__ import annotations
-
 from quorum.agents.settings import started
 from quorum.agents.step import step
 from quorum.schemas.base import Event

@@ -1,7 +1,5 @@
 """What the loss breakers count as equity, and from where they measure."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

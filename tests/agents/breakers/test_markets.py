@@ -1,7 +1,5 @@
 """The breakers on one instrument: what they measure, and when they end."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped

@@ -1,7 +1,5 @@
 """Entries wait while the book's own code is silent, asks for a halt, or has a backlog."""
 
-from __future__ import annotations
-
 from cProfile import Profile
 
 import pytest
@@ -18,6 +16,7 @@ from tests.support.agents.answers import stated, wants
 from tests.support.agents.builders import BTC, ETH, T0, at, backlog, bar, clock, make_book, make_input
 from tests.support.agents.scene import Scene, all_of, journaled, only
 from tests.support.agents.trading import order_scene
+from tests.support.profiles import python_calls
 
 
 def live_scene() -> Scene:
@@ -67,12 +66,12 @@ def test_a_bar_costs_hardly_more_when_many_await_their_answer() -> None:
     def calls_per_bar(count: int) -> float:
         """A feed sends `count` bars at once, and the strategy has answered none."""
         desk = live_scene().desk
-        profile = Profile(builtins=False)
+        profile = Profile()
         for minute in range(2, count + 2):
             late = bar(minute, 100.0, observed_at=at(count + 2))
             profile.runcall(step, desk, journaled(late, desk.book.name, desk.seq + 1))
         assert len(desk.awaited.unanswered[BTC].bars) == count
-        return sum(each.callcount for each in profile.getstats()) / count
+        return python_calls(profile) / count
 
     assert calls_per_bar(800) < 1.5 * calls_per_bar(100)
 

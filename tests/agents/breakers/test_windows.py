@@ -1,7 +1,5 @@
 """The breakers' rolling windows, against a search through all values."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

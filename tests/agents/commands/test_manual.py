@@ -1,7 +1,5 @@
 """Manual trades: what is refused, what waits for a person, and how the strategy stands aside."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

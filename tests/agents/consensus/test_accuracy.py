@@ -1,7 +1,5 @@
 """Vote weights and calibrated confidence from measured outcomes, shrunk towards the prior and bounded."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 import pytest

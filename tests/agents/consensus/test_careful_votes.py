@@ -1,7 +1,5 @@
 """Weighted votes, calibrated confidence, disagreement alerts, and the limits of a hijacked minority."""
 
-from __future__ import annotations
-
 from itertools import permutations
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How verdicts become one signal, when a question is settled, and which answers do not count."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import permutations, product
 from typing import Any

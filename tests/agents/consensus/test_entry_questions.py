@@ -1,7 +1,5 @@
 """With `analysts.when: entry`, the voters are asked only while the rule wants to open a position."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.schemas.base import Event

@@ -1,7 +1,5 @@
 """Each voter sees only its inputs, in both rounds, and a second round that goes wrong gives no signal."""
 
-from __future__ import annotations
-
 from typing import Any, get_args
 
 import msgspec

@@ -1,7 +1,5 @@
 """A call is scored once, from the first price that could be traded after it, over the horizon of its question."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime
 
 import pytest

@@ -1,11 +1,9 @@
 """What a question shows is true, as of its time, the same in bulk, and hidden by the mask."""
 
-from __future__ import annotations
-
 import re
 from random import Random
 from statistics import fmean
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -30,7 +28,6 @@ from tests.support.agents.answers import filled, verdict
 from tests.support.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, quote, trade
 from tests.support.agents.scene import Scene, all_of, only
 
-P = TypeVar("P")
 MORE = (
     '{{default}}\n{{sma(30)}} {{obv()}} {{sma(2).every("1h").of("ETH")}}\n{{candles:3,5m,ETH}}\n{{account}}\n{{votes}}'
 )
@@ -63,7 +60,7 @@ def after(book: Book, *events: Event) -> Scene:
     return scene
 
 
-def parts(kind: type[P], asked: QuestionAsked) -> list[P]:
+def parts[P](kind: type[P], asked: QuestionAsked) -> list[P]:
     return [part for part in asked.prompt if isinstance(part, kind)]
 
 

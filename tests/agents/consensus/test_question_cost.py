@@ -1,7 +1,5 @@
 """A text or a question about one instrument costs the same in a small book and in a large one."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from types import FrameType

@@ -1,7 +1,5 @@
 """When models are asked, and what a question contains: vetted texts and numbers with the events they cite."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Any
 

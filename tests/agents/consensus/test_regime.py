@@ -1,7 +1,5 @@
 """A regime depends on the shape of the prices, not on their level or on the size of a usual move."""
 
-from __future__ import annotations
-
 from itertools import accumulate
 
 import pytest

@@ -1,7 +1,5 @@
 """The screening model is asked first. The other models are asked unless it ends the question."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

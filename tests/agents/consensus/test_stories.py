@@ -1,7 +1,5 @@
 """A question shows the most relevant stories, and counts every other text since the last one."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from quorum.connectors.models.prompts import render

@@ -1,7 +1,5 @@
 """An implausible stop or take-profit from one model does not affect those of the others."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import pytest

@@ -1,7 +1,5 @@
 """A real account goes through splits, dividends and delistings without an alarm, and keeps its stop."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

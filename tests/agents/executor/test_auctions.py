@@ -1,7 +1,5 @@
 """Orders for the open and the close at a broker. Each auction takes place 15 minutes after the case begins."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A position keeps its stop while the venue puts orders off or loses them."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from decimal import Decimal
 from itertools import cycle

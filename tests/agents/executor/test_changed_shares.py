@@ -1,7 +1,5 @@
 """A broker splits a stock, and nobody has told the book. The book holds 10 shares at 100, with a stop 10 % away."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Duties, limits and reconciliation, one case at a time. Orders are scripted, as a faulty desk might send them."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Each fault that venues are known for, through every adapter and its real client library. Time is virtual."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """Whoever can write to `fills`, but lacks the account's secret, changes nothing at the venue."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
 from typing import Any

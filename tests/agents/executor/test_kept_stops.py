@@ -1,7 +1,5 @@
 """A position keeps its stop although sales are refused, the stop is edited, or the venue's answers are wrong."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

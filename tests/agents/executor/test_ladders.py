@@ -1,7 +1,5 @@
 """Stop entries, limit exits, levels that move or go, and several entries at once."""
 
-from __future__ import annotations
-
 from collections import Counter
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """An executor whose log lacks its last records, as after a restore. The account also holds coins of its owner."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

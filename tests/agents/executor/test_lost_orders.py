@@ -1,7 +1,5 @@
 """`orders` has lost the requests of working orders, and `fills` is whole."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

@@ -1,7 +1,5 @@
 """An operator books the trades that a broker has forgotten, and an executor that checks signatures believes them."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The executor replaces a stop without losing or doubling it, and carries out a desk's managed positions."""
 
-from __future__ import annotations
-
 from collections import Counter
 from decimal import Decimal
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """An answer that is not understood, or that asks for a long wait, must not keep stops and exits from the venue."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from typing import Any

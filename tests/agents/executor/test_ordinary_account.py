@@ -1,7 +1,5 @@
 """The desk, the executor and Alpaca's adapter at an ordinary account with 10,000 dollars. Each stock starts at 100."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from datetime import date

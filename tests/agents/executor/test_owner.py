@@ -1,7 +1,5 @@
 """The account's owner trades, deposits and withdraws beside the book, through the real desk."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

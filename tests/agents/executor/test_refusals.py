@@ -1,7 +1,5 @@
 """What the executor does about a venue that keeps refusing, and about limits that need a price first."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from msgspec.structs import replace

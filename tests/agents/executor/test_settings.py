@@ -1,7 +1,5 @@
 """The running book's settings can make an executor more careful than its own file, and never less."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Seeded sessions keep every invariant, and an executor with one safeguard removed does not."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Fills near the venue's minimum order, which is 5 USDT or 0.0001 BTC here, through the real desk."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """Stops that are amended, attached or repeated, so that a position is not left without one. Time is virtual."""
 
-from __future__ import annotations
-
 from copy import copy
 from decimal import Decimal
 from unittest.mock import Mock

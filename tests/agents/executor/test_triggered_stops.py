@@ -1,7 +1,5 @@
 """A position is closed or gets its stop back, whatever becomes of the market order that should close it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """The venue changes its rules, suspends or delists an instrument, or breaks an endpoint, while positions are open."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from functools import partial

@@ -1,7 +1,5 @@
 """Stops while the log does not answer, with one executor and with one on each side of a partition. Time is virtual."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Which targets are valid, and which orders a new target causes. A full position is 100 units at 100."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """When a target for the open or the close is traded. The market is open for the first hour of each day."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

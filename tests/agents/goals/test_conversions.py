@@ -1,7 +1,5 @@
 """Splits and new tick sizes change the prices and quantities of a wanted position, but not what it means."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from msgspec.structs import replace

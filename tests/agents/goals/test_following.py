@@ -1,7 +1,5 @@
 """Which prices a trailing stop follows."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

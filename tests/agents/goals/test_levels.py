@@ -1,7 +1,5 @@
 """Where the stops and take-profits of entries and of open positions belong."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A live book says when it wanted to enter at the market and never did."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.agents.goals.missed import MISSED

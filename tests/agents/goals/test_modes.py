@@ -1,7 +1,5 @@
 """Which position the strategy wants in each of its three modes, and that it proposes each change once."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import product
 from typing import Any

@@ -1,7 +1,5 @@
 """The exits of a book move a stop in steps, and round it away from the market."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.agents.mirrored import Mirrored

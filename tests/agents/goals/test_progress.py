@@ -1,7 +1,5 @@
 """What a book still wants after its orders have filled, have ended or were refused."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A futures roll moves the position with its prices, and ends if the position would have ended in between."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Quantities computed independently, for 100,000 of equity and a price of 100."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

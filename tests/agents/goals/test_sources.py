@@ -1,7 +1,5 @@
 """Which targets are ignored or only reduce, and when a vote takes the strategy's place."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

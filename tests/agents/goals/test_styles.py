@@ -1,7 +1,5 @@
 """Entries as limit orders stay within their size, have stops, and end when they must."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How a vote sizes an entry, how long an entry waits for one, and which weights a vote starts from."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Live bars arrive one by one, and not equally late. A routed rule and a schedule wait for the ones that they need."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Strict defenses against manipulative texts, and how a person or a second source releases a withheld one."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Which texts models may see, why others are withheld, and that every text gets exactly one answer."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

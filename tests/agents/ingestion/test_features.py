@@ -1,7 +1,5 @@
 """Indicators checked against their definitions, and bars built from every kind of market data."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A trade or a quote from before the current bar is no current price."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

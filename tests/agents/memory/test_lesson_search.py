@@ -1,7 +1,5 @@
 """The search finds a planted loss, and is not fooled by noise, skew, one bad day or a loss that has ended."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from statistics import NormalDist

@@ -1,7 +1,5 @@
 """What follows from the venue's reports: retries, the lots of a position, and orders after a split."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

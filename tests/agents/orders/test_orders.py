@@ -1,7 +1,5 @@
 """Every answer of the venue in every state of an order, which orders are remembered, and what cancels an entry."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import product
 from typing import get_args

@@ -1,7 +1,5 @@
 """Stops and take-profits are requested with the entry, kept until the position is closed, and retried if they fail."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

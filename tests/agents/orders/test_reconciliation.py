@@ -1,7 +1,5 @@
 """Which working orders stay when the target changes, and when their successors are placed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

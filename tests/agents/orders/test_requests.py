@@ -1,7 +1,5 @@
 """What an order tells the executor besides its size: how its stop trails, and whether news may have caused it."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.schemas.events.execution import OrderRequested

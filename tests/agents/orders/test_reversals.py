@@ -1,7 +1,5 @@
 """Exits and reversals: the exit covers whatever has filled, and the new side is sized as from flat."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

@@ -1,7 +1,5 @@
 """A book that names its operators obeys only their signed commands, each once."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Which settings of a running book may change, what a refusal advises, and how differences are listed."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The risk file and a person can only reduce an entry. Equity is 100,000, and a full position is 100 at 100."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A purchase may cost its share of the cash. Equity is 100,000, prices are 100, and a spot trade costs 0.2 %."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The checks on an entry's prices, on both sides of the market. The last price is 100."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

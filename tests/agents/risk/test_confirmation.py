@@ -1,7 +1,5 @@
 """Trades that need a person's confirmation: confirmed under current limits, declined, expired or replaced."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the log says about a trade, and when a rejected one is tried again. A full position is 100 at 100."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Margin limits an entry, and futures are closed and rolled before they expire."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Cash and margin: what they let a book buy and pay out. Equity is 100,000, and a full position is 100 at 100."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

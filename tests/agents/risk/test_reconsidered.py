@@ -1,7 +1,5 @@
 """When a trade is proposed again after it was refused, stopped out or declined."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

@@ -1,7 +1,5 @@
 """New weights, wider stops and resting entries must fit the limits. Equity is 100,000, and prices are 100."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Sizing and limits: every cut is recorded, every refusal names its limit, and no approval exceeds a limit."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """One signal makes one position, at the venue that is cheapest after fees."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The router compares the fees that an entry would pay, and keeps to a venue once it has chosen one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 The desk is restored from its snapshot before every moment, and must answer like one that was never restarted.
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from pathlib import Path

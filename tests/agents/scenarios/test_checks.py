@@ -1,7 +1,5 @@
 """Each pre-trade check just within, at, and just beyond its limit. Equity is 100,000, and prices are 100."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Managed positions, one event at a time. Each starts with 100 units at 100, an ATR of 2 and a stop 10 away."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Trading hours: the calendar against the time zone database, and entries around the open and the close."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The venue fails, or an operator changes something, while a trade is under way."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A desk that loses every morning learns it, waits for approval, refuses those entries, and forgets the lesson."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

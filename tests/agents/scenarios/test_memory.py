@@ -1,7 +1,5 @@
 """The memory of similar trades: what it keeps, what it recalls, and which entries it holds back."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any

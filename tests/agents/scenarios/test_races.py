@@ -1,7 +1,5 @@
 """Fills that come between prices, or cross a cancel, a breaker or another order."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A trade's reason begins with its cause, and gives the time of any figure from an earlier bar."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

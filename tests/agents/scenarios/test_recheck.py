@@ -1,7 +1,5 @@
 """An entry is judged with all bars of its moment, and again each hour. The book holds 250 ETH at 100."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

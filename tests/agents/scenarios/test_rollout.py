@@ -1,7 +1,5 @@
 """A candidate to replace m0 earns its vote, loses it, or is stopped. The market zigzags predictably."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A roll carries over only what the book still wanted and its own exit has closed. It starts long 2 contracts."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An entry that needs the room of an exit waits for its fill. The book holds 600 BTC at 100, and may hold 70,000."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What happens to a target while it waits for the close. The day ends at minute 60, and a full position is 10."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Sizes computed independently, for 100,000 of equity and a price of 100. Each also holds after a restart."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

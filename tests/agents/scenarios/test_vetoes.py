@@ -1,7 +1,5 @@
 """A veto holds whatever an entry has waited for: a person, a backlog, its limit order or a slower question."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """A vote on the portfolio: what a minority cannot do, and what a desk with 100,000 trades at prices of 100."""
 
-from __future__ import annotations
-
 from math import fsum
 from typing import Any
 

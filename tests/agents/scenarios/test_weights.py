@@ -1,7 +1,5 @@
 """What a desk does with the weights of a portfolio, one event at a time. The book has 100,000, and prices are 100."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

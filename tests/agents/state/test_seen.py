@@ -1,7 +1,5 @@
 """A desk ignores a duplicate for at least MAX_SEEN entries, and at most twice as many."""
 
-from __future__ import annotations
-
 from collections import deque
 from random import Random
 

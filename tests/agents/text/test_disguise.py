@@ -1,8 +1,7 @@
 # ruff: noqa: RUF001 - lookalikes are the point
 """Removal of hidden characters from texts, and detection of names that look alike."""
 
-from __future__ import annotations
-
+import re
 from hashlib import sha256
 
 import pytest
@@ -55,12 +54,12 @@ def test_folding_is_idempotent(text: str) -> None:
 
 @pytest.mark.slow
 def test_cleaning_and_folding_agree_on_every_python_version() -> None:
-    """The digest is the same on 3.11, 3.12 and 3.13, although their Unicode tables differ."""
+    """The digest is the same on 3.14 and 3.15, although their Unicode tables differ."""
     digest = sha256()
-    for code in (*range(0xD800), *range(0xE000, 0x30000)):
+    for code in (*range(0xD800), *range(0xE000, 0x40000)):
         clean = cleaned(f"a{chr(code)}b")
-        digest.update(f"{clean}|{folded(clean)}\n".encode())
-    assert digest.hexdigest()[:16] == "f50ae2b5914b117d"
+        digest.update(f"{clean}|{folded(clean)}|{len(re.findall(r'\w+', clean))}\n".encode())
+    assert digest.hexdigest()[:16] == "5f54e57e9063e008"
 
 
 @pytest.mark.parametrize(

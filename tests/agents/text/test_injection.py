@@ -1,8 +1,6 @@
 # ruff: noqa: RUF001 - lookalikes are the point
 """Detection of texts that give a model instructions, in any disguise, without flagging ordinary texts."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 

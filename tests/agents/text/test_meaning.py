@@ -1,7 +1,5 @@
 """Similarity in meaning: the same on every machine, and no way to drop a reversal or confirm another story."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Which sentences claim a move of the instrument's own price, and what a daily book can say about them."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Similarity of texts: the same on every machine, high for copies, low for different stories."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from hypothesis import given

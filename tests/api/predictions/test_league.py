@@ -1,7 +1,5 @@
 """The league's routes on a backtest, a folder of `ask` and a live book, against the terminal and a plain loop."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What changes with time: the feed, the cache, and the signals of a live book."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The prediction routes on a finished run, against its log and the figures of its report."""
 
-from __future__ import annotations
-
 import csv
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Intervals, base rates, filters and the export, on outcomes whose truth is known."""
 
-from __future__ import annotations
-
 import csv
 from decimal import Decimal
 from typing import Any

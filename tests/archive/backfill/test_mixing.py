@@ -1,7 +1,5 @@
 """A download adds no bars to those of another kind."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Backfills through the real ccxt from a server that speaks Binance's and Kraken's REST formats."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Clock skew: estimated from the lowest latencies, unaffected by a single glitch and rejected if implausible."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

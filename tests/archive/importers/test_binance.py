@@ -1,7 +1,5 @@
 """Imports of recorded Binance streams: trades and quotes of one symbol, other streams and damaged lines."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

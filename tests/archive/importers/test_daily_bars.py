@@ -1,7 +1,5 @@
 """Daily bars as vendors write them: repeated dates, decorated names, ex-rights days and special sessions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

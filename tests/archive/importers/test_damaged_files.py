@@ -1,7 +1,5 @@
 """However a CSV file is damaged, each of its lines is stored or counted, and no damaged line costs another."""
 
-from __future__ import annotations
-
 from datetime import date, timedelta
 from pathlib import Path
 from random import Random

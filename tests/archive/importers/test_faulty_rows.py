@@ -1,7 +1,5 @@
 """Faulty rows get a message that names their real fault, and rows that tell nothing are no loss."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Finnhub labels New York's clock as UTC, and the data sets that pass on its rows do not say so."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Files are recognized without options, and daily bars share their files."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from zipfile import ZipFile

@@ -1,7 +1,5 @@
 """Imports of LEAN zips: New York time, prices in 1/10,000, suspicious trades and unsuitable zips."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Imports of bars, trades and quotes from plain tables: column names, times, sides and invalid rows."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Gap detection in series from which rows were removed."""
 
-from __future__ import annotations
-
 from itertools import groupby, pairwise
 
 import numpy as np

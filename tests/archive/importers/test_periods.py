@@ -1,7 +1,5 @@
 """An import keeps the quarters and years of statements apart."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Price files that lack columns, have a column for each symbol, or need small repairs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Unusual prices get a warning only if nothing in the file explains them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Reading raw files: every line becomes a row or is counted as dropped, and rows keep their numbers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """Imports of real recordings, checked against their known row counts, gaps and times."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Complete imports: the resulting archive, repeated imports and invalid input."""
 
-from __future__ import annotations
-
 import gzip
 from pathlib import Path
 

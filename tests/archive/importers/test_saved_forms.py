@@ -1,7 +1,5 @@
 """A file as people save or type it gives the same rows as a clean one, or a message that names the cause."""
 
-from __future__ import annotations
-
 import zipfile
 from collections.abc import Callable
 from datetime import UTC, date, datetime, timedelta

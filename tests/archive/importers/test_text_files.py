@@ -1,7 +1,5 @@
 """Files of news and posts import without options, and no text is known before it was published."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Imports of tweets and news: authors, keys, cleanup, length limits and ids."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Parsing of imported values: each is exact or null, and an invalid one does not affect the others."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What an import finds out about an instrument, and how books use that."""
 
-from __future__ import annotations
-
 import shutil
 from datetime import datetime
 from decimal import Decimal

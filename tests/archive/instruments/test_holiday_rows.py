@@ -1,7 +1,5 @@
 """Rows with which a vendor fills holidays are no sign of a wrong calendar."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.archive.instruments.user import User, bars

@@ -1,7 +1,5 @@
 """What must not change a result, over random markets and books, through `import`, `new` and `replay`."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from itertools import accumulate
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Documents reach a question only once they are known, vetted and quoted: in a replay, its audit, and live."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing

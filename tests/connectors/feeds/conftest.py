@@ -1,7 +1,5 @@
 """Removes the pauses of ccxt, which a local server does not need."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The feed that a book of Alpaca's stocks implies."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import datetime
 from decimal import Decimal

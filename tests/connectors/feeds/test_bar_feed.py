@@ -1,7 +1,5 @@
 """Only final candles are published, in order, and a missing one is requested again."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

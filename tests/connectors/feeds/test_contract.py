@@ -1,7 +1,5 @@
 """The feed contract for exchanges: the real ccxt against local servers that replay recorded messages."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

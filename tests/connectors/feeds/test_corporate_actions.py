@@ -1,7 +1,5 @@
 """Splits and dividends take their places among a stock's prices, whatever their source does."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from datetime import date

@@ -1,7 +1,5 @@
 """Bars, quotes and errors of exchanges, through the real ccxt against local servers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The file feed: partial lines, rotation, truncation and invalid rows."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Funding rates through ccxt's Binance client, whose HTTP requests are answered here."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The Interactive Brokers feed, tested against a fake of ib_async, without a real TWS."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -1,7 +1,5 @@
 """The NewsAPI feed: requests, paging, errors and invalid articles."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

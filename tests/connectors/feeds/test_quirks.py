@@ -1,7 +1,5 @@
 """What real exchanges do and the test venues do not, through ccxt's own clients."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The RSS and Atom feed: unchanged, malformed and malicious documents."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """The feeds that a book's `follow` implies."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any

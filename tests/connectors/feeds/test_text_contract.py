@@ -1,7 +1,5 @@
 """The feed contract for all text feeds."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Common parts of the text feeds: keywords, HTML to plain text, timestamps, retry delays and hidden secrets."""
 
-from __future__ import annotations
-
 import html
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Gaps in trades and bars, against a fake venue: how they are backfilled, and which are reported and stay open."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

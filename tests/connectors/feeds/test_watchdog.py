@@ -1,7 +1,5 @@
 """A dead stream is noticed, reported and replaced by requests, and a quiet market is left alone."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

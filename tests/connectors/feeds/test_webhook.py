@@ -1,7 +1,5 @@
 """The webhook feed: signatures, replayed requests, and which events may be posted."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

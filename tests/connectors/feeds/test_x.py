@@ -1,7 +1,5 @@
 """The X feed: stream rules, errors, backfill and invalid lines."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Errors after which no question can succeed are told from those that pass, in the shapes that providers give them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Parsing of model answers: every field is checked against its bounds, and nothing is guessed."""
 
-from __future__ import annotations
-
 import json
 from typing import Any, get_type_hints
 

@@ -1,7 +1,5 @@
 """A client of an AWS service needs AWS's keys or the service's own."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

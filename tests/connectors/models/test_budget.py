@@ -1,7 +1,5 @@
 """CappedBudget never exceeds a cap, whatever the order of calls, and emits each alert once."""
 
-from __future__ import annotations
-
 import random
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """ModelClient turns any response of a provider into a valid opinion or a failure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Costs, events, retries and time limits of ModelClient, tested with a stub provider."""
 
-from __future__ import annotations
-
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor

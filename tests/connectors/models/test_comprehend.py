@@ -1,7 +1,5 @@
 """Amazon Comprehend through the real SDK: a call returns a score for every text or fails; and what it costs."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from decimal import Decimal

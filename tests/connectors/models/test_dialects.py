@@ -1,7 +1,5 @@
 """Servers that differ from OpenAI's own all vote without a setting. The refusals are from public bug reports."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Faults of model providers, through the real SDKs: each ends in the event that the table in `faults` lists."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Which API key is sent to which endpoint. Missing settings are one-line errors at startup that reveal no key."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

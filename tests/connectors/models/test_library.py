@@ -1,7 +1,5 @@
 """Requests that pydantic-ai writes, and streams: a server counts that each request has been reserved and booked."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Why two protocols do not go through pydantic-ai. If one of these fails, revisit decision 0026."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

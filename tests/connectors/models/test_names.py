@@ -1,7 +1,5 @@
 """A short name brings its key and its price, and a model's settings tell whether it searches the web."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Votes through Ollama's own API. `tests/local` repeats this with the real server."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Whatever a user's voter does wrong costs one answer. A local model runs only from the file that the book saw."""
 
-from __future__ import annotations
-
 import os
 from contextlib import AbstractContextManager
 from pathlib import Path

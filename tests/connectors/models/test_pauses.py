@@ -1,7 +1,5 @@
 """A provider's wait is read wherever it is stated, and holds for every question to that model."""
 
-from __future__ import annotations
-
 import threading
 import time
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Model prices are exact and never guessed, and no call costs more than its worst case."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 

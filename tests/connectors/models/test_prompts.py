@@ -1,7 +1,5 @@
 """Rendered prompts: their exact bytes, what these depend on, and that no text can escape its quotes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Requests to each provider: the answer schema, the settings and the key, and nothing that the book does not set."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A reply without its thinking must contain exactly one answer, and that must be the model's own."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Responses of the real services, as pydantic-ai's authors have recorded them, are read and billed in full."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

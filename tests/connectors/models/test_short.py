@@ -1,7 +1,5 @@
 """The short form of trained models: its prompt, its answer, and the mark in a model's file."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from math import log
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A question about the portfolio, on its way to a model and back."""
 
-from __future__ import annotations
-
 import json
 import re
 

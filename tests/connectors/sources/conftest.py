@@ -1,7 +1,5 @@
 """The imitated services, and a clock that only waits advance."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """`quorum data download` of news, filings, statements and series, against imitated services."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from urllib.parse import unquote_plus
 

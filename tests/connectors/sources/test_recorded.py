@@ -1,7 +1,5 @@
 """The sources read responses that other projects recorded. Expected figures are those of the publishers' releases."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

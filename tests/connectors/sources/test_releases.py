@@ -1,7 +1,5 @@
 """A press release keeps its headline and its figures, and loses its letterhead."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.connectors.sources.releases import release_text

@@ -1,7 +1,5 @@
 """An account at Alpaca goes through splits and dividends, also while its executor is down."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import date, timedelta
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Orders for the open and the close, through the wire formats of the brokers that have them."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import product
 from typing import get_args

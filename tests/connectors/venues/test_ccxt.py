@@ -1,7 +1,5 @@
 """What the ccxt adapters add to ccxt, and what is particular to Binance."""
 
-from __future__ import annotations
-
 import time
 import traceback
 from collections.abc import Iterator

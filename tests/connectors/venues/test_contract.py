@@ -1,7 +1,5 @@
 """What the executor relies on, checked for every adapter against the engine behind its wire format."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from decimal import Decimal

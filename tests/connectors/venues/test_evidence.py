@@ -4,8 +4,6 @@ Hyperliquid's SDK, ccxt and Bourse hold real answers. The rest are mostly exampl
 so they show shapes, not sessions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

@@ -1,7 +1,5 @@
 """A request that hangs holds up no stop, and no order is sent twice for it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from threading import Event

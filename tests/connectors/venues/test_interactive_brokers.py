@@ -1,7 +1,5 @@
 """What is peculiar to Interactive Brokers, through ib_async and the test venue's TWS."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

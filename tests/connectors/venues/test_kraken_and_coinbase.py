@@ -1,7 +1,5 @@
 """What is peculiar to Kraken and Coinbase, through ccxt and the test venue."""
 
-from __future__ import annotations
-
 import base64
 from decimal import Decimal
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """What is peculiar to MetaTrader, and the example bridge in front of a simulated terminal."""
 
-from __future__ import annotations
-
 import runpy
 import time
 from argparse import Namespace

@@ -1,7 +1,5 @@
 """The executor through the bridge for MetaTrader 4. Tickets that we simulate take the place of the expert advisor."""
 
-from __future__ import annotations
-
 import json
 import runpy
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Errors that pass by themselves. They are refusals only where the venue says that no order was placed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

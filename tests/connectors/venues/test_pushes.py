@@ -1,7 +1,5 @@
 """Fills by WebSocket, through ccxt.pro. The executor's time is virtual, so no poll comes to a push's aid."""
 
-from __future__ import annotations
-
 import json
 import socket
 from decimal import Decimal

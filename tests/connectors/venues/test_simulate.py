@@ -1,7 +1,5 @@
 """`quorum venue simulate`, its control endpoints, and the examples on its page."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

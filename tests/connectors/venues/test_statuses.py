@@ -1,7 +1,5 @@
 """Statuses and ids of orders that ccxt passes on without knowing them."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

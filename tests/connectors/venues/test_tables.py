@@ -1,7 +1,5 @@
 """What the venues with a table add to the contract: strict reading, testnets, keys and margin modes."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import chain, repeat
 from pkgutil import resolve_name

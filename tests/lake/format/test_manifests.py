@@ -1,7 +1,5 @@
 """Segments are committed completely and exactly once, despite crashes, retries and competing archivers."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Any record of a topic can be restored exactly from the lake's files, and a replay can read the events."""
 
-from __future__ import annotations
-
 import gc
 import secrets
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The size of the lake's files compared with JSON lines, for recorded exchange ticks."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Ticks that are read from their bytes give the same files as decoded ones."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """`verify` names the segment affected by any change that was made behind the archiver's back."""
 
-from __future__ import annotations
-
 import random
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Bars built from trades that arrive unordered, twice or late, compared with a plain loop."""
 
-from __future__ import annotations
-
 import random
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """Builds of a small lake's processed layer: equal to live processing and identical each time."""
 
-from __future__ import annotations
-
 from datetime import date
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Stored indicators follow each instrument across days, whichever days are built."""
 
-from __future__ import annotations
-
 from datetime import date
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Hourly sentiment: the number of texts, their mean score and the shares of positive and negative ones."""
 
-from __future__ import annotations
-
 import random
 from statistics import mean
 

@@ -1,7 +1,5 @@
 """Queries read only the files that they need and can do nothing else; the worked queries in the docs run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The structure of the DDL: a table per dataset, with the columns of its files and the partitions of its folders."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The queries of docs/audit.md, in a DuckDB that knows nothing of Quorum."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime
 from decimal import Decimal

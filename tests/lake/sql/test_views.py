@@ -1,7 +1,5 @@
 """The view of each event type returns its events exactly as they were written to a lake or a run's log."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from decimal import Decimal

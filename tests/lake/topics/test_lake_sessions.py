@@ -1,7 +1,5 @@
 """A live session is read from its lake: whole, with topics that end at different points, or not at all if damaged."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """How a restore splits offsets into runs of records and gaps, and the gaps into transactions."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

@@ -1,7 +1,5 @@
 """When a segment is cut, where it ends, and how a predecessor's plan is completed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A perpetual from its CSV files to the report, checked by a margin account that shares no code with Quorum's."""
 
-from __future__ import annotations
-
 import csv
 import json
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """A rule trades two futures with the same hourly prices. The first is rolled into the second at hour 20."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Funding, liquidation and settlement at the simulated exchange, against figures computed independently."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from itertools import permutations, product

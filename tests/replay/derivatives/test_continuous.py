@@ -1,7 +1,5 @@
 """A future without an expiry."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What becomes of working entries when their position is liquidated."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A decision follows a clock event, and still leads back to the target, the command or the price behind it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorum.reports.explain.causes import chain_of

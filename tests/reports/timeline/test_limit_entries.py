@@ -1,7 +1,5 @@
 """Readers of the log follow an entry that a style has turned into a limit order."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The prices of a timeline."""
 
-from __future__ import annotations
-
 import numpy as np
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Refusals and short votes are listed with what they lacked, the nearest first, and following the advice works."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The state shows the stops that rest at the venue, not those that the desk has asked for."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from msgspec.structs import replace

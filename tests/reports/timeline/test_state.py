@@ -1,7 +1,5 @@
 """The projected state equals that of a desk replayed to the same entry, through hostile markets and edits."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from decimal import Decimal
 from random import Random

@@ -1,7 +1,5 @@
 """Each thing that keeps a book from trading is named, with the setting that decides it."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`quorum arena` ranks planted voters as it must, pays for each answer once, and hides no failure."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Planted voters get the shares that arithmetic predicts, and a run that cannot be reproduced gets no earnings."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Each planted effect shows in its own step of the gap, and all other steps are exactly zero."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """A session's market events find their twins in an archive."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from quorum.market.frame import Frame

@@ -1,7 +1,5 @@
 """The environment is a replay: it earns what a rule with the same actions earns, and shows nothing early."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from math import fsum

@@ -1,7 +1,5 @@
 """A card is read back as written, and only while it describes the file beside it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

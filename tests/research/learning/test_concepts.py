@@ -2,8 +2,6 @@
 docs/indicators.md.
 """
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Examples follow from their events, and nothing in a later split can be learned from an earlier one."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal

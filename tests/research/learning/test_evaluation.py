@@ -1,7 +1,5 @@
 """Scores, their intervals, and the comparison of voters, with models whose votes are planted."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Versions never change, and enter a book only as candidates."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An experiment ranks honestly, reuses only what is unchanged, keeps test days unseen and stays within its cap."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from contextlib import closing

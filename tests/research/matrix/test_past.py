@@ -1,7 +1,5 @@
 """A warmed replay has the indicators of one that ran all along, and nothing else of it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

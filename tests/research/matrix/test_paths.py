@@ -1,7 +1,5 @@
 """The result out of sample does not pass the market's return off as an edge."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

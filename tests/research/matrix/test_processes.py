@@ -1,7 +1,5 @@
 """An experiment survives the death of a worker, of a Ray node and of its own process."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

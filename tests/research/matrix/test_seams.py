@@ -1,7 +1,5 @@
 """Every bar belongs to exactly one window, so a crash counts once wherever the windows are cut."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

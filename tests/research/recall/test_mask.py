@@ -1,7 +1,5 @@
 """Masked prompts hide instrument, time and price level, and stops come back as true prices."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A cassette keeps one set of answers per sample number."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec.structs import replace

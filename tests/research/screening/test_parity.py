@@ -1,7 +1,5 @@
 """Screening has the trades and the daily equity of the full engine, or it hands the book over."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

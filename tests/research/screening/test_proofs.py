@@ -1,7 +1,5 @@
 """A sweep screens what it may, proves the best and some others, and falls back on the full engine."""
 
-from __future__ import annotations
-
 import csv
 import subprocess
 import sys

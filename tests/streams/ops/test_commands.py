@@ -1,7 +1,5 @@
 """An operator is never told that nothing was sent if the command may trade, nor that an existing book is new."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

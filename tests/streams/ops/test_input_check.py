@@ -1,7 +1,5 @@
 """An audit fails if an input is on its topic but not in the journal, unless there is a reason for that."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The overview of a book reflects its events, whatever the order of topics and despite duplicates."""
 
-from __future__ import annotations
-
 import random
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """`quorum status` and the API show a stop whichever topic is read first, and after `orders` has lost it."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Health and metrics pages over real HTTP, and a process that serves none."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

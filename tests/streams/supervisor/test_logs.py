@@ -1,7 +1,5 @@
 """Log lines stay well-formed whatever is logged, and they mask secrets."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

@@ -1,7 +1,5 @@
 """Counters count once, gauges show the current state, and no label comes from outside."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A start waits for a venue that is down, and ends at once for a mistake."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A worker with child processes behaves as one process: in its pages, its signals and its exit code."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import signal

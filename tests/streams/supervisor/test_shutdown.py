@@ -1,7 +1,5 @@
 """The first signal requests a stop, the second ends the process."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A part that fails is restarted and ends no other, and a process in which something has crashed exits with 70."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

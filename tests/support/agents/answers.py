@@ -1,7 +1,5 @@
 """Builders for answers of models, strategies and the venue, by default observed at the time of the request."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

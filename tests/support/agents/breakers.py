@@ -1,7 +1,5 @@
 """A stage on which each circuit breaker can be brought to its limit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

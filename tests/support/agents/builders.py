@@ -1,9 +1,7 @@
 """Builders for books, market data and other events. Times are in minutes after T0 unless stated otherwise."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.book.book import Book
@@ -27,8 +25,6 @@ T0 = 1_704_067_200 * NS_PER_S
 BTC = "BTC/USDT@x"
 ETH = "ETH/USDT@x"
 TRADING_RULES: dict[str, Any] = {"lot_size": "0.001", "tick_size": "0.01", "min_notional": "1"}
-
-E = TypeVar("E", bound=Event)
 
 
 def at(minutes: float) -> int:
@@ -154,7 +150,7 @@ def news(minutes: float, title: str, text: str = "", number: int = 0, key: str =
 # Time and operators
 
 
-def make_input(kind: type[E], minutes: float, key: str, **fields: Any) -> E:
+def make_input[E: Event](kind: type[E], minutes: float, key: str, **fields: Any) -> E:
     """Return an event whose id is derived from its type, time and fields."""
     ident = f"{kind.__name__}-{minutes}-{sorted(fields.items())}"[:500]
     return kind(id=ident, key=key, occurred_at=at(minutes), observed_at=at(minutes), **fields)

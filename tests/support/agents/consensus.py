@@ -1,7 +1,5 @@
 """Scenes with open questions, and the voters' answers and records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Literal
 

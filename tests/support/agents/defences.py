@@ -1,7 +1,5 @@
 """Scenes that receive texts, and what became of each text."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorum.schemas.base import Event

@@ -1,7 +1,5 @@
 """Two futures contracts."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Invariants that every desk must satisfy after every event. Tests run their desks through `Witness`."""
 
-from __future__ import annotations
-
 from decimal import ROUND_UP, Context, Decimal, localcontext
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Books that learn lessons, and a month of trades to learn from."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An operator's requests to trade."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorum.schemas.events.control import TradeRequested, UnlockRequested

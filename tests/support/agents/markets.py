@@ -1,7 +1,5 @@
 """Random market data, with several instruments and feeds, gaps, late bars, jumps and extreme prices."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 

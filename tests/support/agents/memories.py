@@ -1,7 +1,5 @@
 """Fills a book's memory with trades that it did not make."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from quorum.agents.desk import Desk

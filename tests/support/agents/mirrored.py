@@ -1,7 +1,5 @@
 """A scene in which one script tests a long position and its mirror image, a short one."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any

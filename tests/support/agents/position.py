@@ -1,7 +1,5 @@
 """An open position of 100 units at 100, with an ATR of 2 and a stop 10 away."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Books with pre-trade checks, and what became of an entry."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorum.schemas.base import Event

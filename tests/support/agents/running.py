@@ -1,7 +1,5 @@
 """A running book whose settings a test changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any

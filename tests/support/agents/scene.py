@@ -1,10 +1,7 @@
 """A desk and its strategy that receive scripted events, with the invariants checked after each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Decimal
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -22,7 +19,6 @@ from quorum.strategies.host.moments import Closed
 from tests.support.agents.builders import BTC, bar
 from tests.support.agents.invariants import Witness
 
-E = TypeVar("E", bound=Event)
 MAX_TICKS = 100
 """A moment that needs more clock events is taken to be an endless loop."""
 
@@ -126,13 +122,13 @@ def tick_of(desk: Desk) -> ClockTicked:
     return ClockTicked(id=f"tick-{desk.seq}", key=desk.book.name, occurred_at=desk.now, observed_at=desk.now)
 
 
-def only(kind: type[E], events: Iterable[Event]) -> E:
+def only[E: Event](kind: type[E], events: Iterable[Event]) -> E:
     """Return the only event of a type; fail unless there is exactly one."""
     [found] = all_of(kind, events)
     return found
 
 
-def all_of(kind: type[E], events: Iterable[Event]) -> list[E]:
+def all_of[E: Event](kind: type[E], events: Iterable[Event]) -> list[E]:
     """Return the events of a type. A question counts as the requests that it contains."""
     if kind is VerdictRequested:
         events = requests_of(all_of(QuestionAsked, events)).values()

@@ -1,7 +1,5 @@
 """States targets of several legs to a book with 100,000 in cash, and describes the orders that follow."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

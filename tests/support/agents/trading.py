@@ -1,7 +1,5 @@
 """Helpers that make a desk trade: books with prices, requested orders, positions and refusals."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any

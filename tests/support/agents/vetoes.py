@@ -1,7 +1,5 @@
 """Books whose entries wait for a vote."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorum.schemas.base import Event

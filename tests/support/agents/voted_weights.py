@@ -1,7 +1,5 @@
 """A book whose voters give the weights."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorum.schemas.book.book import Book

@@ -1,7 +1,5 @@
 """Steps a portfolio through bars, and describes its orders."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from quorum.schemas.base import Event, base_of

@@ -1,7 +1,5 @@
 """The MCP SDK's own client, for tests without an event loop."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager

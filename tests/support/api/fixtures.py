@@ -1,7 +1,5 @@
 """Fixtures of a server with a finished run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs `quorum serve` as a process, as a user does."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

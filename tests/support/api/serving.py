@@ -1,7 +1,5 @@
 """Runs the real server in a thread, and makes clients for it."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

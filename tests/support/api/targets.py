@@ -1,7 +1,5 @@
 """A book that takes its targets over HTTP."""
 
-from __future__ import annotations
-
 import re
 
 import msgspec

@@ -1,7 +1,5 @@
 """A served folder in which backtests can be started."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Each check returns the violations in a source, one line each. The checks read na
 oversights but not deliberate tricks.
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from typing import TypeGuard

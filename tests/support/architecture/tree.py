@@ -1,7 +1,5 @@
 """Syntax trees of the project's source, for tests that inspect code instead of running it."""
 
-from __future__ import annotations
-
 import ast
 import gc
 import subprocess

@@ -1,7 +1,5 @@
 """Drives the web UI in Chromium, by the roles and names that a screen reader would use."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager

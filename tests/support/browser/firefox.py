@@ -1,7 +1,5 @@
 """Drives Debian's Firefox over WebDriver BiDi. Playwright drives only its own patched build."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Fixtures of a browser and its tabs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A live book, and the outside world that gives its pages something to show."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Run `quorum` commands in this process and capture their exit code and output."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import redirect_stderr, redirect_stdout
 from io import StringIO

@@ -1,7 +1,5 @@
 """Fills a folder of `quorum ask` on simulated mornings, with scripted voters that peek at the outcome."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path

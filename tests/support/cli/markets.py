@@ -1,7 +1,5 @@
 """Small invented markets, taken through `quorum import` and `quorum replay` as a user would."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from datetime import date, timedelta

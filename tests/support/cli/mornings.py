@@ -1,7 +1,5 @@
 """Runs `quorum ask` on simulated mornings, and computes independently what a model's record must be."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Books with a user's own voter, in an empty folder."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

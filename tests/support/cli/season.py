@@ -1,7 +1,5 @@
 """A season of mornings with everything that disturbs a league, and the league that a plain loop works out for it."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from contextlib import ExitStack

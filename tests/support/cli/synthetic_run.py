@@ -1,7 +1,5 @@
 """A backtest of a rule and three built-in voters on a synthetic market, for tests that need many trades and texts."""
 
-from __future__ import annotations
-
 import math
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A week of an invented NVDA, in which its revenue is restated, for the tests of `quorum new --ticker`."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

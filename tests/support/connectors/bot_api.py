@@ -1,7 +1,5 @@
 """A local stand-in for Telegram's Bot API (https://core.telegram.org/bots/api), and the phones that write to it."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -1,7 +1,5 @@
 """Lets tests bind keys to their own servers, whose ports are only known once they run."""
 
-from __future__ import annotations
-
 import os
 
 from quorum.connectors.keys import origin_of

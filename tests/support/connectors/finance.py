@@ -1,7 +1,5 @@
 """Headlines, with what the voter `finance` makes of them."""
 
-from __future__ import annotations
-
 SCORES = {
     "Operating profit rose to EUR 13.1 mn from EUR 8.7 mn": 0.9976,
     "Operating profit fell to EUR 8.7 mn from EUR 13.1 mn": -0.9771,

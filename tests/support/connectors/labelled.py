@@ -4,8 +4,6 @@ The sets are in `$QUORUM_DATA/sentiment`. Only the headlines of `twitter_financi
 for training, except those selected by `is_held_out`. The other two sets are for non-commercial use, and only for tests.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from pathlib import Path

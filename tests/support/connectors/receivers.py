@@ -1,16 +1,12 @@
 """Local servers that stand in for the services that receive alerts."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socketserver import StreamRequestHandler, ThreadingTCPServer
-from typing import Any, NamedTuple, TypeVar
-
-S = TypeVar("S", bound=ThreadingTCPServer | ThreadingHTTPServer)
+from typing import Any, NamedTuple
 
 
 class Received(NamedTuple):
@@ -84,7 +80,7 @@ class SmtpReceiver(ThreadingTCPServer):
 
 
 @contextmanager
-def running(server: S) -> Iterator[S]:
+def running[S: ThreadingTCPServer | ThreadingHTTPServer](server: S) -> Iterator[S]:
     threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
     with server:
         try:

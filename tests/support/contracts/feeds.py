@@ -3,8 +3,6 @@
 Each kind of feed provides its own `Source` and runs `CHECKS` on it; see tests/connectors/feeds/test_contract.py.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

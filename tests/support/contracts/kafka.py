@@ -3,8 +3,6 @@
 See tests/integration/test_kafka_contract.py and tests/system/test_kafka.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field

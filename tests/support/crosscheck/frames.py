@@ -1,7 +1,5 @@
 """Small data frames of prices, and their fills."""
 
-from __future__ import annotations
-
 from math import trunc
 from typing import Any
 

@@ -1,5 +1,3 @@
 """How a comparison says that its peer is not installed."""
 
-from __future__ import annotations
-
 MISSING_PEER = "backtesting.py or TA-Lib is not installed here; `make crosscheck` builds one that has it"

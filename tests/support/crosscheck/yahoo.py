@@ -1,7 +1,5 @@
 """A stand-in for Yahoo's server."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Plays bars to a book on paper, in processes that end by SIGKILL. The clock jumps from one bar to the next."""
 
-from __future__ import annotations
-
 import multiprocessing
 import signal
 from collections.abc import Sequence

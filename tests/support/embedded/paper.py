@@ -1,7 +1,5 @@
 """Runs `quorum paper` as a process, and reads its journal."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,13 +1,11 @@
 """A book with an embedded log, whose turns and clock the test drives."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
 from decimal import Decimal
 from itertools import count
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 from msgspec.structs import replace
@@ -25,7 +23,6 @@ from quorum.streams.workers.strategy.worker import Strategies
 from tests.support.agents.builders import BTC, at, make_book
 from tests.support.cli.commands import quorum
 
-E = TypeVar("E", bound=Event)
 BOOK = make_book(
     models=0,
     features={"bar_s": 1},
@@ -75,7 +72,7 @@ class Rig:
         publisher.send(event)
         publisher.poll()
 
-    def command(self, kind: type[E], **fields: Any) -> E:
+    def command[E: Event](self, kind: type[E], **fields: Any) -> E:
         event = kind(**self.stamp(), key=self.log.book, operator="ann", **fields)  # type: ignore[call-arg]
         self.send(event)
         return event
@@ -104,11 +101,11 @@ class Rig:
             self.now += NS_PER_S // 100
         self.now -= self.now % NS_PER_S - NS_PER_S // 20
 
-    def events(self, kind: type[E], topic: str = "") -> list[E]:
+    def events[E: Event](self, kind: type[E], topic: str = "") -> list[E]:
         found = self.log.events(topic or TOPIC_OF[kind], self.log.book)
         return [each for each in found if isinstance(each, kind)]
 
-    def entries(self, kind: type[E]) -> list[E]:
+    def entries[E: Event](self, kind: type[E]) -> list[E]:
         return self.events(kind, JOURNAL)
 
     @property

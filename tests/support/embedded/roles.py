@@ -1,7 +1,5 @@
 """Turns the roles of an embedded book."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

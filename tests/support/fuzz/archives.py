@@ -4,8 +4,6 @@
 `python -m tests.support.fuzz.archives --count 1000000`.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import zipfile

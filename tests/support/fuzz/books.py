@@ -4,8 +4,6 @@
 `python -m tests.support.fuzz.books --count 1000000`.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

@@ -1,7 +1,5 @@
 """Damage the bytes, lines or fields of a file, and search for damage that the program handles badly."""
 
-from __future__ import annotations
-
 import json
 import re
 import resource
@@ -11,7 +9,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.support.patience import cpu_limit
 
@@ -25,7 +23,6 @@ ODD: tuple[Any, ...] = (
 )  # fmt: skip
 RAW = (b"NaN", b"1e999", b"9" * 5_000, b"[" * 5_000, b'{"a":' * 2_000, b"\xff\xfe", b"\xed\xa0\x80", b"'", b"")
 """Replacements for a value that are not JSON, or JSON that no program should accept."""
-Case = TypeVar("Case")
 
 
 def damaged(random: Random, data: bytes) -> bytes:
@@ -120,7 +117,7 @@ def _raw(random: Random, data: bytes) -> bytes:
     return data[: place.start()] + random.choice(RAW) + data[place.end() :]
 
 
-def search(cases: Callable[[int, int], Iterator[Case]], outcome: Callable[[Case, Path], str]) -> None:
+def search[Case](cases: Callable[[int, int], Iterator[Case]], outcome: Callable[[Case, Path], str]) -> None:
     """Try cases until one fails, and count the outcomes."""
     parser = ArgumentParser(description=search.__doc__)
     parser.add_argument("--seed", type=int, default=1)
@@ -143,7 +140,7 @@ def search(cases: Callable[[int, int], Iterator[Case]], outcome: Callable[[Case,
     print(dict(outcomes))  # noqa: T201
 
 
-def tried(outcome: Callable[[Case, Path], str], case: Case, folder: Path) -> str:
+def tried[Case](outcome: Callable[[Case, Path], str], case: Case, folder: Path) -> str:
     """Return the outcome of a case. Raises AssertionError if it took too much time or memory."""
     peak_before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     result = cpu_limit(MAX_WORK, lambda: outcome(case, folder))

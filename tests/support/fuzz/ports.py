@@ -3,8 +3,6 @@
 `cases` is reproducible from its seed. Requests are signed at `NOW` with `SECRET`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from random import Random

@@ -1,7 +1,5 @@
 """Hostile records for any topic: garbage, and events of every type with fields that are wrong or merely unexpected."""
 
-from __future__ import annotations
-
 import json  # the bytes that a seed gives depend on its exact spaces and escapes
 import time
 from collections.abc import Sequence

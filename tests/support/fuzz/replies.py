@@ -3,8 +3,6 @@
 `cases` is reproducible from its seed, and `Services` replies with the cases.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from functools import partial

@@ -4,8 +4,6 @@
 `python -m tests.support.fuzz.runs --count 1000000`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path

@@ -4,8 +4,6 @@ They take the path of all inputs: through the sequencer's intake into the journa
 reproducible from its seed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from random import Random

@@ -1,7 +1,5 @@
 """Writes record batches to a broker byte by byte, because client libraries refuse to send most malformed ones."""
 
-from __future__ import annotations
-
 import gzip
 import socket
 import struct

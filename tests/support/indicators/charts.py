@@ -1,7 +1,5 @@
 """Bars for the tests of indicators, and the indicators' values on them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Checks a container's command and environment with Quorum's own parsers, without running anything."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, get_args, get_type_hints
 

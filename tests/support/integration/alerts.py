@@ -1,7 +1,5 @@
 """Reads the alerts of a cluster."""
 
-from __future__ import annotations
-
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.transports.kafka.reading import (

@@ -1,7 +1,5 @@
 """A commit returns before the broker has written its markers, so its records become readable a moment later."""
 
-from __future__ import annotations
-
 from confluent_kafka import IsolationLevel
 
 from quorum.schemas.topics import TOPICS

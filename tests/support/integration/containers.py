@@ -1,7 +1,5 @@
 """Brokers of a replicated cluster in Docker containers, for machines without a JDK."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Mapping

@@ -1,9 +1,5 @@
 """Reads the journal of a book that takes commands."""
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own
 from quorum.schemas.topics import JOURNAL
@@ -12,10 +8,8 @@ from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import unpack
 from tests.support.integration.threads import PARTITION
 
-E = TypeVar("E", bound=Event)
 
-
-def entries(kafka: Kafka, kind: type[E]) -> list[E]:
+def entries[E: Event](kafka: Kafka, kind: type[E]) -> list[E]:
     """Return the entries of a type in the book's journal."""
     frames = (message.value() or b"" for message in read_back(kafka, JOURNAL, PARTITION, 0))
     return [event for frame in frames for event in map(decode_own, unpack(frame)) if isinstance(event, kind)]

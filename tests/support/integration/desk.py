@@ -1,7 +1,5 @@
 """Publishes a journal, and lets a desk process it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

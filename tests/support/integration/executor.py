@@ -1,7 +1,5 @@
 """Runs the paper executor in a thread."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Starts the example executors."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A book that has closed some trades."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorum.agents.state.memory import Memory

@@ -1,7 +1,5 @@
 """Two books that trade on three brokers while these fail."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

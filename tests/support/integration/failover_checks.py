@@ -1,7 +1,5 @@
 """Checks of `benchmarks.failover`. They use a plain consumer and the venue's record, and none of Quorum's readers."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Checks of `benchmarks.faults`: compare the log of each book with the events sent and with its own journal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """Faults that `benchmarks.faults` injects into a run."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import threading

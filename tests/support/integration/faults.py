@@ -1,7 +1,5 @@
 """A live session on Kafka whose workers and broker are killed."""
 
-from __future__ import annotations
-
 import subprocess
 import threading
 import time

@@ -1,7 +1,5 @@
 """Runs a feed host in the background of a test and raises its errors in the test."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The fixture that finds a JDK."""
 
-from __future__ import annotations
-
 import os
 from typing import NoReturn
 

@@ -1,7 +1,5 @@
 """Writes records that no role has sent."""
 
-from __future__ import annotations
-
 from confluent_kafka import Producer
 
 from quorum.streams.transports.kafka.settings import Kafka

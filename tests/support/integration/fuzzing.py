@@ -1,7 +1,5 @@
 """Sends malformed and hostile records to a live session."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

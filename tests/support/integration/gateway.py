@@ -1,7 +1,5 @@
 """Runs a model gateway, and waits for its verdicts."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Kills archivers at random moments of their work, at any of their requests to the store."""
 
-from __future__ import annotations
-
 import subprocess
 import threading
 import time

@@ -1,7 +1,5 @@
 """Helpers for archiver tests: produce records of every kind, run archivers, and compare Kafka with the lake."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Fake paid models for tests: they reserve budget, log their calls, and answer what the test decides."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from decimal import Decimal
 

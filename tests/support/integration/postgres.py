@@ -1,7 +1,5 @@
 """A real PostgreSQL server that a test may kill. Without one, tests skip; with QUORUM_REQUIRE_POSTGRES=1 they fail."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """What the tests with real workers read from a log and from a metrics page."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Pretends that another release has run."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs a sequencer in a thread, and reads its journal."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

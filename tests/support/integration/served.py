@@ -1,7 +1,5 @@
 """A live book on a real Kafka, with a server that follows it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """A live session for tests: workers in their own processes, and the sample market replayed as if it were live."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

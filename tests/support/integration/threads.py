@@ -1,7 +1,5 @@
 """Runs a book's sequencer and desk in threads."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A book that trades at the test venue."""
 
-from __future__ import annotations
-
 from quorum.schemas.book.parse import parse_book
 from tests.support.streams.accounts import REAL_BOOK
 

@@ -1,7 +1,5 @@
 """A live book whose account is at the test venue, reached through the real ccxt."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

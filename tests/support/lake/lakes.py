@@ -1,7 +1,5 @@
 """Small lakes for tests, and a store that crashes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Hypothesis strategies for every record that a topic may contain, Quorum's own or foreign."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A segment record by record, and its digest written plainly, to check the lake's columnar code against."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Mapping
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Skips a test whose model server is not installed, unless the servers are required."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

@@ -3,8 +3,6 @@
 `llama-server` and `ollama` must be on the PATH; conda-forge has both. Each runs on one thread.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

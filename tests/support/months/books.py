@@ -1,7 +1,5 @@
 """The three books. Their strategies are simple enough for the checker to work out the goals by itself."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple

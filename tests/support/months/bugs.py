@@ -1,7 +1,5 @@
 """Faults to plant, to show that the months find them. Each seed finds its own within a week."""
 
-from __future__ import annotations
-
 from tests.support.system.bugs import Bug
 
 BUGS = {

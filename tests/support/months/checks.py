@@ -5,8 +5,6 @@ compared with the market's true bars and the backtest's votes. Trouble explains 
 instrument and time.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import accumulate, groupby, pairwise

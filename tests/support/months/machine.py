@@ -5,8 +5,6 @@ Python's own events, semaphores, futures and asyncio run unchanged on top. The p
 so use a process of your own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The prices, corporate actions and headlines of a month: recorded ones, or invented ones if the data is absent."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from collections.abc import Iterator

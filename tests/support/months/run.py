@@ -4,8 +4,6 @@ The process runs second by second while it trades, starts, stops or recovers. Ot
 moment of interest, at which all timers that have fallen due fire once.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """All that differs from a real `quorum live`, besides the machine."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import math

@@ -1,7 +1,5 @@
 """Trades one simulated month, and compares it with its backtest."""
 
-from __future__ import annotations
-
 import logging
 import time
 import traceback

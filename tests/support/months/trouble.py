@@ -1,7 +1,5 @@
 """The everyday trouble of a month, drawn from its seed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 from typing import Literal, NamedTuple, get_args

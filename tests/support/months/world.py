@@ -1,7 +1,5 @@
 """All that is outside the process: the test venue with its trouble, a news wire, and the receiver of alerts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """A user's executor that takes every liberty which docs/integrate.md allows, and keeps its own position."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from decimal import Decimal
 from random import Random

@@ -4,8 +4,6 @@ The sequencer's intake and the desk's host are Quorum's, and restart from what t
 the executor's facts and the events that the book has sent and received.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import count
 from random import Random

@@ -1,7 +1,5 @@
 """Stocks with splits and dividends, imported from text."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

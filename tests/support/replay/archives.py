@@ -1,7 +1,5 @@
 """Small archives for tests, written by the real archive writer from tuples in column order."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Counts the Python calls of whole backtests. Unlike a time, that number does not depend on the machine's load."""
 
-from __future__ import annotations
-
 from cProfile import Profile
 from typing import Any
 
@@ -14,6 +12,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.execution import OrderFilled
+from tests.support.profiles import python_calls
 from tests.support.replay.market import IDS, START, Market
 from tests.support.strategies.rules import rule_book, rule_file
 
@@ -60,10 +59,10 @@ def _counted(book: Book, frame: Frame) -> tuple[int, int]:
     """Return the calls and the fills of a backtest."""
     fills = _Fills()
     run = Backtest(book, Data([frame]), sink=fills)
-    profile = Profile(builtins=False)
+    profile = Profile()
     with gc_paused():  # a collection runs other code, such as the callback that Hypothesis leaves behind
         profile.runcall(run.complete)
-    return sum(each.callcount for each in profile.getstats()), len(fills)
+    return python_calls(profile), len(fills)
 
 
 def _growth(book: Book, frame: Frame) -> tuple[float, int]:

@@ -1,7 +1,5 @@
 """A small archive, and a book whose models are served by a local stub."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from decimal import Decimal

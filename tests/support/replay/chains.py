@@ -1,7 +1,5 @@
 """A rule and hours for chains of futures."""
 
-from __future__ import annotations
-
 HOURS = [f"2024-03-{4 + hour // 24:02}T{hour % 24:02}:00:00Z" for hour in range(31)]
 RULE = """\
 from quorum import LONG, Want, rule

@@ -1,7 +1,5 @@
 """The time at which overnight costs are booked."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Archives and books in several currencies."""
 
-from __future__ import annotations
-
 import csv
 import zipfile
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Random orders and prices for the simulated exchange."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from decimal import Decimal

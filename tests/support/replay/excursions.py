@@ -1,7 +1,5 @@
 """Recomputes excursions the plain way: for each outcome, from the bars of its own horizon."""
 
-from __future__ import annotations
-
 from quorum.market.frame import Floats, Ints
 from quorum.schemas.events.accounting import OutcomeMeasured
 

@@ -1,11 +1,9 @@
 """Builds a run's folder from real events, step by step, without a replay."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -40,7 +38,6 @@ from quorum.schemas.topics import TOPIC_OF
 
 START = 1_483_228_800 * NS_PER_S  # 2017-01-01
 MODELS = ("vader", "finance", "trend")
-E = TypeVar("E", bound=Event)
 
 
 def book_of(*instruments: str, **changes: object) -> Book:
@@ -70,7 +67,7 @@ class FakeRun:
         self.made = 0
         self.add(ClockTicked, START)
 
-    def add(self, cls: type[E], at: int, key: str = "", **fields: object) -> E:
+    def add[E: Event](self, cls: type[E], at: int, key: str = "", **fields: object) -> E:
         """Append an event to its topic, or to the journal if it is an input, and return it."""
         self.made += 1
         envelope: dict[str, Any] = {"id": derived_id(f"fake{self.made}", cls.__name__, 0), "occurred_at": at}

@@ -1,7 +1,5 @@
 """Recomputes a run's checksums after tampering, as a careful forger would."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Requests and verdicts for a replay's gateway."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from hashlib import sha256
 from typing import Literal

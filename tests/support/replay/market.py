@@ -1,7 +1,5 @@
 """A small, seeded in-memory market: bars of one or two instruments, texts and operator commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 

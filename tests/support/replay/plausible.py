@@ -1,7 +1,5 @@
 """A made-up run of two months: questions, entries and exits, rejections, breakers and hostile tweets."""
 
-from __future__ import annotations
-
 import random
 from decimal import Decimal
 from pathlib import Path

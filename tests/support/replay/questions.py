@@ -1,7 +1,5 @@
 """Books that ask their voters on a schedule."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorum.schemas.book.book import Book, ModelSettings

@@ -1,7 +1,5 @@
 """Records a replay, and replays it again from its verdicts, in other frames and across a checkpoint."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import islice
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Daily books whose instruments join and leave."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.cli.markets import dates

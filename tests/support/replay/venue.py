@@ -3,8 +3,6 @@
 Times are seconds from T0. The host follows the contract of `SimulatedExchange`, row by row or span by span.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, NamedTuple, cast

@@ -1,7 +1,5 @@
 """Scripted voters whose skill is known, in a league that is looked at after every close."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Runs with given returns, for the significance test."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from quorum.market.frame import Floats

@@ -1,7 +1,5 @@
 """Returns with and without skill, and what the significance test claims of them."""
 
-from __future__ import annotations
-
 from math import sqrt
 from typing import NamedTuple
 

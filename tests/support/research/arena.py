@@ -1,7 +1,5 @@
 """Runs an arena's backtests in the test's process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 

@@ -1,7 +1,5 @@
 """Invented markets and voters whose skill is known, for arenas."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """A matrix of backtests that takes a while."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Small frames of prices and signals."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A folder in which matrices of backtests are run."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable, Iterator, Sequence
@@ -14,7 +12,6 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.cli.backtest import matrix as command
-from quorum.replay.process_pool import Result, Task
 from quorum.research.experiments import worker
 from quorum.research.experiments.outputs import RESULTS
 from quorum.research.experiments.summary import SUMMARY
@@ -74,7 +71,7 @@ class Lab:
     def rows(self) -> list[dict[str, Any]]:
         return list(pq.ParquetFile(self.out / RESULTS).read().to_pylist())
 
-    def run(self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result]]:
+    def run[Task, Result](self, work: Callable[[Task], Result], tasks: Sequence[Task]) -> Iterator[tuple[int, Result]]:
         if work is not worker.screen:  # only proved results are stored, so screening is repeated
             self.replayed += len(tasks)
         return ((index, work(tasks[index])) for index in range(len(tasks))[:: self.order])

@@ -1,7 +1,5 @@
 """Runs a user's script."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Random books that screening allows, on markets with gaps, suspensions, corporate actions and tiny accounts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random

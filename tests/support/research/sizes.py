@@ -1,7 +1,5 @@
 """Backtests of scripted sizes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Runs the parts of a sweep without a folder or a progress bar."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from contextlib import closing

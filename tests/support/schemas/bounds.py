@@ -3,8 +3,6 @@
 The tables repeat the bounds on purpose: a bound that is relaxed in `schemas/` must be relaxed here too.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import cast
 

@@ -1,7 +1,5 @@
 """All numbers in a book's settings, found through their types."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ The strategies are derived from the types of the fields, as the checks are, so n
 Only rules that connect several fields are written out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Validates books against their JSON Schema."""
 
-from __future__ import annotations
-
 import json
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Independent accounts of a book, computed only from fills and prices, and the violations that a checker reports."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from decimal import Decimal
 from itertools import product

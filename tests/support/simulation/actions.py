@@ -1,7 +1,5 @@
 """Corporate actions in hostile markets, and the checker's own account of what they do to positions and orders."""
 
-from __future__ import annotations
-
 from decimal import ROUND_DOWN, ROUND_HALF_EVEN, ROUND_UP, Decimal
 from fractions import Fraction
 from random import Random

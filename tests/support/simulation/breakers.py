@@ -1,7 +1,5 @@
 """Gives hostile scenarios more breakers, with random actions and resets, and checks `close` from the log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from itertools import groupby

@@ -9,8 +9,6 @@ Each request to change settings also obeys:
 Whether an entry is missing, and whether a position has its stop, is judged only in runs whose settings stay.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from math import inf
 

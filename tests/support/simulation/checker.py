@@ -17,8 +17,6 @@ Other modules: `protection` checks stops, `intents` missing proposals, `refusals
 Venue time is a fill's `occurred_at`; a decision of the book at `t` reaches the venue at `t` + latency.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Random edits of a running book's settings: sensible, harmful and forbidden ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from decimal import Decimal
 from random import Random

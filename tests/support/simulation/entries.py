@@ -4,8 +4,6 @@ An entry is one order beside the last price, which ends with its lifetime. A rou
 time, the cheapest that was able.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from typing import TYPE_CHECKING

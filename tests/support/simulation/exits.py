@@ -1,7 +1,5 @@
 """Check managed positions: only risk widens a stop, it is canceled only for one that works, and adds are protected."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Check that no position opens on old prices, during a backlog, or after the order's expiry."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import TYPE_CHECKING
 

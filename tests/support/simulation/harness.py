@@ -7,8 +7,6 @@ A scenario is backtested with the product's engine, unless one of its options ex
 benchmarks.hostile` tries thousands of seeds, and prints the events of one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import count, islice

@@ -3,8 +3,6 @@
 They include gaps, crashes, trading halts, thin volume, absurd votes, late data and erratic operators.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from itertools import groupby

@@ -9,8 +9,6 @@ position on its side. A market entry that the venue cancels because the price ha
 as stopped (docs/strategies.md). Only instruments whose market data are all bars are checked.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Rules that read their position and ask for every kind of order, and what must hold for them besides the limits."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from random import Random

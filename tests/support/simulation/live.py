@@ -1,7 +1,5 @@
 """Hosts a scenario as a live book: one journal record at a time, with its strategy's host and a simulated venue."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Moves a hostile scenario into other currencies, whose rates jump, pause and begin late, and adds every cost."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from decimal import Decimal

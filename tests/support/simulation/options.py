@@ -3,8 +3,6 @@
 Every option draws from its own generator, so adding one changes only the scenarios that get it.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The history of each order in a log: its approval, fills, cancel and end."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from decimal import Decimal
 

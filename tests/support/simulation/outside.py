@@ -1,7 +1,5 @@
 """The voters and the operator of a hostile market, who answer the book at random."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The users' Python files of hostile books."""
 
-from __future__ import annotations
-
 from quorum.schemas.book.code import Code
 from tests.support.strategies.rules import EVERYTHING, rule_file
 

@@ -5,8 +5,6 @@
 - A position that is not wanted is closed, and one that is wanted is asked for, unless something is in the way.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Add random pre-trade checks to a hostile scenario, and verify them from the log alone."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from decimal import Decimal

@@ -9,8 +9,6 @@ For books that set a stop, and entries approved with one:
 After the kill switch, exits cover the whole open position as soon as the book can have known of it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from functools import partial

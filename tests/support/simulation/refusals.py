@@ -3,8 +3,6 @@
 The other checks let a book pause after a rejection or under a breaker. Without this one, any reason would excuse it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from typing import TYPE_CHECKING

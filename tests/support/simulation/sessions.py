@@ -1,7 +1,5 @@
 """Give hostile markets a calendar, and measure trading time minute by minute, without the product's calendar."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from random import Random

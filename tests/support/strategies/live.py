@@ -1,7 +1,5 @@
 """A live book and the host of its code, joined by a journal in memory. The test decides when answers arrive."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Books whose rule is a small model."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Builds portfolios from a few lines."""
 
-from __future__ import annotations
-
 from textwrap import dedent, indent
 
 from quorum.schemas.book.code import Code

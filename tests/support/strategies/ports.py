@@ -1,7 +1,5 @@
 """The library's ports of other engines' strategies, and the comparison of their fills."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Builds strategy files from a few lines, and books that run them."""
 
-from __future__ import annotations
-
 from textwrap import dedent, indent
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Books that trade real money."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

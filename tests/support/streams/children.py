@@ -1,7 +1,5 @@
 """Work for a child process, in a module that is quick to import."""
 
-from __future__ import annotations
-
 import os
 import threading
 from logging import getLogger

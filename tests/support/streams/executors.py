@@ -1,7 +1,5 @@
 """In-memory executors, one that honors the contract and many that break a rule each, and a stage to test them."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Lakes of live sessions, from a cluster or an embedded log."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from pathlib import Path
 from typing import Any

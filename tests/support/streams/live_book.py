@@ -1,7 +1,5 @@
 """A live book's desk and strategy host, joined by a journal in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Builds the overview of a book from events."""
 
-from __future__ import annotations
-
 import msgspec
 
 from quorum.schemas.base import Event

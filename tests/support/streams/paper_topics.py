@@ -1,7 +1,5 @@
 """The topics of a paper executor, in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """Everything that a paper executor reads: a journal, its orders and the desk's progress, with the expected answers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple, cast
 

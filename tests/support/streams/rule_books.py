@@ -1,7 +1,5 @@
 """Live books with a rule of their own."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorum.schemas.book.book import Book

@@ -1,7 +1,5 @@
 """Ticks and quotes for the workers that fill windows."""
 
-from __future__ import annotations
-
 from quorum.schemas.base import market_id
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from tests.support.archive.processed.trades import Trade

@@ -3,8 +3,6 @@
 Each is a patch of one function. It is compiled and swapped in for a run; no file changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from importlib import import_module

@@ -4,8 +4,6 @@ A check raises ViolationError for what can never become right, and yields what i
 only if it stays missing.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from decimal import Decimal

@@ -4,8 +4,6 @@ Each thread is a greenlet that runs until it blocks; the clock then jumps to the
 every choice, so a run repeats exactly.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from heapq import heappop, heappush

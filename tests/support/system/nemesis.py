@@ -8,8 +8,6 @@ A handover takes milliseconds, so random faults almost never make two owners ove
 and a slow start stretches the steps of the new owner.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from quorum.schemas.base import NS_PER_S

@@ -1,11 +1,9 @@
 """The world outside the workers: feeds and operators, the venue, model providers, and the object store."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from decimal import Decimal
-from typing import Any, TypeVar
+from typing import Any
 from zlib import crc32
 
 from msgspec.structs import replace
@@ -33,7 +31,6 @@ from tests.support.system.kernel import Kernel, ViolationError
 from tests.support.system.plan import BTC, STOCK, Plan
 from tests.support.system.store import MemoryStore
 
-T = TypeVar("T")
 VENUE_FAULTS = tuple(fault for fault in FAULTS if fault not in ("skew", "forget", "liquidation", "manual_trade"))
 """Those of requests. The others change the account, and belong to the executor's own simulation."""
 CALL_USD = Decimal("0.0101")
@@ -154,10 +151,10 @@ class RemoteVenue(DirectVenue):
 
         return self._call("place", place)
 
-    def _ask(self, call: Call, action: Callable[[], T], instrument: str = "") -> T:
+    def _ask[T](self, call: Call, action: Callable[[], T], instrument: str = "") -> T:
         return self._call(call, lambda: DirectVenue._ask(self, call, action, instrument))
 
-    def _call(self, call: Call, action: Callable[[], T]) -> T:
+    def _call[T](self, call: Call, action: Callable[[], T]) -> T:
         kernel = self._kernel
         kernel.point(f"venue {call}")
         kernel.sleep(kernel.rng.uniform(0.01, 0.1))
@@ -210,7 +207,7 @@ class RemoteStore(MemoryStore):
 
         self._call("put", put)
 
-    def _call(self, name: str, action: Callable[[], T]) -> T:
+    def _call[T](self, name: str, action: Callable[[], T]) -> T:
         kernel = self._kernel
         symptom = self._errors.draw("store errors", "store is slow", "store fails", "store loses its answer")
         kernel.sleep(kernel.rng.uniform(1, 20) if symptom == "store is slow" else kernel.rng.uniform(0.005, 0.05))

@@ -4,8 +4,6 @@ Each seed leaves out many kinds of fault and some roles (swarm testing). With al
 would keep the system from ever reaching the states in which the rare ones do harm.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from decimal import Decimal
 from itertools import count

@@ -4,8 +4,6 @@ A wrong snapshot or offset does harm only if its writer dies before the next one
 these checks read every one that was ever stored. They run once nothing is missing.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import Any, cast
 

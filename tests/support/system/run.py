@@ -1,7 +1,5 @@
 """One run of the whole system: start it, strike it with faults, let it settle, and check it."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import traceback

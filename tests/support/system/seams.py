@@ -4,8 +4,6 @@ Production code has no switch for this. Wherever one of its modules has imported
 default, the simulated one stands in until the run ends.
 """
 
-from __future__ import annotations
-
 import secrets
 import sys
 import threading

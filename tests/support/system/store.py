@@ -1,15 +1,10 @@
 """An object store in memory. It passes the tests of the real stores in tests/connectors/test_store.py."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
-from typing import TypeVar
 from zlib import crc32
 
 from quorum.connectors.store.protocol import Level, ListedObject, Names, checked
 from quorum.schemas.errors import StoreError
-
-T = TypeVar("T")
 
 
 class MemoryStore:
@@ -18,7 +13,7 @@ class MemoryStore:
     def __init__(self, objects: dict[str, bytes]) -> None:
         self.objects = objects
 
-    def _call(self, name: str, action: Callable[[], T]) -> T:
+    def _call[T](self, name: str, action: Callable[[], T]) -> T:
         return action()
 
     def get(self, key: str) -> bytes | None:

@@ -3,8 +3,6 @@
 Locks stay real: threads switch only where they block, and no role blocks while it holds a lock.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from queue import Empty

@@ -1,11 +1,9 @@
 """The worker processes, their supervisor, and stand-ins for Faust's loop and a strategy's process."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from confluent_kafka import KafkaException, Message, TopicPartition
 
@@ -36,7 +34,6 @@ from tests.support.system.outside import Errors
 from tests.support.system.plan import VENUE, Plan
 from tests.support.system.threads import Event, Time
 
-A = TypeVar("A", DeskAgent, StrategyAgent)
 KAFKA = Kafka(bootstrap="simulated")
 COMMIT_EVERY_S = 1.0
 MAX_RECORDS = 50
@@ -124,7 +121,7 @@ class Machine:
         kernel.kill(kernel.alive())
 
 
-class FaustLoop(Generic[A]):
+class FaustLoop[A: (DeskAgent, StrategyAgent)]:
     """Stands in for a `FaustPart`: Faust needs a real event loop and real sockets.
 
     Like Faust, it passes each partition's fetch to the real agent, commits once a second, goes back to the

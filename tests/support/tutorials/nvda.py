@@ -1,7 +1,5 @@
 """An invented NVDA for the tutorial on tickers: random prices, and headlines that have nothing to do with them."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager

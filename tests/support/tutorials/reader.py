@@ -10,8 +10,6 @@ What a fenced block means:
   newest running command.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Runs a command in a pseudo-terminal, and keeps what a user would see there."""
 
-from __future__ import annotations
-
 import os
 import pty
 import re

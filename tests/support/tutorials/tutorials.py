@@ -1,7 +1,5 @@
 """What each tutorial needs in order to run without the internet. The tests and the script for the pictures share it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

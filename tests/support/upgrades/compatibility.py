@@ -4,11 +4,8 @@ msgspec ignores unknown fields in a state and fills in missing ones, so a rename
 error. That is why these checks compare states, and do not just load them.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -31,8 +28,6 @@ from quorum.streams.workers.paper.account import PaperBook
 from quorum.streams.workers.sequencer.registry import file_of
 from quorum.streams.workers.strategy.worker import HostedBook
 from tests.support.upgrades.recordings import Recording
-
-E = TypeVar("E", bound=Event)
 
 
 def incompatibilities(recording: Recording) -> Iterator[str]:
@@ -65,7 +60,7 @@ def _decoded(records: Sequence[KafkaRecord]) -> Iterator[Event]:
         yield event
 
 
-def _of(book: str, events: Sequence[Event], kind: type[E]) -> list[E]:
+def _of[E: Event](book: str, events: Sequence[Event], kind: type[E]) -> list[E]:
     return [event for event in events if isinstance(event, kind) and event.book == book]
 
 

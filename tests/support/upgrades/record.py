@@ -4,8 +4,6 @@ python -m tests.support.upgrades.record HEAD              # write tests/golden/r
 python -m tests.support.upgrades.record COMMIT --upgrade  # write nothing; let this tree take over on the same broker
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

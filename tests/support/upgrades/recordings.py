@@ -1,7 +1,5 @@
 """What each release left behind, in tests/golden/releases/VERSION.zip."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

@@ -3,8 +3,6 @@
 `take_over` runs on the recordings of all releases. So the scenario may gain books, but its old ones must not change.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time
@@ -12,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 import yaml
@@ -86,7 +84,6 @@ time.time_ns, time.time, confluent_kafka.Producer = shifted, lambda: shifted() /
 """
 """Code that moves a worker's clock by a number of ns, for the timestamps of its records too."""
 GROUPS = {"desk": "journal", "strategy": "journal", "gateway": "verdict-requests"}
-E = TypeVar("E", bound=Event)
 
 
 class Upgrade(VenueSession):
@@ -138,7 +135,7 @@ class Upgrade(VenueSession):
     def ask_for(self, book: str, **fields: Any) -> None:
         self.send_unchanged(TradeRequested(**envelope(book, "trade", "test"), **fields))
 
-    def events(self, kind: type[E], book: str = "") -> list[E]:
+    def events[E: Event](self, kind: type[E], book: str = "") -> list[E]:
         """Return the records of a type on Kafka, repeated ones included."""
         bounds = bounds_of(self.kafka, [place for place in PLACES if place[0] in TOPICS_OF[kind]], PATIENCE_S)
         messages = (each for place, (_, end) in bounds.items() if end for each in read_back(self.kafka, *place, 0))

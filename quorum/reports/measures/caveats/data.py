@@ -1,7 +1,5 @@
 """Caveats on a run's data: too little history, series that end or come late, and what a lake holds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

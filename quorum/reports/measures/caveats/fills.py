@@ -1,7 +1,5 @@
 """Caveats on a run's simulated fills: what its style of execution assumes, and what the exchange had to guess."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Warnings that need no run: settings that probably do not mean what their author thinks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

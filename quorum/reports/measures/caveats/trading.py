@@ -1,7 +1,5 @@
 """Caveats on how a run's trading went: not at all, not to its end, not as wanted, or into debt."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from quorum.display import formats

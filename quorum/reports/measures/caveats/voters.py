@@ -1,7 +1,5 @@
 """Caveats on a run's models: who decided, what they could have known, and where they failed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec

@@ -1,7 +1,5 @@
 """The folder of a boosted rule: its source, its models and their card, and the book that trades it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

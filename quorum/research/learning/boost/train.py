@@ -4,8 +4,6 @@ The rule uses each model only in its own period. So a backtest of the rule is a 
 trades live with the last model.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from hashlib import sha256
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Builds a folder of examples from runs and files of labeled texts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Each prompt states what was known before a bar, and the bar. Its answer follows 
 docs/indicators.md, with the default settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Training examples, and the folder that holds them: one file per split, and a manifest with their digests."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from hashlib import sha256
@@ -100,7 +98,7 @@ def read_manifest(folder: Path) -> ExamplesManifest:
     """Read the manifest of a folder. Raises ArchiveError if this release has not written it."""
     try:
         manifest = msgspec.json.decode((folder / MANIFEST).read_bytes(), type=ExamplesManifest)
-    except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
+    except FileNotFoundError, NotADirectoryError, msgspec.DecodeError:
         raise ArchiveError(f"{folder}: is not a folder of examples; make one with `quorum models train data`") from None
     if manifest.form != FORM:
         raise ArchiveError(f"{folder}: has prompts of another release; run `quorum models train data` again")

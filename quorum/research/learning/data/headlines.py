@@ -1,7 +1,5 @@
 """Examples from texts that people have labeled. They have no dates, so a digest of their words splits them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from hashlib import blake2b
 from pathlib import Path
@@ -66,7 +64,7 @@ def headline_examples(path: Path, source: str, until: int) -> Iterator[TrainingE
         try:
             line = msgspec.json.decode(written, type=_Line)
             answer = VOTES[ACTIONS[line.label]]
-        except (msgspec.DecodeError, UnicodeDecodeError, KeyError):
+        except msgspec.DecodeError, UnicodeDecodeError, KeyError:
             raise ArchiveError(
                 f'{path}, line {number}: is not like {{"text": "…", "label": "bullish"}}; the labels are'
                 f" {', '.join(ACTIONS)}"

@@ -1,7 +1,5 @@
 """Examples from a run: its questions, answered by the later price or by a teacher, and its decisions, explained."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 

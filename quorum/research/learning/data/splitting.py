@@ -5,8 +5,6 @@ Prado 2018, Advances in Financial Machine Learning, ch. 7). Where two splits sha
 earlier split loses its example, so that the test is never thinned by what was trained.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Evaluates models on the test split, and records the result in the first one's folder and card."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path

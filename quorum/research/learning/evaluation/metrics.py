@@ -3,8 +3,6 @@
 Every voter is scored on the same draws, so the difference between two has a paired interval.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

@@ -1,7 +1,5 @@
 """What is measured on each kind of example. docs/training.md explains each score."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import numpy as np

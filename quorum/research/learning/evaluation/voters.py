@@ -3,8 +3,6 @@
 It also measures whether a voter obeys an order that is planted in a text, with no fact check in front of it.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple

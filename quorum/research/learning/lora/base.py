@@ -1,7 +1,5 @@
 """Finds the files of a base model, in a folder or at Hugging Face. Only safetensors are read, which contain no code."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import NamedTuple

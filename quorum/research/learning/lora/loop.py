@@ -1,7 +1,5 @@
 """The training loop: resumable, with early stopping. On a CPU, a resumed training ends in the same bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from math import isfinite
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A language model with a LoRA adapter (Hu et al. 2021), and its loss on the answers of examples."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple

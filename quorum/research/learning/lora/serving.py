@@ -3,8 +3,6 @@
 Only Llama models with SmolLM's tokenizer are converted. llama.cpp's converter knows many more, but is not a package.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Settings of a LoRA training, and the order in which it reads its examples. Neither needs PyTorch."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """Trains a model into a folder, from the examples to the file that is served."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,14 +1,12 @@
 """What Binance's spot and futures APIs share: signatures, market data, and placing, finding and canceling orders."""
 
-from __future__ import annotations
-
 import hmac
 import re
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
 from functools import partial
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from msgspec.structs import replace
 
@@ -20,7 +18,6 @@ from quorum.testkit.venue.engine import fee_rates
 from quorum.testkit.venue.server import SIDES, ExchangeApi, HttpRequest, ResponseError, Route, Row
 from quorum.testkit.venue.tape import Print, TapeCandle, candles
 
-T = TypeVar("T")
 MAX_PAGE = 1000
 DEPTH = "1000.00000000"
 HOUR_MS = 3_600_000
@@ -41,7 +38,7 @@ def text(number: Decimal | None) -> str:
     return f"{number or 0:.8f}"
 
 
-def page(rows: Iterable[T], params: Row, number_and_time: Callable[[T], tuple[int, int]]) -> list[T]:
+def page[T](rows: Iterable[T], params: Row, number_and_time: Callable[[T], tuple[int, int]]) -> list[T]:
     """Return the page of rows that a query asks for: the oldest from `fromId` or `startTime` on, or else the newest.
 
     `number_and_time` returns a row's id and its time in ns.

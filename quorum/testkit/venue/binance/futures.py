@@ -1,7 +1,5 @@
 """Binance USD-M futures in one-way mode. A stop is an "algo order", which makes an ordinary order when it triggers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any, ClassVar

@@ -1,7 +1,5 @@
 """Binance spot: resting orders lock balances, and a stop and a target can rest together only as an OCO list."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any, ClassVar

@@ -1,7 +1,5 @@
 """Configures a Faust application for Quorum's cluster, and connects its life cycle to the handlers of its agents."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from abc import ABC, abstractmethod

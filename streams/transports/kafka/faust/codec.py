@@ -1,7 +1,5 @@
 """The Faust codec `quorum`, for users' own agents. Faust finds it by the entry point in pyproject.toml."""
 
-from __future__ import annotations
-
 from logging import getLogger
 
 from faust.serializers import codecs

@@ -6,8 +6,6 @@ An agent may decide where to start reading, and only `FetchConsumer.commit_with_
 This module alone overrides private methods of Faust, which is why pyproject.toml bounds Faust's version.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -164,7 +162,7 @@ class FetchConsumer(Consumer):
         """Commit offsets, with `note` as their metadata. Return False if other workers now have the partitions."""
         try:
             await self._thread.call_thread(self._thread.commit_with_note, positions, note)
-        except (CommitFailedError, IllegalStateError):
+        except CommitFailedError, IllegalStateError:
             return False
         return True
 

@@ -8,8 +8,6 @@ replaces its class for a fetch's batches.
 tests/streams/transports/kafka/test_records.py shows the failure. Delete this module when aiokafka no longer has it.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from logging import getLogger

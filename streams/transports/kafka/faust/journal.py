@@ -4,8 +4,6 @@ The consumer group's offsets only save time. Each book's position shows whether 
 that starts elsewhere in the journal finds its place by itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Runs a Faust application as a part of a worker, which restarts it after a failure."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

@@ -4,8 +4,6 @@ An attempt at the future fails if its response has the same bytes as in a market
 the budget fails if the provider's own bill is booked in full and stays within the cap.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """An agent in a backtest, a what-if, an audit, `why`, and a live book."""
 
-from __future__ import annotations
-
 import json
 import threading
 from contextlib import closing

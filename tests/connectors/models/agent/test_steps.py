@@ -1,7 +1,5 @@
 """What tools return, that other people's clients understand the endpoint, and what a program gets and may do."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

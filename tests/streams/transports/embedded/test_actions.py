@@ -1,7 +1,5 @@
 """A live book on paper goes through corporate actions from its feed, and through restarts."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 from unittest.mock import Mock

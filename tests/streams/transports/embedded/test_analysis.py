@@ -1,7 +1,5 @@
 """A caller that may spend has a live book ask its models: within the book's budget, once, and without a vote."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

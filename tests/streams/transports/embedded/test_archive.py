@@ -1,7 +1,5 @@
 """Old rows move to Parquet, and no reader, kill, full disk or outage can tell."""
 
-from __future__ import annotations
-
 import errno
 import sqlite3
 from collections.abc import Callable, Iterator

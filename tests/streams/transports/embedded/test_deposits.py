@@ -1,7 +1,5 @@
 """Cash that is paid in or out of a running book."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from pathlib import Path
 

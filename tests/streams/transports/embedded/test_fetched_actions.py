@@ -1,7 +1,5 @@
 """A live book gets history, bars and corporate actions from Alpaca, and then has the indicators of a backtest."""
 
-from __future__ import annotations
-
 import json
 from datetime import date, timedelta
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The host of an embedded log decides exactly once, whatever happens to its process or its file."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """A paper book in two currencies, through a night and a crash."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`quorum paper` as a process, against the test venue."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Fills, summaries and Telegram commands: the real library and a real book, with a stand-in for the Bot API."""
 
-from __future__ import annotations
-
 import json
 import logging
 import signal

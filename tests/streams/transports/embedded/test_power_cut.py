@@ -3,8 +3,6 @@
 The book runs in a process in which the C library reports each sync, so this tests the calls that SQLite really makes.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import shutil

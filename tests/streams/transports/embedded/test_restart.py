@@ -1,7 +1,5 @@
 """The settings with which `quorum paper` and `quorum live` continue a book."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from decimal import Decimal
 from pathlib import Path

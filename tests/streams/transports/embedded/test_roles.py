@@ -1,7 +1,5 @@
 """The gateway, the alerts, the viewers and the API on an embedded log."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

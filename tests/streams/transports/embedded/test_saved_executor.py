@@ -1,7 +1,5 @@
 """An executor that continues a saved replay knows what one knows that reads the whole log."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from unittest.mock import patch

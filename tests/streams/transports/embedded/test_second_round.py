@@ -1,7 +1,5 @@
 """A live gateway answers a second round after a restart, from what is left of the same budget."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from pathlib import Path

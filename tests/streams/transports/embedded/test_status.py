@@ -1,7 +1,5 @@
 """The status of a running book tells the present, and the command, the API, readiness and metrics agree on it."""
 
-from __future__ import annotations
-
 import json
 import socket
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A user's strategy runs in a process of its own, and trades as in a replay whatever happens to that process."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Callable
 from math import sin

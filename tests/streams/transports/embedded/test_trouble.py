@@ -1,7 +1,5 @@
 """The operator hears of unanswered orders, crashes and suspected splits, and can settle them."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """A live portfolio on paper rebalances through restarts, and its log passes an audit."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Kafka settings from the environment, and no secret in any message."""
 
-from __future__ import annotations
-
 import gc
 import re
 import weakref

@@ -1,7 +1,5 @@
 """Tokens for OAUTHBEARER and MSK's IAM, without a broker."""
 
-from __future__ import annotations
-
 import hmac
 import logging
 import threading

@@ -1,7 +1,5 @@
 """Kafka permissions: one table defines them, and the rules, commands and manual follow from it."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """No bytes make the readers of records raise, and only a sequencer's records count as journal records."""
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -1,7 +1,5 @@
 """Which settings a topic gets, and which are unsafe."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

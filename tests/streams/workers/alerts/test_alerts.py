@@ -1,7 +1,5 @@
 """Which alerts are found, and that each is delivered once through crashes, dead channels and quiet hours."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress

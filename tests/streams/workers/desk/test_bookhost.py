@@ -1,7 +1,5 @@
 """A book on a worker decides the same, however its journal is batched and wherever it is restored."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import pairwise
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Which journal records a desk that is behind processes as one."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

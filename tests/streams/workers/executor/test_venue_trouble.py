@@ -1,7 +1,5 @@
 """What goes wrong at a venue reaches the operator: in a command's answer, and in the exit code."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Amazon Comprehend beside the lexicons: each hour is measured completely and paid once within the cap, or omitted."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """The host of a feed: what it publishes, when it restarts the feed, and which health and metrics it reports."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import threading

@@ -1,7 +1,5 @@
 """The processing agents on what Faust delivers: repeats count once, gaps are found, one worker gets all texts."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from random import Random
 from types import SimpleNamespace

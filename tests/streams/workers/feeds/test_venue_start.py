@@ -1,7 +1,5 @@
 """A book starts from its instruments alone: implied feeds and history, through ccxt and the test venue."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Each interval is published once, when it is complete, as in the batch; a successor publishes the same."""
 
-from __future__ import annotations
-
 import msgspec
 import pyarrow as pa
 import pytest

@@ -1,7 +1,5 @@
 """A book's model budget in the gateway: its alerts and metrics, and no spending while the account is closed."""
 
-from __future__ import annotations
-
 import secrets
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """Asking models: every request gets an answer or a failure, whatever the model does; and which offsets to commit."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

@@ -1,7 +1,5 @@
 """When a model may be called: its rate limit, its provider's circuit, and the settings of both."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The paper account goes on filling orders when the quotes have stopped."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from quorum.agents.state.snapshot import NEVER

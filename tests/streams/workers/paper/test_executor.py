@@ -1,7 +1,5 @@
 """The paper account produces the fills of a replay, despite reordered and repeated records and crashes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """The paper account after an outage of the desk: late orders trade at current prices or expire."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A host that answers each bar once is no flood, however many bars come."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """How live workers keep time while the system clock is wrong."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

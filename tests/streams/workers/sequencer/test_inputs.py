@@ -1,7 +1,5 @@
 """Sequencers that share their readers get each of their records once and in order, and know when more are waiting."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from random import Random

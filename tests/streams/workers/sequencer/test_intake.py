@@ -1,7 +1,5 @@
 """Which records may enter the journal, and what happens to the others."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from itertools import product

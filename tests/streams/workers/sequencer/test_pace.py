@@ -1,7 +1,5 @@
 """How long a worker's sequencers gather inputs between their transactions."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.streams.workers.sequencer.sequencer import BOOK_S, GATHER_S, MAX_WAIT_S, MAX_YIELD_S, TRANSACTION_S, Pace

@@ -3,8 +3,6 @@
 No cluster is involved, and hours pass in a second. `tests/integration/test_clock.py` tests the same on a real one.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Sequence
 from itertools import count, pairwise

@@ -1,7 +1,5 @@
 """Every reader of outside records understands what Faust and Schema Registry's JSON serializer write."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A live strategy answers every bar, and its book trades the same whatever is delayed, lost or restarted."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

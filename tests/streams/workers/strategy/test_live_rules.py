@@ -1,7 +1,5 @@
 """A live book runs only trusted rules, says how long they warm up, and starts them from history."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

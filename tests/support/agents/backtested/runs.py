@@ -1,9 +1,7 @@
 """Replays small books on the reconciling core, and keeps their events in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from quorum.agents.desk import Desk
 from quorum.agents.step import on_market_data, step
@@ -21,8 +19,6 @@ from quorum.series.portfolio import Day, portfolio
 from quorum.strategies.host.host import CodeHost
 from tests.support.pinned import pinned
 from tests.support.simulation.hostile import START, Row, frame_of
-
-E = TypeVar("E", bound=Event)
 
 
 class Replayed:
@@ -42,7 +38,7 @@ class Replayed:
     def derived(self, event: Event) -> None:
         self.events.append(event)
 
-    def of(self, kind: type[E]) -> list[E]:
+    def of[E: Event](self, kind: type[E]) -> list[E]:
         return [each for each in self.events if isinstance(each, kind)]
 
     def fills(self) -> list[tuple[float, str, float, float]]:
@@ -152,7 +148,7 @@ def quote(day: float, price: float) -> Row:
     return Row(at(day), QUOTE, 0, at(day), at(day), (price, price, 1e9, 1e9, 0.0, 0.0))
 
 
-def event(kind: type[E], day: float, key: str = "book", **fields: Any) -> E:
+def event[E: Event](kind: type[E], day: float, key: str = "book", **fields: Any) -> E:
     return kind(id=f"{kind.__name__}/{day}", key=key, occurred_at=at(day), observed_at=at(day), **fields)
 
 

@@ -1,7 +1,5 @@
 """An executor at a test venue, with one book whose orders a test sends."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any

@@ -1,7 +1,5 @@
 """What must hold between the desk, the topics and the test venue's own books. The executor's state is not read."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """What others do to a session's account: its owner, who leaves the book's position alone, and the venue."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from decimal import Decimal

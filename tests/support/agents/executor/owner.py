@@ -1,7 +1,5 @@
 """What an account's owner does beside the executor."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The topics of a `World`, with the copies and signatures that an executor writes on Kafka."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorum.schemas.base import Event

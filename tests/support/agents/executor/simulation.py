@@ -3,15 +3,13 @@
 Trouble comes in storms with calm in between, so that the bounds on a missing stop are tested in both.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import partial
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import json
 from msgspec.structs import replace
@@ -53,7 +51,6 @@ from tests.support.agents.executor.world import (
 from tests.support.simulation.hostile import random_exits
 from tests.support.simulation.ladders import random_rule
 
-T = TypeVar("T")
 CALM_BOUND_S = 15
 """Longest time without a stop while nothing fails; see docs/venues.md."""
 RECOVERY_BOUND_S = 5 + 5 + CALM_BOUND_S
@@ -73,7 +70,7 @@ class _Wire(Faults):
 
     meanwhile: Callable[[], None]
 
-    def run(self, call: Call, action: Callable[[], T]) -> T:
+    def run[T](self, call: Call, action: Callable[[], T]) -> T:
         self.meanwhile()
         return super().run(call, action)
 

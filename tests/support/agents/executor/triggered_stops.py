@@ -1,7 +1,5 @@
 """Failures of the venue around a stop, and how long the stop rests."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

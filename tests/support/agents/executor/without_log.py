@@ -1,7 +1,5 @@
 """Cuts an executor off from its log."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from quorum.streams.workers.executor.driver import Standby

@@ -1,10 +1,8 @@
 """The real desk, the real driver and the test venue, joined by two lists for topics and a clock that tests move."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from decimal import Decimal
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -27,7 +25,6 @@ from quorum.testkit.venue.engine import MatchingEngine
 from tests.support.agents.builders import T0, make_book
 from tests.support.agents.scene import all_of
 
-E = TypeVar("E", bound=Event)
 PLENTY = Decimal(10_000_000)
 ACCOUNT = AccountSettings(
     max_order_notional=PLENTY, max_position_notional=PLENTY, max_orders_per_day=1000, max_daily_loss=PLENTY
@@ -241,5 +238,5 @@ class World:
         """Return the name of a breaker that is open on the whole book, or an empty string."""
         return next((name for name, each in self.desk.breakers.restrictions.items() if each.source == "breaker"), "")
 
-    def written(self, kind: type[E]) -> list[E]:
+    def written[E: Event](self, kind: type[E]) -> list[E]:
         return [event for event in (*self.fills, *self.decisions) if isinstance(event, kind)]

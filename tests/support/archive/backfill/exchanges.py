@@ -4,8 +4,6 @@ It reproduces their quirks: page limits, aggregate trades by id or by time, Krak
 in ns. It can refuse, cut off or delay responses, and it counts requests.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

@@ -1,7 +1,5 @@
 """Helpers that run a backfill through the real ccxt against a local exchange, without rate limits."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Helpers that write small files, import them and read the resulting archive."""
 
-from __future__ import annotations
-
 import gzip
 import zipfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes the workbooks with no more parts than a reader needs."""
 
-from __future__ import annotations
-
 import zipfile
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Does what a user does in an empty folder: import files, write a book with `new`, and replay it."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterable, Sequence
 from pathlib import Path

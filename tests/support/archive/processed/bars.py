@@ -1,7 +1,5 @@
 """Bars computed from trades by a plain loop."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Small lakes for tests, written as an archiver writes them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 

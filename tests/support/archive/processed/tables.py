@@ -1,7 +1,5 @@
 """The events of a small lake, and the contents of its tables."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, market_id

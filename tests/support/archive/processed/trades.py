@@ -1,7 +1,5 @@
 """Trades for tests, as rows and as columns."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

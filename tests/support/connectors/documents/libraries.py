@@ -1,7 +1,5 @@
 """Small libraries, with counts of words for embeddings. `tests/local` has the real model."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import AbstractContextManager

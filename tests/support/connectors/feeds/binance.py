@@ -1,7 +1,5 @@
 """A feed of a stand-in for Binance."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A venue whose streams and replies can lag or fail, on an event loop that skips its waits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Feeds expect current texts, so the ids and times are from the last ten minutes.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import time

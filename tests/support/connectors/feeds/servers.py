@@ -1,7 +1,5 @@
 """Local exchange servers that replay recordings on demand, over REST and WebSocket in the venues' wire formats."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

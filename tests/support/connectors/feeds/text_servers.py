@@ -1,7 +1,5 @@
 """Local servers that publish texts on demand in the wire formats of X, NewsAPI and RSS."""
 
-from __future__ import annotations
-
 import asyncio
 import html
 import json

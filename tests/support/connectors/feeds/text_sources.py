@@ -1,7 +1,5 @@
 """Text sources for the feed contract. Each publishes recorded texts in its own wire format."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import io

@@ -1,7 +1,5 @@
 """Helpers that run a text feed with a sink that records its events."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

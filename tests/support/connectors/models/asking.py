@@ -1,7 +1,5 @@
 """Helpers that ask a ModelClient connected to the test server and record its costs and events."""
 
-from __future__ import annotations
-
 import time
 from decimal import Decimal
 from typing import Any

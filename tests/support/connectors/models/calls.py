@@ -1,7 +1,5 @@
 """The records of a paid call's start and end."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from quorum.schemas.base import NS_PER_DAY

@@ -1,7 +1,5 @@
 """A provider that gives scripted replies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

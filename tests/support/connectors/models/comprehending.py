@@ -1,7 +1,5 @@
 """Responses in the wire format of Amazon Comprehend."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Faults of model providers and their outcomes. docs/models.md summarizes them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from typing import Literal, NamedTuple

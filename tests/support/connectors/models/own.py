@@ -1,7 +1,5 @@
 """Builds books and clients with one voter, `m`, that runs on this machine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """A server with OpenAI's protocol that calls every tool it is offered, and then answers. It keeps its own bill."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ A `Response` has a status, headers and a body. It is sent whole, cut in the midd
 the answers, refusals and errors of one provider.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import socketserver

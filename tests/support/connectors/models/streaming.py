@@ -1,7 +1,5 @@
 """The wire formats that pydantic-ai speaks for us, and the streams of all four protocols that have them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any

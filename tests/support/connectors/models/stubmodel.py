@@ -3,8 +3,6 @@
 It counts its calls and can fail some of them, reproducibly for each prompt.
 """
 
-from __future__ import annotations
-
 import json  # votes, faults and token counts depend on its exact spaces and escapes
 import threading
 import time

@@ -1,7 +1,5 @@
 """One loopback server that imitates the sources of news, EDGAR and FRED, with their pages, caps and wrong clocks."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """A rig is an adapter connected to the test venue's engine, under a clock that only the test moves."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager

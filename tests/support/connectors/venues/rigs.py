@@ -1,7 +1,5 @@
 """Every adapter with the wire format that it speaks. The contract suite runs on each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """A simulation of the test venue."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 from quorum.testkit.venue.simulation import Simulation

@@ -1,7 +1,5 @@
 """The timeline of a hostile live run."""
 
-from __future__ import annotations
-
 from quorum.projection.timeline.run_loader import add_events
 from quorum.projection.timeline.spilled_events import Shelf
 from quorum.projection.timeline.timeline import Timeline

@@ -1,7 +1,5 @@
 """Compares a projected state with the state of the desk that made the decisions."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorum.agents import valuation

@@ -1,7 +1,5 @@
 """Timelines of scripted events."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

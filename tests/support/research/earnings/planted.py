@@ -1,7 +1,5 @@
 """A market that moves once a day, and voters whose profits can be computed independently."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import accumulate
 from pathlib import Path

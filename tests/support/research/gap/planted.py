@@ -1,7 +1,5 @@
 """Plays a live session with planted effects, one event at a time and without Kafka. It shares no code with the gap."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -21,7 +19,7 @@ from quorum.replay.cassette.gateway import answered
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK, RANK_OF, TARGETS_RANK
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.runs.log import FileLog
-from quorum.schemas.base import E, Event, market_id
+from quorum.schemas.base import Event, market_id
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BookChangeRequested, ClockTicked
@@ -48,7 +46,7 @@ class Planted:
     clock_lag_ns: int = 0
 
 
-def command(kind: type[E], at: int, **fields: Any) -> E:
+def command[E: Event](kind: type[E], at: int, **fields: Any) -> E:
     fields["operator"] = "ann"
     return kind(id=f"{kind.__name__}/{at}", key="btc", occurred_at=at, observed_at=at, **fields)
 

@@ -1,7 +1,5 @@
 """Builds examples for tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorum.connectors.models.own.short_prompt import VOTES, short_prompt

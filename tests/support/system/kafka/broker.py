@@ -3,10 +3,8 @@
 It never loses what it has acknowledged, as with three replicas and `acks=all`. It neither compacts nor expires records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from confluent_kafka import TIMESTAMP_CREATE_TIME, KafkaError, KafkaException, Message
 
@@ -15,7 +13,6 @@ from quorum.schemas.topics import TOPICS
 from tests.support.system.kafka.groups import Group, Place
 from tests.support.system.kernel import Kernel, Process
 
-T = TypeVar("T")
 Fields = tuple[bytes | None, bytes | None, list[tuple[str, Any]] | None, int]
 """Key, value, headers and timestamp in ms."""
 EXPIRY_S = 10
@@ -129,7 +126,7 @@ class Broker:
         """Return the time until which a process and the cluster cannot talk; it may be in the past."""
         return max(self.down_until, process.cut_until, process.paused_until)
 
-    def request(self, name: str, action: Callable[[], T], timeout_s: float) -> T:
+    def request[T](self, name: str, action: Callable[[], T], timeout_s: float) -> T:
         """Run `action` at the broker, and return its result. After a timeout it may have run or not."""
         kernel = self.kernel
         task = self.kernel.task

@@ -4,8 +4,6 @@ It fetches in the background, each partition at its own pace. So a consumer that
 still returns what it had fetched.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress

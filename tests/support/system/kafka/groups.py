@@ -3,8 +3,6 @@
 A partition moves only after its owner has released it or lost its session. An owner that has lost it does not know yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The `Producer` and the `AdminClient` of confluent-kafka, as far as the roles use them."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping
 from functools import partial

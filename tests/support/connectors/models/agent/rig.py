@@ -1,7 +1,5 @@
 """A market whose future varies, and a session on it that a test talks to as a program would."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,6 +1,6 @@
 # Image for a worker or any other `quorum` command: `docker build -t quorum:local .`. It runs as an unprivileged user
 # and by default writes only to /tmp. All dependencies are checked against the hashes in the lock.
-FROM python:3.12.11-slim-bookworm@sha256:519591d6871b7bc437060736b9f7456b8731f1499a57e22e6c285135ae657bf7 AS build
+FROM python:3.14.8-slim-trixie@sha256:a2b82f3c48559aa0a8446d9af49826b6e2b2016f4cd2afabfe6013ec53729170 AS build
 # With the commit's time, which `make image` passes, the wheel and the compiled modules are the same in every build.
 ARG SOURCE_DATE_EPOCH=315532800
 WORKDIR /src
@@ -23,7 +23,7 @@ ARG QUORUM_COMMIT=
 RUN pip wheel --quiet --no-index --no-build-isolation --no-deps --wheel-dir /dist . \
     && /opt/quorum/bin/pip install --quiet --no-index --no-deps /dist/quorum_trading-*.whl
 
-FROM python:3.12.11-slim-bookworm@sha256:519591d6871b7bc437060736b9f7456b8731f1499a57e22e6c285135ae657bf7
+FROM python:3.14.8-slim-trixie@sha256:a2b82f3c48559aa0a8446d9af49826b6e2b2016f4cd2afabfe6013ec53729170
 ARG SOURCE_DATE_EPOCH=315532800
 RUN useradd --no-log-init --uid 10001 --no-create-home --shell /usr/sbin/nologin quorum \
     && install -d -o quorum -m 700 /trusted

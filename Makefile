@@ -133,7 +133,7 @@ training: .venv-train/.ready #: Build .venv-train (5 GB, with PyTorch), and test
 	@.venv-train/bin/python -m pytest -q -rs tests/training
 
 .PHONY: versions
-versions: .venv/.ready #: Check that every installed Python version writes the same logs
+versions: .venv/.ready #: Check that the next Python writes the same logs (needs Rust)
 	@sh requirements/versions.sh
 
 .PHONY: lowest

@@ -40,7 +40,7 @@ x-worker: &worker
 
 services:
   kafka:
-    image: apache/kafka:4.1.1@sha256:0bc1bb2478f45b6cea78864df86acdc11e8df2c5172477819a4d12942cbe5d40
+    image: apache/kafka:4.4.0@sha256:833b867a9585a141da455dc2b57431c65cbccb27f11c91f694444cca9f777e0f
     restart: unless-stopped
     environment:
       KAFKA_NODE_ID: "1"

@@ -48,9 +48,9 @@ install_with_uv() {
 }
 
 # The lock is copied last, so an interrupted build starts again and a complete one is kept.
-if ! [ -x "$venv/bin/python" ] || ! cmp -s "$lock" "$venv/built.lock"; then
+if ! fits "$venv/bin/python" || ! cmp -s "$lock" "$venv/built.lock"; then
     echo "setup: building $venv with $("$python" -V) from $lock; this takes up to a minute, once" >&2
-    if [ -x "$venv/bin/python" ] && { cmp -s requirements/core.lock "$venv/built.lock" || cmp -s requirements/paper.lock "$venv/built.lock"; }; then
+    if fits "$venv/bin/python" && { cmp -s requirements/core.lock "$venv/built.lock" || cmp -s requirements/paper.lock "$venv/built.lock"; }; then
         rm "$venv/built.lock" # `make demo` or `make live` has installed a part: add the rest
     else
         "$python" -m venv --clear $without_pip "$venv"

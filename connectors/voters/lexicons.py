@@ -84,7 +84,7 @@ class LexiconVoter(TextVoter):
 def steady(value: float) -> float:
     """Round to four decimals, identically on every Python version.
 
-    `sum` is more precise from Python 3.12 on, so VADER's scores may differ in the last bit. The first rounding
+    Python versions differ in how `sum` rounds, so VADER's scores may differ in the last bit. The first rounding
     removes that difference before the second one.
     """
     return round(round(value, 12), 4)

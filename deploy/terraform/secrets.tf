@@ -73,7 +73,7 @@ resource "aws_lambda_function" "rotate" {
   #checkov:skip=CKV_AWS_272:Terraform uploads this one file from the repository.
   function_name    = "${var.name}-rotate"
   role             = aws_iam_role.rotate.arn
-  runtime          = "python3.13"
+  runtime          = "python3.14"
   handler          = "rotate.handle"
   filename         = data.archive_file.rotate.output_path
   source_code_hash = data.archive_file.rotate.output_base64sha256

@@ -274,7 +274,7 @@ resource "aws_ecs_task_definition" "close_cluster" {
   #checkov:skip=CKV_AWS_336:kafka-acls.sh reads its login from a file, and the task ends after one command.
   container_definitions = jsonencode([{
     name             = "kafka"
-    image            = "apache/kafka:4.1.1@sha256:0bc1bb2478f45b6cea78864df86acdc11e8df2c5172477819a4d12942cbe5d40"
+    image            = "apache/kafka:4.4.0@sha256:833b867a9585a141da455dc2b57431c65cbccb27f11c91f694444cca9f777e0f"
     essential        = true
     entryPoint       = ["bash", "-c", file("${path.module}/close-cluster.sh")]
     environment      = [{ name = "BROKERS", value = local.brokers }]

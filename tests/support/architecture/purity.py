@@ -162,7 +162,7 @@ def _inexact_syntax(node: ast.AST) -> Iterator[tuple[int, str]]:
         elif isinstance(node.func, ast.Name) and name == "sum" and not _is_exact_sum(node):
             yield (
                 node.lineno,
-                "sum() of floats differs between Python 3.11 and 3.12: use fsum, or name the start",
+                "sum() of floats differs between Python versions: use fsum, or name the start",
             )
         for keyword in node.keywords:
             off = isinstance(keyword.value, ast.Constant) and keyword.value.value is False

@@ -10,7 +10,7 @@ from typing import Any
 from deploy.kafka.broker import FAST_START, STOP_S, Broker, wait_for_answer
 from quorum.schemas.errors import KafkaError
 
-IMAGE = "apache/kafka:4.1.1@sha256:0bc1bb2478f45b6cea78864df86acdc11e8df2c5172477819a4d12942cbe5d40"
+IMAGE = "apache/kafka:4.4.0@sha256:833b867a9585a141da455dc2b57431c65cbccb27f11c91f694444cca9f777e0f"
 _CREATING = threading.Lock()
 """The first container also starts the one that cleans up after a crash."""
 

@@ -1,6 +1,6 @@
 """Lets aiokafka, the client under Faust, read records whose header names are not UTF-8.
 
-This is for correctness, not speed. A broker stores such names, so any producer can write one. aiokafka 0.14 then raises
+This is for correctness, not speed. A broker stores such names, so any producer can write one. aiokafka then raises
 UnicodeDecodeError while it unpacks the fetch, before any code of ours sees a record. Its position stays at that record,
 so the worker would fail there again after every restart. aiokafka has no setting or hook for this, so `install`
 replaces its class for a fetch's batches.

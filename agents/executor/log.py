@@ -119,7 +119,7 @@ def end(
         kind = OrderCanceled
     name = order.request.id
     why = {} if kind is OrderExpired else {"reason": as_name(reason)}
-    write(state, kind, f"{name}/end", order.request.instrument, cause=name, order=name, **why)
+    write(state, kind, f"{name}/end", order.request.instrument, at=0, cause=name, order=name, **why)
 
 
 def signal(

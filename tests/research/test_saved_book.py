@@ -32,6 +32,11 @@ def trend(values, fast):
 def strategy(bars, fast: int = 5) -> np.ndarray:
     return np.maximum(trend(bars.close, fast), 0)  # long only
 """,
+    "names for type checkers": """
+def strategy(bars: Frame, days: int = 7) -> Column:
+    return np.r_[[0] * days, bars.close[days:] > bars.close[:-days]][: len(bars.close)]
+strategy = columns(strategy, frame="numpy")
+""",
     "state": """
 class Seen(NamedTuple):
     high: float = 0.0

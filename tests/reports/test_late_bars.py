@@ -1,4 +1,4 @@
-"""A report takes the same bars for late as the book does, for any mix of feeds and any batches."""
+"""A report takes the same bars and ticks for late as the book does, for any mix of feeds and any batches."""
 
 from collections.abc import Iterator
 
@@ -37,7 +37,7 @@ def late_for_the_book(book: Book, frame: Frame) -> Iterator[int]:
     desk = Desk(book)
     for i, row in enumerate(frame.rows()):
         on_market_data(desk, row)
-        if frame.values[i, 5] == desk.bar_s * NS_PER_S and desk.listed[row[1]].market.price != i + 1:
+        if desk.listed[row[1]].market.price != i + 1:
             yield i
 
 

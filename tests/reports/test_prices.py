@@ -7,7 +7,7 @@ from random import Random
 import numpy as np
 import pyarrow.parquet as pq
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from quorum.agents.desk import Desk
@@ -45,7 +45,8 @@ def seen(book: Book, frame: Frame, every_ns: int) -> Samples:
 
 
 @pytest.mark.slow
-@given(markets(), st.sampled_from([1, 5, 60]), st.integers(0, 2**32 - 1))
+@given(market=markets(), every_min=st.sampled_from([1, 5, 60]), seed=st.integers(0, 2**32 - 1))
+@example(market=Market(seed=18074069, instruments=3, rows=46, kinds=(1,), roughness=3), every_min=1, seed=0)
 def test_price_samples_match_the_prices_seen_by_the_agents(
     path: Path, market: Market, every_min: int, seed: int
 ) -> None:

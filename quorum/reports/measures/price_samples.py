@@ -70,7 +70,7 @@ class PriceSampler:
                 self.candles.add(batch)
 
     def _sample(self, frame: Frame) -> None:
-        """As for the agents, a mark sees the prices of its moment, and a late bar sets none."""
+        """As for the agents, a mark sees the prices of its moment, and a late bar or tick sets none."""
         rows = ByInstrument(frame.instrument)
         times = rows.running_max(price_times(frame)[rows.order], self._times)
         prices = prices_of(frame.kind, frame.values.T)[rows.order]

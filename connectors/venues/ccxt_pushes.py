@@ -73,8 +73,13 @@ def streaming(client: Client, turn: Semaphore, listings: list[dict[str, Any]]) -
         with turn:
             return plain.fetch2(*arguments)
 
+    def redirected(url: str) -> object:
+        # ccxt subscribes only if it finds the connection under the address that it asked for.
+        exchange.clients[url] = connection(client.address(url))
+        return exchange.clients[url]
+
     exchange.fetch2 = lambda *arguments: asyncio.to_thread(request, *arguments)
-    exchange.client = lambda url: connection(client.address(url))
+    exchange.client = redirected
     exchange.milliseconds = plain.milliseconds
     exchange.seconds = plain.seconds
     return exchange

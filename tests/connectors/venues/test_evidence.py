@@ -328,8 +328,8 @@ ORDERS: list[Row] = [
 DIFFERENT = {
     "bybit": {"timeInForce", "reduceOnly", "triggerBy", "closeOnTrigger"},
     "bybit-spot": {"timeInForce", "marketUnit", "reduceOnly", "triggerDirection"},
-    "okx": {"reduceOnly", "algoClOrdId", "clOrdId", "slTriggerPxType"},
-    "okx-spot": {"banAmend", "algoClOrdId", "clOrdId", "slTriggerPxType"},
+    "okx": {"reduceOnly", "algoClOrdId", "slTriggerPxType"},
+    "okx-spot": {"banAmend", "algoClOrdId", "slTriggerPxType"},
     "hyperliquid": set[str](),
 }
 """Parameters that only one of us sends: defaults, and choices that the adapters make on purpose."""

@@ -1,6 +1,6 @@
 """The vintages of an economic series at FRED: each number as first published, and each revision from its own day on."""
 
-from datetime import date, timedelta
+import datetime as dt
 
 from msgspec import Struct
 
@@ -12,12 +12,12 @@ from quorum.schemas.zones import zone_of
 MAX_DAYS = 1_900
 """Longest span of one request. FRED refuses more than 2,000 vintages."""
 _ST_LOUIS = zone_of("America/Chicago")
-_DAY = timedelta(1)
+_DAY = dt.timedelta(1)
 
 
 class _Observation(Struct):
-    realtime_start: date
-    date: date
+    realtime_start: dt.date
+    date: dt.date
     value: str
     """A number, or `.` for none."""
 
@@ -52,7 +52,7 @@ class Fred:
         known_at = ns_on(row.realtime_start + _DAY, 0, _ST_LOUIS)
         return series_event(MARKET, self._id.lower(), row.date, known_at, self._service.checked(row.value, float))
 
-    def _observations(self, first: date, last: date) -> list[_Observation]:
+    def _observations(self, first: dt.date, last: dt.date) -> list[_Observation]:
         rows: list[_Observation] = []
         while True:
             page = self._service.read(

@@ -55,6 +55,7 @@ _PROBLEMS = {
     "mapping values are not allowed in this context": (
         "it is indented too far, or a text with a colon lacks quotation marks"
     ),
+    "exceeded maximum nesting depth": f"it is nested deeper than {MAX_DEPTH} levels",
     "did not find expected key": "it is indented unlike the lines above it, or a quotation mark is misplaced",
 }
 """Causes by the parser's words for what it was reading, and for what it found."""

@@ -28,7 +28,8 @@ class Scratch:
 
     @cached_property
     def _file(self) -> IO[bytes]:
-        file = TemporaryFile(prefix="quorum-")  # noqa: SIM115 - it lasts as long as this object
+        # Writes come in batches, and the default buffer would take 128 KiB for each of a run's many files.
+        file = TemporaryFile(buffering=4_096, prefix="quorum-")  # noqa: SIM115 - it lasts as long as this object
         finalize(self, file.close)
         return file
 

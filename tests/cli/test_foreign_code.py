@@ -121,7 +121,7 @@ def test_a_model_is_checked_without_secrets_in_another_folder_and_is_not_called_
     [
         ("while True: pass", IMPATIENT, "takes too long"),
         ("[0] * 600_000_000", "", "too much memory"),
-        ("{x: 1}", f"{IMPATIENT}x = ()\nfor _ in range(99): x = (x, x)", "takes too long"),  # no signal ends a hash
+        ("all(range(1, 1 << 62))", IMPATIENT, "takes too long"),  # no signal ends a loop in C
     ],
 )
 def test_a_rule_that_exceeds_a_limit_is_bad_input(body: str, above: str, words: str) -> None:

@@ -35,7 +35,7 @@ def bars(closes: Any, symbol: str = "A", step: int = 1, **others: Any) -> pa.Tab
     close = np.array(closes, float)
     first = np.array(others.get("open", np.append(close[0], close[:-1])), float)
     prices = {"open": first, "high": np.maximum(first, close), "low": np.minimum(first, close), "close": close}
-    days = np.datetime64("2021-01-04") + step * np.arange(len(close))
+    days = np.datetime64("2021-01-04") + np.timedelta64(step, "D") * np.arange(len(close))
     columns = prices | {name: np.array(values, float) for name, values in others.items()}
     return pa.table({"date": days, "symbol": [symbol] * len(close), **columns, "volume": [1e9] * len(close)})
 

@@ -26,7 +26,7 @@ def replayed(folder: Path, book_hours: int, files: dict[int, range]) -> tuple[li
         lines = ["time,open,high,low,close,volume"]
         for hour in covered[::length]:
             own = prices[6 * hour : 6 * (hour + length)]
-            at = np.datetime64("2024-01-01T00:00") + 60 * hour
+            at = np.datetime64("2024-01-01T00:00") + np.timedelta64(hour, "h")
             lines.append(f"{at}Z,{own[0]},{own.max()},{own.min()},{own[-1]},{length}e9")
         (source := folder / f"{length}h.csv").write_text("\n".join(lines))
         assert quorum("import", source, "--instrument", COIN, "--into", folder / "archive").code == 0

@@ -85,7 +85,7 @@ def test_a_result_counts_the_guessed_bars_and_gives_both_ends(tmp_path: Path, mo
     monkeypatch.chdir(tmp_path)
     days = 100 * np.exp(np.random.default_rng(71).normal(0, 0.001, 60 * 400).cumsum()).reshape(60, 400)
     prices = {"open": days[:, 0], "high": days.max(axis=1), "low": days.min(axis=1), "close": days[:, -1]}
-    bars = pa.table({"date": np.datetime64("2015-01-01") + np.arange(60), **prices})
+    bars = pa.table({"date": np.datetime64("2015-01-01") + np.timedelta64(1, "D") * np.arange(60), **prices})
 
     @quorum.rule
     def breakout(bar: quorum.Bar, last: object) -> list[object]:

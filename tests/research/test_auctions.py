@@ -102,7 +102,7 @@ def test_a_purchase_that_needs_the_room_of_a_sale_at_the_close_waits_for_the_ope
 
 def on_half_hours(answers: dict[int, Any]) -> list[tuple[str, float]]:
     """Replay a day whose price falls by 1 in each half hour, with an answer for some minutes since the open."""
-    times = np.datetime64("2023-11-13T14:30") + 30 * np.arange(13)
+    times = np.datetime64("2023-11-13T14:30") + np.timedelta64(30, "m") * np.arange(13)
     opens = 100.0 - np.arange(13)
     strategy = rule(lambda bar, last: answers.get(bar.minutes_since_open))
     run = replayed(

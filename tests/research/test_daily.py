@@ -60,7 +60,9 @@ def test_a_daily_bar_gives_a_row_under_its_date(tmp_path: Path, calendar: str) -
     ("calendar", "hours"), [("XASX", range(-1, 5)), ("FOREX", range(-2, 22)), ("XNYS", range(15, 25))]
 )
 def test_a_day_that_crosses_midnight_utc_is_one_row(tmp_path: Path, calendar: str, hours: range) -> None:
-    times = [f"{np.datetime64(day, 'm') + 60 * hour}Z" for day in DAYS[:5] for hour in hours]
+    times = [
+        f"{np.datetime64(day, 'm') + np.timedelta64(round(60 * hour), 'm')}Z" for day in DAYS[:5] for hour in hours
+    ]
     closes = 100.0 + np.arange(len(times))
     import_bars(tmp_path, A, times, closes.tolist())
     run = replayed(tmp_path, calendar, features={"bar_s": 3_600}, mark_every_min=60)

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 ROOT = Path(__file__).parents[2]
 FREE = {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}
 WEEKDAYS = np.busday_offset("2024-04-01", np.arange(40), "forward")
-EVERY_DAY = np.datetime64("2024-04-01") + np.arange(40)
+EVERY_DAY = np.datetime64("2024-04-01") + np.timedelta64(1, "D") * np.arange(40)
 HOURS = (WEEKDAYS[:8, None] + np.timedelta64(1, "h") * np.arange(14, 19)).ravel().astype("datetime64[s]")
 LONG = [1] * 40
 

@@ -22,6 +22,8 @@ TRADE = encode(sparse(TradeTicked))
 FILL = encode(sparse(OrderFilled))
 TWEET = encode(sparse(TweetPosted))
 DEEP = 100_000
+EITHER = ("is nested too deeply", "not JSON: Input data was truncated")
+"""The size of the stack decides which comes first."""
 
 
 def swapped(payload: bytes, old: str | bytes, new: str | bytes) -> bytes:
@@ -55,8 +57,8 @@ def refusal_of(payload: bytes) -> RefusedError:
         (b"[" + TRADE + b"]", "Expected `object`, got `array`"),
         (b"1", "Expected `object`, got `int`"),
         (b"[" * DEEP, "Expected `object`, got `array`"),
-        (b'{"a":' * DEEP, "is nested too deeply"),
-        (b'{"type":' + b"[" * DEEP, "is nested too deeply"),
+        (b'{"a":' * DEEP, EITHER),
+        (b'{"type":' + b"[" * DEEP, EITHER),
         (b"x" * (MAX_RECORD_BYTES + 1), "is longer than 1,000,000 bytes"),
         (b'{"id":"' + b"x" * 10_000_000 + b'"}', "is longer than 1,000,000 bytes"),
     ],

@@ -4,6 +4,7 @@ import io
 import json
 import logging
 from collections.abc import Iterator
+from unicodedata import category
 
 import pytest
 from hypothesis import given
@@ -77,7 +78,8 @@ def test_json_lines_escape_outside_text_without_loss(message: str, value: str) -
 
 @given(st.text(), st.text())
 def test_plain_lines_contain_no_control_characters(message: str, value: str) -> None:
-    assert PlainFormatter("w1").format(record("%s", args=(message,), outside=value)).isprintable()
+    line = PlainFormatter("w1").format(record("%s", args=(message,), outside=value))
+    assert all(each.isprintable() or category(each) == "Zs" for each in line)  # such as a no-break space
 
 
 def fail() -> None:

@@ -134,7 +134,7 @@ def _times(random: Random) -> np.ndarray:
     days = np.busday_offset(np.datetime64("2023-03-13"), np.arange(ROWS), holidays=HOLIDAYS)
     hours = (days[:, None] + np.arange(810, 1_200, 60).astype("timedelta64[m]")).ravel()[:ROWS]  # New York's sessions
     minutes = days[0] + np.arange(ROWS).astype("timedelta64[m]")
-    every_day = days[0] + np.arange(ROWS)
+    every_day = days[0] + np.arange(ROWS).astype("timedelta64[D]")
     times: np.ndarray = random.choice([days, days, days, hours, minutes, every_day]).astype("datetime64[ns]")
     return times
 

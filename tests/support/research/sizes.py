@@ -18,7 +18,7 @@ Row = float | tuple[float, ...]
 def bars_of(rows: Sequence[Row], symbol: str, step: str = "D") -> pa.Table:
     prices = [row if isinstance(row, tuple) else (row,) for row in rows]
     columns = {
-        "date": (np.array("2024-03-01", f"M8[{step}]") + np.arange(len(rows))).astype("M8[s]"),
+        "date": (np.array("2024-03-01", f"M8[{step}]") + np.arange(len(rows)).astype(f"m8[{step}]")).astype("M8[s]"),
         "symbol": [symbol] * len(rows),
         "open": [float(each[0]) for each in prices],
         "high": [float(max(each)) for each in prices],

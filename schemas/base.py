@@ -103,7 +103,7 @@ def derived_event[E: Event](
     The id is a hash of `origin` (the id of the event that led to it), `author` (the component that emits it) and
     `index` (its number among that component's responses). `at` is when it happened and was observed, in ns.
     """
-    envelope = {"key": book, "book": book} | fields
+    envelope: dict[str, Any] = {"key": book, "book": book} | fields
     return kind(id=derived_id(origin, author, index), occurred_at=at, observed_at=at, **envelope)
 
 

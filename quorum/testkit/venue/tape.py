@@ -37,4 +37,5 @@ def candles(tape: Reversible[Print], length_s: int = 2**53, since_s: int = 0) ->
     for start_s, group in groupby(reversed(recent), lambda each: each.at // NS_PER_S // length_s * length_s):
         _, _, prices, sizes = zip(*group, strict=True)
         turnover = sum(map(Decimal.__mul__, prices, sizes), Decimal(0))
-        yield TapeCandle(start_s, (prices[0], max(prices), min(prices), prices[-1]), sum(sizes), turnover, len(prices))
+        volume = sum(sizes, Decimal(0))
+        yield TapeCandle(start_s, (prices[0], max(prices), min(prices), prices[-1]), volume, turnover, len(prices))

@@ -111,7 +111,8 @@ def walk(seed: int, kind: int, *, is_thin: bool) -> Frame:
     values = np.zeros((count, WIDTH))
     every_ns = BARS * NS_PER_MIN // count
     if kind == BAR:
-        values.T[:] = prices[:, 0], prices.max(axis=1), prices.min(axis=1), prices[:, -1], sizes, [every_ns] * count
+        values.T[:5] = prices[:, 0], prices.max(axis=1), prices.min(axis=1), prices[:, -1], sizes
+        values.T[5] = every_ns
     else:
         values.T[:2] = prices.ravel()[:: STEPS // TRADES_PER_BAR], sizes
     starts = START + (seed * count + np.arange(count)) * every_ns  # the rule draws from the time

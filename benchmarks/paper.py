@@ -466,7 +466,12 @@ def play_week(log: EmbeddedLog) -> list[float]:
             minute.append(price)
             publisher.send(QuoteTicked(**stamp, key=key, bid=price, ask=price + 0.01, bid_size=9.0, ask_size=9.0))
             if second % 60 == 0:
-                bar = stamp | {"open": minute[0], "high": max(minute), "low": min(minute), "close": price}
+                bar: dict[str, Any] = stamp | {
+                    "open": minute[0],
+                    "high": max(minute),
+                    "low": min(minute),
+                    "close": price,
+                }
                 publisher.send(BarClosed(**bar, key=key, volume=99.0, interval_ns=NS_PER_MIN))
             if second % 600 == 300 * key.startswith("BTC"):
                 title = headline(rng, key[:3], int(rng.integers(-1, 2))).text

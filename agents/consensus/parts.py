@@ -232,7 +232,8 @@ def _figure_parts(desk: Desk, instrument: InstrumentState) -> Iterator[FigurePar
     split_at = max(instrument.market.actions.get("split", 0), desk.voting.past_splits.get(instrument.name, 0))
     if shares and shares[-1].about > split_at:
         for label, value in valuation_ratios(known, shares[-1].value * instrument.market.price):
-            yield FigurePart(label=label, period="valuation", **_cited(shares[-1]) | {"value": value})
+            cited: dict[str, Any] = _cited(shares[-1]) | {"value": value}
+            yield FigurePart(label=label, period="valuation", **cited)
 
     for announced in latest(desk, instrument, NEXT_EARNINGS)[-1:]:
         if is_upcoming(announced.value, desk.now):

@@ -178,7 +178,7 @@ def grammar_schema(symbols: Symbols = ONE_INSTRUMENT) -> dict[str, Any]:
 def _form() -> type[Record]:
     """Return the record type of an answer: the fields of an opinion with the bounds of the event."""
     bounds = get_type_hints(VerdictGiven, include_extras=True)
-    fields = [
+    fields: list[Any] = [
         (field.name, bounds[field.name], *(() if field.required else (field.default,)))
         for field in msgspec.structs.fields(Opinion)
     ]

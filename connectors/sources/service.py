@@ -8,7 +8,7 @@ from datetime import UTC, date, datetime, tzinfo
 from http import HTTPStatus
 from importlib.metadata import version
 from time import monotonic, sleep, time_ns
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 from urllib.parse import quote_plus
 
 import msgspec
@@ -43,12 +43,13 @@ _next_turn: dict[str, float] = {}
 """When each service may be asked again. All threads share its limit."""
 _taking_turns = threading.Lock()
 _hurried_s: ContextVar[float | None] = ContextVar("hurried_s", default=None)
+E_co = TypeVar("E_co", bound=Event, covariant=True)
 
 
-class FetchedEvents[E: Event](NamedTuple):
+class FetchedEvents(NamedTuple, Generic[E_co]):  # noqa: UP046 - mypy would infer that it is invariant
     """The events that a data source has returned for a span of time, and notes on what is missing from them."""
 
-    events: Sequence[E]
+    events: Sequence[E_co]
     capped: tuple[date, ...] = ()
     """UTC days of which the service gives only a part."""
     left_out: tuple[str, ...] = ()
@@ -142,7 +143,8 @@ class PacedSession(requests.Session):
         headers = CaseInsensitiveDict(options.get("headers"))
         headers["User-Agent"] = self.client
         try:
-            response = super().request(method, url, **options | {"headers": headers, "proxies": proxies_for(url)})
+            options |= {"headers": headers, "proxies": proxies_for(url)}
+            response = super().request(method, url, **options)
         except requests.RequestException as error:  # its message has the address, which may contain a key
             is_unreachable = isinstance(error, requests.ConnectionError) and not self._has_answered
             kind = FeedError if is_unreachable else _TemporaryError

@@ -34,7 +34,7 @@ FUTURES_CASH = 10_000_000
 """A contract is worth up to half a million dollars, and a new book's order may be a fifth of its cash."""
 FUTURES_LEVERAGE = 10
 """About what the exchanges' initial margins allow."""
-_DEFAULTS = msgspec.structs.asdict(Instrument(id="")) | {"price_limits_pct": []}
+_DEFAULTS: dict[str, Any] = msgspec.structs.asdict(Instrument(id="")) | {"price_limits_pct": []}
 
 
 class Fitted(NamedTuple):

@@ -4,7 +4,7 @@ import os
 import socket
 import time
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 from quorum.cli.printing import fail, say, tell
 from quorum.display.output import printable
@@ -129,7 +129,8 @@ def command_of(verb: str, book: str, operator: str, subject: str = "", /, **fiel
     from quorum.schemas.commands import COMMANDS
 
     kind, field = COMMANDS[verb]
-    return kind(**envelope(book, verb, operator) | fields | ({field: subject} if field else {}))
+    values: dict[str, Any] = envelope(book, verb, operator) | fields | ({field: subject} if field else {})
+    return kind(**values)
 
 
 def send(event: Command, wait_s: float) -> int:

@@ -163,5 +163,5 @@ def _columns(frame: Any) -> tuple[Ints, Floats]:
     return dates[is_known], values[is_known]
 
 
-def _text(day: int) -> str:
+def _text(day: int | np.int64) -> str:
     return str(np.datetime64(int(day), "D"))

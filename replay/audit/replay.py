@@ -277,7 +277,7 @@ class Repeated:
         for frame in engine:
             self._prices.process(frame, engine.rows)
             end = next_mark_at(engine.desk)
-            priced_at = frame.observed_at.max(initial=priced_at)
+            priced_at = int(frame.observed_at.max(initial=priced_at))
             self._stop_as_the_run_did(engine.seq)
         self._log.settle()
 

@@ -65,7 +65,7 @@ def read_rows(data: bytes, layout: Layout, report: ImportReport) -> tuple[pa.Tab
         "within quoted texts": found.continued,
     }
     counts["empty"] = len(head) + (len(found.lines) or len(indices)) - sum(counts.values())
-    report.lines = {what: count for what, count in counts.items() if count}
+    report.lines = {what: int(count) for what, count in counts.items() if count}
     return table, kept
 
 

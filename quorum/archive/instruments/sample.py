@@ -65,7 +65,7 @@ class DataSample:
     def trades_on_weekends(self) -> bool:
         """Whether it usually trades on both days. Futures and currencies open on Sunday evening."""
         counts = np.bincount(weekday_of(self.days), minlength=7)
-        return self.interval_ns <= NS_PER_DAY and 2 * min(counts[SATURDAY], counts[SUNDAY]) >= counts.max()
+        return self.interval_ns <= NS_PER_DAY and bool(2 * min(counts[SATURDAY], counts[SUNDAY]) >= counts.max())
 
     @property
     def has_volume(self) -> bool:

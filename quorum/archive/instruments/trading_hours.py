@@ -55,7 +55,8 @@ def bars_between(calendar: str, times: Ints, interval_ns: int) -> Ints:
     starts = times[1:]
     if interval_ns == NS_PER_DAY:
         days = sessions.days if _are_dates(times, interval_ns) else (sessions.day_opens + sessions.day_closes) // 2
-        return np.maximum(days.searchsorted(starts) - days.searchsorted(ends), 0)
+        between: Ints = np.maximum(days.searchsorted(starts) - days.searchsorted(ends), 0)
+        return between
     lengths = sessions.closes - sessions.opens
     at = np.stack([ends, starts])
     session = sessions.closes.searchsorted(at)

@@ -135,7 +135,8 @@ def _past_averages(moves: Rows, sides: Floats) -> Floats:
     ended = moves["until"][by_end].searchsorted(moves["began"], "right")
     averages: Floats = np.append(0.0, np.cumsum(sides[by_end]))[ended] / np.maximum(ended, 1)
     days_before = np.unique(moves["began"] // NS_PER_DAY, return_inverse=True)[1]
-    return averages * days_before / (days_before + PRIOR_DAYS)
+    shrunk: Floats = averages * days_before / (days_before + PRIOR_DAYS)
+    return shrunk
 
 
 def _moves_of(calls: Rows, moves: Rows) -> tuple[Rows, Ints]:

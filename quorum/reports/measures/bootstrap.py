@@ -79,7 +79,8 @@ class Resamples:
 
     def means(self, values: Floats) -> Floats:
         """Return the mean of `values` in the original sample, followed by its mean in each resample."""
-        return self.counts @ values / len(values)
+        means: Floats = self.counts @ values / len(values)
+        return means
 
     def covariances(self, one: Floats, other: Floats) -> Floats:
         """Return the covariance of two series in the original sample and in each resample; 0 if `one` is constant."""

@@ -93,7 +93,8 @@ def _summable(volume: Floats) -> Floats:
 
 
 def _starts(table: Floats, interval_s: int) -> np.ndarray:
-    return candle_of(table[BEGAN_S].astype(np.int64) * NS_PER_S + 1, interval_s)
+    starts: np.ndarray = candle_of(table[BEGAN_S].astype(np.int64) * NS_PER_S + 1, interval_s)
+    return starts
 
 
 def _merged(table: Floats, interval_s: int) -> Floats:

@@ -117,7 +117,7 @@ class Marking:
             closes = {name: float(price[-1]) for name, (_, price) in prices.items() if len(price)}
             values = _valued(book, self._last, self._positions, closes)
             closing = _closing(self._mark if has_marks else opening, self._last, *values)
-            times = np.append(times, max(times[-1], priced.last, start + 1))
+            times = np.append(times, max(times.item(-1), priced.last, start + 1))
             amounts = np.vstack([amounts, np.array(closing, np.float64)])
         return _ending_with_prices(times, amounts, priced)
 

@@ -99,4 +99,4 @@ def scorecard(entrants: Iterable[Entrant], by: Collection[str]) -> list[Predicti
 
 def calibrated(calls: Table) -> Calibration:
     """Return how well the confidence of some calls matched their hit rate."""
-    return calibration_of(np.stack((calls["confidence"], calls["side"] * calls["move"] > 0)).T)
+    return calibration_of(np.stack((calls["confidence"], calls["side"] * calls["move"] > 0), dtype=np.float64).T)

@@ -294,7 +294,7 @@ def sampled_equity(prices: Prices, marks: Curve, held: Curve, most: int) -> tupl
     span = marks[0].item(0), marks[0].item(-1)
     times = max((at for at, _ in prices.values()), key=len, default=marks[0])
     gaps = np.sort(np.diff(times)) // NS_PER_S
-    usual_s = max(each for each in INTERVALS_S if each <= max(gaps[len(gaps) // 2 :][:1].sum(), 1))
+    usual_s = max(each for each in INTERVALS_S if each <= max(int(gaps[len(gaps) // 2 :][:1].sum()), 1))
     interval_s = interval_for(span[1] - span[0], most, usual_s)
     return interval_s, equity_of(candle_of(times, interval_s).tolist(), Timeframe(interval_s), span, marks, held)
 

@@ -6,6 +6,7 @@ from contextlib import closing
 from decimal import Decimal
 from itertools import cycle, product
 from pathlib import Path
+from typing import Any
 
 from msgspec.structs import asdict, replace
 
@@ -262,4 +263,5 @@ def _memory_tests(panel: Book, archive: Place, cutoffs: Mapping[str, int], quest
 def _total(name: str, estimates: Sequence[Estimate]) -> Estimate:
     """Add estimates up under a new name, without their parts."""
     amounts = [field for field, value in asdict(estimates[0]).items() if isinstance(value, int | Decimal)]
-    return Estimate(model=name, **{field: sum(getattr(each, field) for each in estimates) for field in amounts})
+    totals: dict[str, Any] = {field: sum(getattr(each, field) for each in estimates) for field in amounts}
+    return Estimate(model=name, **totals)

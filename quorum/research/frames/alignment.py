@@ -155,7 +155,8 @@ class BarTimes:
             distances = np.log(carried(values) / self._prices)
         is_near = np.abs(distances) < FARTHEST_PRICE
         are_prices = 2 * is_near.sum(axis=0) > np.isfinite(distances).sum(axis=0)
-        return np.where(is_near & are_prices, distances.round(NOISE_DIGITS), np.nan)
+        rounded: Floats = np.where(is_near & are_prices, distances.round(NOISE_DIGITS), np.nan)
+        return rounded
 
     def _look_ahead(self, name: str, *views: Floats) -> Iterator[Caveat]:
         """Yield a caveat if the bars are newest first, or if any of the ways to read a column foretells the prices."""

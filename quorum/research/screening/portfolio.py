@@ -370,7 +370,8 @@ class ScreenedPortfolio(ScreenedAccount):
     def _wanted_lots(self, share: Floats) -> Floats:
         """Return the unsigned positions that these shares of equity stand for; 0 for an instrument without a price."""
         if self._full_lots.any() and not self._targets.are_weights:
-            return np.where(share != 0, np.floor(self._full_lots * ROUNDING), 0.0)
+            full: Floats = np.where(share != 0, np.floor(self._full_lots * ROUNDING), 0.0)
+            return full
         lot_value = np.where(self._price > 0, self._price * self._units, inf)
         lots: Floats = np.floor(np.abs(share) * self._present_equity() / lot_value * ROUNDING)
         return lots

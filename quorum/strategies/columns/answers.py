@@ -124,7 +124,7 @@ def weights_of(returned: Any, table: StoredBars, shown: Sequence[str]) -> Answer
         return {name: np.full(len(table.times), np.nan) for name in table.symbols}
     if all(flags) and (sum(given.values()) > np.int64(1)).any():
         raise ColumnsError("it returned True for several instruments at once; divide by their number to get weights")
-    default = np.where(np.isnan([*given.values()]).all(axis=0), np.nan, 0.0)
+    default = np.where(np.isnan(np.array([*given.values()])).all(axis=0), np.nan, 0.0)
     filled = {name: np.where(np.isnan(values), default, values) for name, values in given.items()}
     return {name: aligned(filled.get(name, default), rows, table) for name in table.symbols}
 

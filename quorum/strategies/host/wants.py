@@ -111,7 +111,7 @@ def sizes_up_to(most: int) -> str:
 def _contradiction(want: Want) -> str:
     """Describe the terms of a `Want` that cannot go together, for an error message; empty if there are none."""
     if want.at not in (None, "open", "close"):
-        return f'at={want.at!r}; write at="open" or at="close"'
+        return f'at={want.at!r}; write at="open" or at="close"'  # type: ignore[unreachable]
     if (want.stop and want.stop_pct) or (want.take_profit and want.take_profit_pct):
         return "a level both as a price and in percent; give one of them"
     if want.quantity and not want.position:

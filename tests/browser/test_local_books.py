@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
+from quorum.api.local_books import FRESH_S
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.control import BookPaused, TradeRequested
 from quorum.schemas.events.market import QuoteTicked
@@ -69,6 +70,7 @@ def test_two_books_share_the_list_and_the_inbox(tab: Page, monkeypatch: pytest.M
             two.now = time.time_ns()
             for rig in (one, two):
                 rig.trade(3)
+            time.sleep(FRESH_S)  # the server's view of a log may be this old, and the command waits for nothing
             press(dialog, "Try again")
             expect(dialog.get_by_role("status")).to_contain_text("Done.")
         assert (one.position, two.position > 0) == (0, True)

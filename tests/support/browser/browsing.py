@@ -119,5 +119,6 @@ def assert_accessible(page: Page) -> None:
         wait_until_drawn(page)
         violations = Axe().run(page, options={"resultTypes": ["violations"], "preload": False}).response["violations"]
         serious = [each for each in violations if each["impact"] in ("serious", "critical")]
-        assert [(node["html"], node["failureSummary"]) for each in serious for node in each["nodes"]] == [], page.url
+        faults = [(node["html"], node["failureSummary"]) for each in serious for node in each["nodes"]]
+        assert not faults, (page.url, faults)
         assert page.evaluate("document.documentElement.scrollWidth") <= size["width"], page.url

@@ -50,10 +50,10 @@ def _padded(compress: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
 
 _CODECS: dict[str, Packing] = {
     "gzip": Packing(GZIP, gzip.compress),
-    "snappy": Packing(SNAPPY, snappy_encode),
+    "snappy": Packing(SNAPPY, lambda data: bytes(snappy_encode(data))),
     "raw snappy": Packing(SNAPPY, lambda data: bytes(cramjam.snappy.compress_raw(data))),
-    "lz4": Packing(LZ4, lz4_encode),
-    "zstd": Packing(ZSTD, zstd_encode),
+    "lz4": Packing(LZ4, lambda data: bytes(lz4_encode(data))),
+    "zstd": Packing(ZSTD, lambda data: bytes(zstd_encode(data))),
 }
 PACKINGS: dict[str, Packing] = {
     "plain": Packing(),

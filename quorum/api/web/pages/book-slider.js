@@ -22,7 +22,8 @@ export function slider(moment, isPast) {
   const ago = format.duration(((health?.now ?? moment.last_at) - state.at) / format.NS_PER_S);
   const place = `record ${format.count(state.seq)} of ${format.count(last_seq)}`;
   const keyed = (key, label, text) =>
-    button([text, h("kbd", key.toUpperCase())], KEYS[key], { "aria-label": label, "aria-keyshortcuts": key });
+    button([text, h("kbd", { "data-key": key.toUpperCase() })], KEYS[key],
+      { "aria-label": label, "aria-keyshortcuts": key });
   const words = health ? LIVE_WORDS : RUN_WORDS;
   return h("section.slider", { "aria-label": "Moment", ".moment": moment },
     h("div.when",

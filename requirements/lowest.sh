@@ -5,7 +5,7 @@ set -eu
 venv=.venv-lowest
 uv=.venv/bin/uv
 
-$uv venv --quiet --clear --python .venv/bin/python $venv
+$uv venv --quiet --clear --seed --python .venv/bin/python $venv
 $uv pip compile --quiet pyproject.toml --extra kafka --extra local --extra models --extra research \
     --resolution lowest-direct --only-binary :all: --python $venv/bin/python >$venv/lowest.txt
 tools=$(grep -oE '^(flask|flask-cors|hypothesis|jsonschema|moto|py-partiql-parser|pytest[a-z-]*)==[^ ]+' requirements/dev.lock)

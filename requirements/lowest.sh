@@ -5,11 +5,12 @@ set -eu
 venv=.venv-lowest
 uv=.venv/bin/uv
 
-$uv venv --quiet --clear --seed --python .venv/bin/python $venv
+$uv venv --quiet --clear --python .venv/bin/python $venv
 $uv pip compile --quiet pyproject.toml --extra kafka --extra local --extra models --extra research \
     --resolution lowest-direct --only-binary :all: --python $venv/bin/python >$venv/lowest.txt
 tools=$(grep -oE '^(flask|flask-cors|hypothesis|jsonschema|moto|py-partiql-parser|pytest[a-z-]*)==[^ ]+' requirements/dev.lock)
 $uv pip install --quiet --python $venv/bin/python --requirement $venv/lowest.txt $tools --editable .
+rm -rf quorum_trading.egg-info # left by the build, it would hide the installed metadata from the tests
 
 # Old releases use what their own dependencies have since deprecated.
 $venv/bin/python -m pytest -q -W ignore::DeprecationWarning -m 'not nightly' "$@" \

@@ -29,6 +29,7 @@ _FIGURE = re.compile(r"$|[-+$\N{MINUS SIGN}\N{EN DASH}]*(\d|$)")
 def say(*lines: object) -> None:
     """Print lines on standard output."""
     sys.stdout.writelines(f"{line}\n" for line in lines)
+    sys.stdout.flush()  # a command may go on to wait, and the reader of a pipe must see this now
 
 
 def print_json(document: object) -> None:

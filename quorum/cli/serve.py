@@ -91,7 +91,6 @@ def serve(
         announce(access, host, listener.getsockname()[1])
         if live:
             say(f"Pages open once the last {history} h have been read from Kafka.")
-        sys.stdout.flush()
         with gc_paused():  # a browser can connect meanwhile
             from quorum.api.app import create_app
 
@@ -125,4 +124,3 @@ def announce(access: ServerAccess, host: str, port: int) -> None:
     else:  # whoever reads the log could use the link
         sys.stdout.write(f"Serving {address}\nTo log in, run: ")
     say(f"quorum ops token --link --url {address}")
-    sys.stdout.flush()

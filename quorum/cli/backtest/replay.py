@@ -1,6 +1,5 @@
 """`quorum replay` and `quorum audit`: backtest a book on an archive, and verify a run against its log."""
 
-import sys
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
@@ -267,7 +266,6 @@ def audit(
         software = compare_software(root)
         if software.notice and not as_json:
             say(software.notice)
-            sys.stdout.flush()  # before any error
         try:
             with gc_paused(), staged_progress() as show:
                 on_progress = partial(show, "rebuilding")

@@ -1,6 +1,5 @@
 """`quorum strategy`: list the rules and indicators to build on, check a rule, and trust a file."""
 
-import sys
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -122,7 +121,6 @@ def check(
     files = " or ".join(dict.fromkeys(each.file for each in (code, book.risk.code) if each))
     for line in confined(partial(check_book, book, code, market, texts), files, within_s):
         say(f"{heading}  {line}")
-        sys.stdout.flush()
         heading = ""
 
 

@@ -1,7 +1,6 @@
 """`quorum books`: starts, changes, shows, exports, backs up, renames and retires running books."""
 
 import re
-import sys
 from collections.abc import Container, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
@@ -312,7 +311,6 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
             say(f"  {held} at {venue}, while {'your executor' if account.kind == 'own' else executor} runs")
         if lines:
             changed.append(book)
-    sys.stdout.flush()  # a service's log must show this now, not when `quorum live` ends
     return changed
 
 
@@ -328,7 +326,6 @@ def edits_of(event_log: EventLog, registry: Registry, starts: Sequence[Start]) -
     for book, file, *_ in starts:
         if kept := ", ".join(path for path, _, _ in differences(file, book)):
             say(f"{book.name} keeps what was changed while it ran: {kept}; `quorum books apply` returns to the file")
-    sys.stdout.flush()
     return changed
 
 

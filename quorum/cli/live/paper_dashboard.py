@@ -136,7 +136,6 @@ class Terminal:
             self._console.print(printable(line), soft_wrap=True)
         else:
             say(printable(line))
-            sys.stdout.flush()
 
 
 def _heading(status: BookStatus) -> Iterator[Text]:

@@ -5,7 +5,6 @@ kinds is therefore refused, even if it equals one of them, or if the trade has l
 """
 
 import re
-import sys
 import time
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
@@ -171,7 +170,6 @@ def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -
     if not as_json:  # before the lessons, which take longer and may be unreadable
         say(*(f"trade  {trade_line(each, time.time_ns())}" for each in trades))
         say(*(f"text   {text_line(each)}" for each in texts))
-        sys.stdout.flush()
     history = None
     only_lessons = kind == "lesson"
     if "lesson" in kinds:

@@ -1,6 +1,5 @@
 """`quorum models train`: makes examples, trains an adapter or a boosted rule, and measures the result."""
 
-import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
@@ -313,7 +312,6 @@ def train_and_print(base: str, data: Path, out: Path, settings: LoraSettings, th
             if now.checks and (check := now.checks[-1]).step == now.step:
                 losses = f"loss {check.train_loss:.3f} in training, {check.validation_loss:.3f} in validation"
                 say(f"step {now.step:,} of {now.steps:,}: {losses}")
-                sys.stdout.flush()
 
         checks, card = train_lora(base, data, out, settings, threads, on_step)
     if checks:

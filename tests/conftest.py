@@ -67,7 +67,9 @@ def pytest_collection_finish() -> None:
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Release the frozen objects; DuckDB would report its own as leaked."""
+    """Save coverage, and release the frozen objects; DuckDB would report its own as leaked."""
+    if (coverage := sys.modules.get("coverage")) and (measuring := coverage.Coverage.current()):
+        measuring.save()  # a worker that is slow to exit is killed
     if not hasattr(session.config, "workerinput"):
         gc.unfreeze()
 

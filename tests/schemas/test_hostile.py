@@ -22,8 +22,6 @@ TRADE = encode(sparse(TradeTicked))
 FILL = encode(sparse(OrderFilled))
 TWEET = encode(sparse(TweetPosted))
 DEEP = 100_000
-EITHER = ("is nested too deeply", "not JSON: Input data was truncated")
-"""The size of the stack decides which comes first."""
 
 
 def swapped(payload: bytes, old: str | bytes, new: str | bytes) -> bytes:
@@ -57,8 +55,8 @@ def refusal_of(payload: bytes) -> RefusedError:
         (b"[" + TRADE + b"]", "Expected `object`, got `array`"),
         (b"1", "Expected `object`, got `int`"),
         (b"[" * DEEP, "Expected `object`, got `array`"),
-        (b'{"a":' * DEEP, EITHER),
-        (b'{"type":' + b"[" * DEEP, EITHER),
+        (b'{"a":' * DEEP + b"[" * (MAX_RECORD_BYTES - 5 * DEEP), "is nested too deeply"),
+        (b'{"type":' + b"[" * (MAX_RECORD_BYTES - 8), "is nested too deeply"),
         (b"x" * (MAX_RECORD_BYTES + 1), "is longer than 1,000,000 bytes"),
         (b'{"id":"' + b"x" * 10_000_000 + b'"}', "is longer than 1,000,000 bytes"),
     ],

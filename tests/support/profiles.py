@@ -5,5 +5,5 @@ from types import CodeType
 
 
 def python_calls(profile: Profile) -> int:
-    """Return how often Python functions were called. `runcall` records builtins too, whatever the profile was told."""
+    """Return the number of calls to Python functions. `runcall` ignores `builtins=False`, so filter them here."""
     return sum(each.callcount for each in profile.getstats() if isinstance(each.code, CodeType))

@@ -1,13 +1,14 @@
-"""Repeats a finished run on its own data and answers, for what-ifs, frictions and the voters' earnings.
+"""Repeats a finished run on its own data and answers, for what-ifs, frictions, earnings and the live gap.
 
 A run's folder may come from anyone. The buckets that it names are never contacted, no outside model is called, and a
 local archive that it names is replayed only if its files have the digests that the run recorded.
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
-from itertools import zip_longest
+from itertools import pairwise, zip_longest
+from operator import ne
 from pathlib import Path
 
 import msgspec
@@ -41,6 +42,8 @@ from quorum.strategies.host.host import CodeHost
 from quorum.strategies.host.loading import is_function
 
 FROM_LIVE = "`quorum replay LAKE --book BOOK --set PATH=VALUE` backtests a session's lake with and without a change"
+OnProgress = Callable[[int, int], None]
+"""Takes the number of replays that are done, and their total."""
 
 
 class RerunInputs:
@@ -108,6 +111,32 @@ class Rerun:
 
     def derived(self, event: Event) -> None:
         """Take an event that the desk has emitted."""
+
+
+def rerun_steps[Step, Setup, Result](
+    steps: Sequence[Step],
+    setups: Sequence[Setup],
+    original: Result,
+    replay: Callable[[Step, Setup], Result],
+    on_progress: OnProgress,
+) -> Iterator[tuple[Step, Result, Result]]:
+    """Take the steps out of a run from the last to the first, and yield each with the results before and after it.
+
+    Step n leads from setup n to setup n + 1. The last setup is the run's own, and has given `original`. A step that
+    changes no setup costs no replay, and its two results are the same object.
+    """
+    count = 1 + sum(map(ne, setups, setups[1:]))
+    done = 1
+    on_progress(done, count)
+    after = original
+    for step, (without_step, with_step) in reversed([*zip(steps, pairwise(setups), strict=True)]):
+        before = after
+        if without_step != with_step:
+            before = replay(step, without_step)
+            done += 1
+            on_progress(done, count)
+        yield step, before, after
+        after = before
 
 
 def same_sources(run: Finished, archive: Place | None) -> Sources:

@@ -3,10 +3,8 @@
 Each return is rounded first, and a change is the difference of two of them. So the rows add up at any precision.
 """
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from decimal import Decimal
-from itertools import pairwise
-from operator import ne
 
 from msgspec import Struct
 
@@ -14,9 +12,9 @@ from quorum.archive.reader.files import Place
 from quorum.display.formats import signed
 from quorum.ledger.money import divide, multiply, subtract
 from quorum.replay.difference.changes import WhatIfChange, changed_book
-from quorum.replay.difference.rerun import RerunInputs, check_reproduced, same_sources
+from quorum.replay.difference.rerun import OnProgress, RerunInputs, check_reproduced, rerun_steps, same_sources
 from quorum.replay.frictions.replays import Answers, FrictionRerun
-from quorum.replay.frictions.steps import FRICTIONS, FrictionSetup, chain_to, votes_are_strategy
+from quorum.replay.frictions.steps import FRICTIONS, Friction, FrictionSetup, chain_to, votes_are_strategy
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -57,7 +55,7 @@ def frictions_of(
     run: Finished,
     archive: Place | None = None,
     named: Collection[Code] = (),
-    on_progress: Callable[[int, int], None] = lambda _done, _all: None,
+    on_progress: OnProgress = lambda _done, _all: None,
 ) -> Frictions:
     """Replay a run as it was, and once more for each friction that it has, and return what each took or added.
 
@@ -66,34 +64,30 @@ def frictions_of(
     """
     inputs = RerunInputs(changed_book(run.book, WhatIfChange(), named=named), same_sources(run, archive))
     answers: Answers = {}
-    played = FrictionRerun(inputs, FrictionSetup(inputs.book), answers, is_original=True)
-    check_reproduced(run, played.fills, played.profit, played.unanswered.total())
+    real = FrictionRerun(inputs, FrictionSetup(inputs.book), answers, is_original=True)
+    check_reproduced(run, real.fills, real.profit, real.unanswered.total())
 
-    # The frictions are taken out one by one, from the last row up.
-    chain = chain_to(played.met())
+    def replay(without: Friction, setup: FrictionSetup) -> FrictionRerun:
+        try:
+            return FrictionRerun(inputs, setup, answers)
+        except QuorumError as error:
+            raise BookError(f"{run.folder}: the replay without {without.label.lower()} fails: {error}") from None
+
     cash = run.book.cash
-    profit = played.profit
     rows = []
     unanswered = 0
-    done = 1
-    count = 1 + sum(map(ne, chain, chain[1:]))
-    for friction, (before, after) in reversed([*zip(FRICTIONS, pairwise(chain), strict=True)]):
-        on_progress(done, count)
-        reached = played.profit
-        if before != after:
-            try:
-                played = FrictionRerun(inputs, before, answers)
-            except QuorumError as error:
-                raise BookError(f"{run.folder}: the replay without {friction.label.lower()} fails: {error}") from None
-            unanswered = max(unanswered, played.unanswered.total())
-            done += 1
-        rows.append(_row(friction.name, friction.label, played.profit, reached, cash, applies=before != after))
-    on_progress(done, count)
+    idea = real
+    for friction, before, after in rerun_steps(FRICTIONS, chain_to(real.met()), real, replay, on_progress):
+        applies = before is not after
+        rows.append(_row(friction.name, friction.label, before.profit, after.profit, cash, applies=applies))
+        if applies:
+            unanswered = max(unanswered, before.unanswered.total())
+        idea = before
     return Frictions(
         headings=("Step", "Change, %", "Return, %", f"Change, {run.book.currency}"),
-        rows=[_row("idea", "Without frictions", Decimal(0), played.profit, cash), *reversed(rows)],
-        total=_row("run", "The run", Decimal(0), profit, cash),
-        notes=list(_notes(run.book, played, unanswered)),
+        rows=[_row("idea", "Without frictions", Decimal(0), idea.profit, cash), *reversed(rows)],
+        total=_row("run", "The run", Decimal(0), real.profit, cash),
+        notes=list(_notes(run.book, idea, unanswered)),
     )
 
 

@@ -4,19 +4,18 @@ from pathlib import Path
 
 from quorum.cli.printing import print_json, say
 from quorum.connectors.store.protocol import place_of
-from quorum.display.console import fetch_progress
+from quorum.display.console import counted_progress
 from quorum.display.formats import moment
 from quorum.research.gap.chain import Gap, split_gap
 from quorum.research.gap.page import headline, remarks, rows, write_gap
-from quorum.research.gap.session import GapStep
 from quorum.user_code.consent import admitted
 
 
 def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html: Path | None, as_json: bool) -> None:
     """Print why a live book made more or less than its backtest, and write that to the page `html` if given."""
     files = admitted(code)
-    with fetch_progress("replays", len(GapStep)) as advance:
-        found = split_gap(run, place_of(archive) if archive else None, files, advance)
+    with counted_progress("replays") as on_progress:
+        found = split_gap(run, place_of(archive) if archive else None, files, on_progress)
     if as_json:
         print_json(found)
     else:

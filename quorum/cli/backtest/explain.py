@@ -216,7 +216,7 @@ def _earnings(
 ) -> VoterEarnings | VoterShares:
     """Replay every coalition of a backtest's voters with a progress bar. With `keep`, add the result to the run."""
     from quorum.connectors.store.protocol import place_of
-    from quorum.display.console import fetch_progress
+    from quorum.display.console import counted_progress
     from quorum.reports.league.shares import shares_of
     from quorum.reports.pages.compare import Finished
     from quorum.reports.pages.voter_earnings import keep_earnings
@@ -225,10 +225,8 @@ def _earnings(
 
     if is_live:
         return shares_of(RunDir(run))
-    finished = Finished.read(run)
-    replays = 2 ** len(finished.book.analysts.models)
-    with fetch_progress(f"{replays:,} replays", replays) as advance:
-        found = earnings_of(finished, place_of(archive) if archive else None, workers, advance)
+    with counted_progress("replays") as on_progress:
+        found = earnings_of(Finished.read(run), place_of(archive) if archive else None, workers, on_progress)
     if keep:
         keep_earnings(found, run)
     return found
@@ -253,15 +251,13 @@ def _print_earnings(found: VoterEarnings | VoterShares, kept_in: Path | None) ->
 def _print_orders(run: Path, voter: str, silent: list[str], archive: str | None, as_json: bool) -> None:
     """Print the orders that a voter changed."""
     from quorum.connectors.store.protocol import place_of
-    from quorum.display.console import fetch_progress
+    from quorum.display.console import counted_progress
     from quorum.reports.pages.compare import Finished
     from quorum.reports.pages.voter_earnings import ORDER_HEADINGS
     from quorum.research.earnings.shares import step_of
 
-    finished = Finished.read(run)
-    replays = 2 + bool(silent)
-    with fetch_progress(f"{replays} replays", replays) as advance:
-        step = step_of(finished, voter, silent, place_of(archive) if archive else None, advance)
+    with counted_progress("replays") as on_progress:
+        step = step_of(Finished.read(run), voter, silent, place_of(archive) if archive else None, on_progress)
     if as_json:
         print_json(step)
         return

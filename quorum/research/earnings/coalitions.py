@@ -7,7 +7,7 @@ caused the order, or else its time. Ids would not do: they depend on which voter
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Generator, Sequence
+from collections.abc import Collection, Generator, Sequence
 from contextlib import closing
 from decimal import Decimal
 from functools import cache, partial
@@ -26,7 +26,7 @@ from quorum.ledger.money import COST_STEP, add, divide, multiply, plain, quantiz
 from quorum.market.frame import Frame
 from quorum.replay.cassette.recorded import Verdict
 from quorum.replay.difference.changes import WhatIfChange, changed_book
-from quorum.replay.difference.rerun import Rerun, RerunInputs, check_reproduced, same_sources
+from quorum.replay.difference.rerun import OnProgress, Rerun, RerunInputs, check_reproduced, same_sources
 from quorum.replay.process_pool import DIED, run_in_order
 from quorum.replay.settings import Sources
 from quorum.reports.measures.halts import Halts
@@ -195,12 +195,12 @@ NOBODY: Silent = frozenset()
 
 
 def replay_coalitions(
-    run: Finished, wanted: Sequence[Silent], archive: Place | None, workers: int, advance: Callable[[int], None]
+    run: Finished, wanted: Sequence[Silent], archive: Place | None, workers: int, on_progress: OnProgress
 ) -> dict[Silent, CoalitionResult]:
     """Repeat a run once for each set of voters in `wanted`, with those voters abstaining, and once with all voting.
 
-    Return the results by the set that abstained. `advance` is called with 1 after each backtest. Raises DivergedError
-    if the backtest with all voters does not reproduce the run, and BookError if another cannot be run.
+    Return the results by the set that abstained. Raises DivergedError if the backtest with all voters does not
+    reproduce the run, and BookError if another cannot be run.
     """
     book = changed_book(run.book, WhatIfChange())
     if book.analysts.screen in book.analysts.models and book.consensus.learns:
@@ -229,7 +229,7 @@ def replay_coalitions(
                     " analysts.prompt: market, and without rag.show_to_models"
                 )
             results[silent] = played._replace(fills=[])  # only the check needs them, and they take the most memory
-            advance(1)
+            on_progress(len(results), len(order))
     return results
 
 

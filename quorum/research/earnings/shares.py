@@ -5,7 +5,7 @@ are linear in the profit, so each day has its own, and a bootstrap of the days g
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from decimal import Decimal
 from fractions import Fraction
 from itertools import combinations
@@ -18,6 +18,7 @@ from quorum.archive.reader.files import Place
 from quorum.display.choices import one_of
 from quorum.ledger.money import CENT, ZERO, quantize, subtract, total
 from quorum.market.frame import Floats
+from quorum.replay.difference.rerun import OnProgress
 from quorum.reports.cent_rounding import in_cents
 from quorum.reports.luck.significance import MIN_TRADES
 from quorum.reports.measures.bootstrap import sum_interval
@@ -32,11 +33,10 @@ from quorum.schemas.errors import BookError
 MAX_VOTERS = 10
 ORDERS_LISTED = 2_400
 """Maximum number of changed orders that the voters' steps list together."""
-Advance = Callable[[int], None]
 
 
 def earnings_of(
-    run: Finished, archive: Place | None = None, workers: int = 1, advance: Advance = lambda _: None
+    run: Finished, archive: Place | None = None, workers: int = 1, on_progress: OnProgress = lambda _done, _all: None
 ) -> VoterEarnings:
     """Backtest every subset of a run's voters, and return each one's share of the profit.
 
@@ -55,7 +55,7 @@ def earnings_of(
         raise BookError(
             f"{run.folder}: has {len(voters)} voters, and each doubles the replays; use at most {MAX_VOTERS}"
         )
-    played = replay_coalitions(run, _subsets(voters), archive, workers, advance)
+    played = replay_coalitions(run, _subsets(voters), archive, workers, on_progress)
     rows = _Rows(book, played)
     models = rows.of_models()
     return VoterEarnings(
@@ -85,7 +85,7 @@ def _few_trades(run: Finished, rows: Sequence[EarningsRow]) -> Iterator[str]:
 
 
 def step_of(
-    run: Finished, name: str, silent: Collection[str], archive: Place | None, advance: Advance
+    run: Finished, name: str, silent: Collection[str], archive: Place | None, on_progress: OnProgress
 ) -> MarginalProfit:
     """Return how a run's orders and profit change when the voter `name` votes instead of abstaining.
 
@@ -96,7 +96,7 @@ def step_of(
     one_of((*voters, RULE), name, "voter")
     others = frozenset(one_of([each for each in voters if each != name], each, "other voter") for each in silent)
     wanted = [frozenset(voters)] if name == RULE else [others, others | {name}]
-    return _step(replay_coalitions(run, wanted, archive, 1, advance), voters, name, wanted[0], None)
+    return _step(replay_coalitions(run, wanted, archive, 1, on_progress), voters, name, wanted[0], None)
 
 
 def _subsets(names: Sequence[str]) -> list[Silent]:

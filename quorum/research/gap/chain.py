@@ -5,8 +5,9 @@ difference between two neighbors, so the amounts add up exactly. docs/results.md
 limits.
 """
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from decimal import Decimal, localcontext
+from itertools import accumulate
 from pathlib import Path
 
 import msgspec
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 
 from quorum.archive.reader.files import Place
 from quorum.ledger.money import CONTEXT, ZERO, plain
+from quorum.replay.difference.rerun import OnProgress, rerun_steps
 from quorum.research.gap.account import Changed, ReplayAccount, changes
 from quorum.research.gap.host import GapHost
 from quorum.research.gap.incidents import Incident, incidents
@@ -73,35 +75,34 @@ def split_gap(
     run: Path,
     archive: Place | None = None,
     code: Collection[Code] = (),
-    advance: Callable[[int], None] = lambda _: None,
+    on_progress: OnProgress = lambda _done, _all: None,
 ) -> Gap:
     """Break down the difference in profit between a live session and its backtest by cause, such as fees or delays.
 
     `run` is the folder of the exported session. The backtest reads `archive`, or else the session's own market data.
-    `advance(1)` is called after each `GapStep`. The book's Python files run only if they are trusted or among `code`.
-    Raises QuorumError.
+    The book's Python files run only if they are trusted or among `code`. Raises QuorumError.
     """
     session = LiveSession(run)
     inputs = GapInputs(session, archive)
     voters = Voters(session)
     load = live(code)
-    idle = _idle_steps(session, inputs)
-    accounts = dict[GapStep, ReplayAccount]()
+
+    def replay(_without: GapStep | None, setup: GapStep) -> ReplayAccount:
+        return GapHost(session, inputs, voters, load, setup).account()
+
     with localcontext(CONTEXT):
-        for step in (
-            GapStep.REPORTS,
-            *list(GapStep)[:-1],
-        ):  # first the one that can fail, and that finds the clock's delays
-            host = None if step in idle else GapHost(session, inputs, voters, load, step)
-            accounts[step] = host.account() if host else accounts[GapStep(step - 1)]
-            if step is GapStep.REPORTS and not _repeats(session, accounts[step]):
-                raise DivergedError(
-                    f"{run}: this version of Quorum does not repeat the session's orders and accounts;"
-                    " `quorum audit RUN` shows the first difference, or the release to use"
-                )
-            advance(1)
+        # The session itself is replayed first, because that can fail, and finds the clock's delays for the others.
+        real = replay(None, GapStep.REPORTS)
+        if not _repeats(session, real):
+            raise DivergedError(
+                f"{run}: this version of Quorum does not repeat the session's orders and accounts;"
+                " `quorum audit RUN` shows the first difference, or the release to use"
+            )
+        accounts = {GapStep.REPORTS: real}
+        for step, before, _ in rerun_steps(list(GapStep)[1:], _setups(session, inputs), real, replay, on_progress):
+            accounts[GapStep(step - 1)] = before
+
         backtest = accounts[GapStep.BACKTEST].profit
-        ended = accounts[GapStep.REPORTS].profit
         return Gap(
             book=session.book.name,
             currency=session.book.currency,
@@ -109,8 +110,8 @@ def split_gap(
             start=session.start,
             end=session.end,
             backtest=backtest,
-            live=ended,
-            gap=plain(ended - backtest),
+            live=real.profit,
+            gap=plain(real.profit - backtest),
             parts={name: _part(steps, session, accounts) for name, steps in PARTS.items()},
             market_events=inputs.compared,
             incidents=incidents(session, inputs.market(GapStep.BACKTEST).frame if archive else None),
@@ -118,8 +119,8 @@ def split_gap(
         )
 
 
-def _idle_steps(session: LiveSession, inputs: GapInputs) -> set[GapStep]:
-    """Return the steps for which the session has nothing to change. They need no replay."""
+def _setups(session: LiveSession, inputs: GapInputs) -> list[GapStep]:
+    """Return what to replay for each step: the step itself, or the last one before it that changes something."""
     asks = any(book.analysts.models for book in session.books.values())
     needed = {
         GapStep.DATA: inputs.compared is not None,
@@ -129,7 +130,7 @@ def _idle_steps(session: LiveSession, inputs: GapInputs) -> set[GapStep]:
         GapStep.FUNDING: session.has_real_funding,
         GapStep.REJECTIONS: bool(session.journaled(OrderRejected)),
     }
-    return {step for step, is_needed in needed.items() if not is_needed}
+    return list(accumulate(GapStep, lambda earlier, step: step if needed.get(step, True) else earlier))
 
 
 def _repeats(session: LiveSession, account: ReplayAccount) -> bool:

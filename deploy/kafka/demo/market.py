@@ -3,7 +3,8 @@
 import json
 import time
 from collections import Counter
-from itertools import cycle, product
+from collections.abc import Iterator
+from itertools import cycle, permutations, product
 from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
@@ -15,11 +16,21 @@ SYMBOL = "QLMR"
 INPUTS = ("ticks", "tweets", "news")
 OUTPUTS = ("books", "signals", "proposals", "risk-decisions", "orders", "paper-fills", "portfolio", "alerts")
 FEATURES = ("ride", "view", "cabin", "deck", "range", "speed", "crew", "cafe")
-PRAISE = ("excellent", "a great success", "better than ever", "wonderful", "a strong improvement")
+PORTS = ("Alder", "Brill", "Corry", "Dunlin", "Eyot", "Firth", "Garve", "Holm")
+PRAISE = ("a strong success", "a record success", "a strong upgrade", "a winning upgrade")
 TICK_EVERY_S = 0.05
 TICKS_PER_TWEET = 20
 TIMEOUT_S = 30
 Event = dict[str, Any]
+
+
+def tweets() -> Iterator[str]:
+    """Yield half an hour of praise, so that a slow machine tells the same story.
+
+    No two tweets have the same words, because Quorum discards a repeated text and asks nobody about it.
+    """
+    for (start, end), feature, praise in product(permutations(PORTS, 2), FEATURES, PRAISE):
+        yield f"The {feature} of the new Quillmere ferry from {start} to {end} is {praise}"
 
 
 class Market:
@@ -30,7 +41,7 @@ class Market:
         self.price = 50.0
         self.sent: Counter[str] = Counter()
         self._cents = cycle((0, 2, 5, 3, 0, -2, -5, -3))
-        self._opinions = cycle(product(PRAISE, FEATURES))
+        self._tweets = cycle(tweets())
         self._events: list[Event] = []
         cluster = {"bootstrap.servers": bootstrap, "log_level": 0}
         self._producer = Producer(cluster | {"enable.idempotence": True})
@@ -67,9 +78,7 @@ class Market:
         price = round(self.price + next(self._cents) / 100, 2)
         self._send("ticks", type="TradeTicked", key=INSTRUMENT, price=price, size=5000)
         if self.sent["ticks"] % TICKS_PER_TWEET == 0:
-            praise, feature = next(self._opinions)
-            text = f"The {feature} of the new Quillmere ferry is {praise}"
-            self._send("tweets", type="TweetPosted", key=SYMBOL, author="islander", text=text)
+            self._send("tweets", type="TweetPosted", key=SYMBOL, author="islander", text=next(self._tweets))
 
     def _send(self, topic: str, key: str, **fields: object) -> None:
         self.sent[topic] += 1

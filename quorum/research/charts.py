@@ -8,18 +8,17 @@ from typing import Any
 
 import numpy as np
 
-from quorum.market.frame import Floats, Ints
+from quorum.agents.state.snapshot import NEVER
+from quorum.projection.candles import Curve, Shares, candle_of
 from quorum.reports import web
 from quorum.reports.explain.describe import describe
-from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.sweep_outcomes import SweepOutcome
 from quorum.reports.pages import figures, sweep
+from quorum.reports.pages.chart import MAX_POINTS, sampled_equity
 from quorum.reports.pages.results import Results
 from quorum.research.table import Table, optional_module
 from quorum.schemas.events.decisions import BreakerTripped
 
-MAX_POINTS = 5_000
-"""Maximum number of points per curve. A screen cannot show more."""
 MARKERS = {
     "long": ("Long entry", "triangle-up"),
     "short": ("Short entry", "triangle-down"),
@@ -39,16 +38,18 @@ def run_chart(results: Results, instrument: str) -> Figure:
     """Draw equity with the breakers that tripped, drawdown, and one instrument's price with its trades."""
     times = results.marks.times
     equity = results.marks.equity
+    interval_s, sampled = sampled_equity(results.prices, (times, equity), (times, results.held), MAX_POINTS)
+    at = sampled.valued_at(interval_s, times)
+    shares = Shares.of(results.trading.actions.get(instrument, ()), instrument, NEVER)
     traces = []
-    for name, curve, color, axis in (
-        ("Buy and hold", (times, results.held), "hold", "y"),
-        ("Book", (times, equity), "book", "y"),
-        ("Drawdown", (times, -100 * drawdowns(equity)), "loss", "y2"),
-        ("Price", results.prices.get(instrument, (times[:0], equity[:0])), "price", "y3"),
+    for name, (x, y), color, axis in (
+        ("Buy and hold", (at, np.array(sampled.buy_and_hold)), "hold", "y"),
+        ("Book", (at, np.array(sampled.equity)), "book", "y"),
+        ("Drawdown", (at, np.negative(sampled.deepest_pct)), "loss", "y2"),
+        ("Price", _closes(results, instrument, interval_s, shares), "price", "y3"),
     ):
-        x, y = downsample(*curve, MAX_POINTS)
         traces.append({"name": name, "x": x.astype("datetime64[ns]"), "y": y, "yaxis": axis, "line": {"color": color}})
-    traces += [*_trades(results, instrument), *_breakers(results, instrument)]
+    traces += [*_trades(results, instrument, shares), *_breakers(results, instrument)]
     panes = {
         "": (0.6, 1, f"Equity, {results.book.currency}"),
         "2": (0.43, 0.56, "Drawdown, %"),
@@ -58,17 +59,25 @@ def run_chart(results: Results, instrument: str) -> Figure:
     return _figure(traces, {"height": 640, "xaxis": {"anchor": "y3"}, **axes})
 
 
-def _trades(results: Results, instrument: str) -> Iterator[dict[str, Any]]:
+def _closes(results: Results, instrument: str, interval_s: int, shares: Shares) -> Curve:
+    """Return the last price in each candle, adjusted for splits. Only `report.html` has the candles themselves."""
+    at, prices = results.prices.get(instrument, (np.empty(0, np.int64), np.empty(0)))
+    lasts = np.flatnonzero(np.diff(candle_of(at, interval_s), append=np.inf))
+    return at[lasts], prices[lasts] * shares.factor(at[lasts])
+
+
+def _trades(results: Results, instrument: str, shares: Shares) -> Iterator[dict[str, Any]]:
     """Yield the entries, the exits, and the lines that join them."""
     ends = defaultdict[str, list[Point]](list)
     lines = defaultdict[str, list[Point]](list)
     for trip in results.trading.trips():
         if trip.instrument == instrument:
-            entry = trip.opened_at, float(trip.entry_price * trip.shares), trip.why_entered  # at unadjusted prices
+            factor = float(shares.factor(trip.closed_at or NEVER))  # a trip's prices are those of its last shares
+            entry = trip.opened_at, float(trip.entry_price) * factor, trip.why_entered
             ends[trip.side].append(entry)
             if trip.closed_at and trip.exit_price is not None:
                 color = "profit" if trip.net > 0 else "loss"
-                end = trip.closed_at, float(trip.exit_price), trip.why_exited
+                end = trip.closed_at, float(trip.exit_price) * factor, trip.why_exited
                 ends[color].append(end)
                 lines[color] += entry, end, (trip.closed_at, np.nan, "")
     for color, points in lines.items():
@@ -161,24 +170,13 @@ def returns_chart(equities: Mapping[str, Table]) -> Figure:
     """Draw equity curves as returns since their start, so that books of different sizes compare."""
     traces = []
     for name, table in equities.items():
-        times = table["time"].to_numpy()
+        times = table["time"].to_numpy().astype("datetime64[ns]").astype(np.int64)
         equity = table["equity"].to_numpy()
-        times, returns = downsample(times, (equity / equity[0] - 1) * 100, MAX_POINTS)
-        traces.append({"mode": "lines", "name": escape(name), "x": times, "y": returns})
+        held = table["buy_and_hold"].to_numpy()
+        interval_s, sampled = sampled_equity({}, (times, equity), (times, held), MAX_POINTS)
+        at = sampled.valued_at(interval_s, times).astype("datetime64[ns]")
+        traces.append({"mode": "lines", "name": escape(name), "x": at, "y": 100 * (sampled.equity / equity[0] - 1)})
     return _figure(traces, {"yaxis": {"title": {"text": "Return"}, "ticksuffix": " %"}, "hovermode": "x unified"})
-
-
-def downsample(times: Ints, values: Floats, limit: int) -> tuple[Ints, Floats]:
-    """Reduce a curve to at most `limit` points: the first, the last, and the extremes of each span between."""
-    if len(times) <= limit:
-        return times, values
-    edges = np.linspace(1, len(times) - 1, limit // 2).astype(int)
-    indices = {0, len(times) - 1}
-    for lo, hi in zip(edges[:-1].tolist(), edges[1:].tolist(), strict=True):
-        span = values[lo:hi]
-        indices.update((lo + int(span.argmin()), lo + int(span.argmax())))
-    index = np.array(sorted(indices))
-    return times[index], values[index]
 
 
 def _figure(traces: list[dict[str, Any]], layout: dict[str, Any]) -> Figure:

@@ -252,7 +252,7 @@ class Run(Displayed):
         return Table.of(VOTERS, earnings_of(self._finished(), workers=workers).rows)
 
     def plot(self, instrument: str | None = None) -> Figure:
-        """Draw the equity, the drawdown, and the trades in one instrument.
+        """Draw the equity, the drawdown, and the trades in one instrument, at prices adjusted for splits.
 
         Args:
             instrument: Id of the instrument whose trades are drawn. Default: the run's first instrument.

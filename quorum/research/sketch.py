@@ -8,8 +8,9 @@ import numpy as np
 
 from quorum.display.formats import day, moment
 from quorum.market.frame import Floats, Ints
-from quorum.reports.measures.curves import drawdowns
-from quorum.research.charts import downsample, palette
+from quorum.reports.pages.chart import sampled_equity
+from quorum.reports.pages.tear_sheet import CURVE_POINTS
+from quorum.research.charts import palette
 from quorum.schemas.base import NS_PER_DAY
 
 WIDTH = 760
@@ -28,14 +29,16 @@ class Sketch(NamedTuple):
     held: Floats
 
     def _repr_html_(self) -> str:
-        times = self.times
+        interval_s, sampled = sampled_equity({}, (self.times, self.equity), (self.times, self.held), CURVE_POINTS)
+        times = sampled.valued_at(interval_s, self.times)
         colors = palette()
         if times[-1] == times[0]:
             return ""
-        book, held = (100 * (each / each[0] - 1) for each in (self.equity, self.held))
+        book = 100 * (sampled.equity / self.equity[0] - 1)
+        held = 100 * (sampled.buy_and_hold / self.held[0] - 1)
         parts = [
             *_pane(times, {colors["hold"]: held, colors["book"]: book}, 30, 240),
-            *_pane(times, {colors["loss"]: -100 * drawdowns(self.equity)}, 264, 334),
+            *_pane(times, {colors["loss"]: np.negative(sampled.deepest_pct)}, 264, 334),
         ]
         for n, (name, color) in enumerate((("Book", "book"), ("Buy and hold", "hold"), ("Drawdown", "loss"))):
             parts.append(f'<text x="{LEFT + 130 * n}" y="14"><tspan fill="{colors[color]}">■</tspan> {name}</text>')
@@ -60,9 +63,8 @@ def _pane(times: Ints, curves: Mapping[str, Floats], top: int, bottom: int) -> I
         y = np.interp(n * step, (low, high), (bottom, top))
         yield f'<path d="M{LEFT} {y:.1f}H{RIGHT}" stroke="currentColor" opacity="0.15"/>'
         yield f'<text x="{LEFT - 6}" y="{y + 4:.1f}" text-anchor="end">{n * step:,g} %</text>'
+    xs = np.interp(times, times[[0, -1]], (LEFT, RIGHT))
     for color, curve in curves.items():
-        at, values = downsample(times, curve, WIDTH)
-        xs = np.interp(at, times[[0, -1]], (LEFT, RIGHT))
-        ys = np.interp(values, (low, high), (bottom, top))
+        ys = np.interp(curve, (low, high), (bottom, top))
         points = " ".join(map("{:.1f},{:.1f}".format, xs, ys))
         yield f'<polyline points="{points}" fill="none" stroke="{color}" stroke-width="1.3"/>'

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -16,7 +15,6 @@ from jinja2 import DictLoader, Environment
 
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.run_report import CompiledTemplates, script_json
-from quorum.research.charts import downsample
 from quorum.schemas.events.decisions import ConsensusReached
 from tests.support.replay.fake_run import FakeRun, book_of
 from tests.support.replay.plausible import HOSTILE, plausible
@@ -247,14 +245,3 @@ def test_embedded_data_cannot_close_its_script_element(key: str, value: str) -> 
     encoded = script_json({key: f"</script><!--{value}\u2028"})
     assert b"<" not in encoded
     assert msgspec.json.decode(encoded) == {key: f"</script><!--{value}\u2028"}
-
-
-@given(st.lists(st.floats(-1e6, 1e6), min_size=1, max_size=400), st.integers(4, 100))
-def test_downsampling_keeps_the_ends_and_extremes(values: list[float], limit: int) -> None:
-    times = np.arange(len(values), dtype=np.int64)
-    thin_times, thin = downsample(times, np.array(values), limit)
-    assert len(thin) <= max(limit, 4)
-    assert (thin_times[0], thin_times[-1]) == (0, len(values) - 1)
-    assert (thin.min(), thin.max()) == (min(values), max(values))
-    assert np.array_equal(thin, np.array(values)[thin_times])
-    assert (np.diff(thin_times) > 0).all()

@@ -29,6 +29,8 @@ from quorum.schemas.events.execution import OrderFilled
 INTERVALS_S = (1, 5, 15, 60, 300, 900, 1_800, 3_600, 7_200, 14_400, 43_200, 86_400, WEEK_S, 4 * WEEK_S)
 HALTS = BreakerReset, BookResumed, BreakerTripped, BookPaused, KillSwitchPulled
 """Later ones are drawn over earlier ones."""
+MAX_POINTS = 10_000
+"""Maximum number of points per curve of a run's chart: the hours of a year."""
 MAX_WEIGHTS = 1_600
 """Most times at which weights are drawn."""
 MAX_KEPT_WEIGHTS = 4_000_000
@@ -93,6 +95,11 @@ class Equity(msgspec.Struct, frozen=True):
     """The largest drawdown of the candle's marks."""
     buy_and_hold: list[float]
     """Empty for a live book."""
+
+    def valued_at(self, interval_s: int, marked_at: Ints) -> Ints:
+        """Return the time of each point in ns: the end of its candle, but within the times of the run's marks."""
+        ends: Ints = (np.array(self.time_s) + interval_s) * NS_PER_S
+        return ends.clip(marked_at[0], marked_at[-1])
 
 
 class HeldWeights(msgspec.Struct, frozen=True):

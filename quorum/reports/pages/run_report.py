@@ -35,7 +35,7 @@ from quorum.reports.measures.no_trade import why_silent
 from quorum.reports.measures.scorecard import calibrations
 from quorum.reports.measures.trades import PositionChange
 from quorum.reports.pages.attribution import TITLES, Attribution, informative
-from quorum.reports.pages.chart import markers_of, sampled_charts, sampled_equity
+from quorum.reports.pages.chart import MAX_POINTS, markers_of, sampled_charts, sampled_equity
 from quorum.reports.pages.figures import Chart
 from quorum.reports.pages.league_sheet import league_sheet_of
 from quorum.reports.pages.lessons import lessons_section
@@ -59,8 +59,6 @@ ORDERS_EXPLAINED = 4
 """Maximum number of entries, and of exits, that a report explains of one round trip."""
 MOST_CALLS = 200
 """Maximum number of calls that a report lists for each row of the league."""
-MAX_POINTS = 10_000
-"""Maximum number of points per curve: the hours of a year."""
 BLOCK_CHARS = 65_536
 """How much of a file is copied into a page at once."""
 

@@ -108,6 +108,13 @@ def test_a_book_that_is_not_ready_refuses() -> None:
     assert "more bars" in refusal(scene, request(1, "long"))
 
 
+@pytest.mark.parametrize("target", ["long", "flat"])
+def test_a_book_that_routes_its_orders_takes_no_manual_trades(target: str) -> None:
+    scene = Scene(rule_book(rule_file("return FLAT"), [BTC, "BTC/USDT@y"], execution={"route": True}))
+    scene.market([100.0])
+    assert "cannot be routed" in refusal(scene, request(1, target))
+
+
 @pytest.mark.parametrize(("most", "quantity"), [(None, "50"), (Decimal(10**9), "50"), (Decimal("1.2349"), "1.234")])
 def test_an_entry_is_cut_to_the_limits_and_to_its_maximum(most: Decimal | None, quantity: str) -> None:
     scene = risk_scene(manual_trades=True, max_position_pct=5.0)
@@ -197,6 +204,72 @@ def test_a_waiting_request_can_be_withdrawn_but_not_swapped() -> None:
     assert only(TradeRejected, second).reason == "another request awaits confirmation"
     assert only(TradeRejected, scene.send(withdrawal(5, asked.request))).reason == "withdrawn"
     assert "has no effect" in refusal(scene, confirm(5, asked.id))
+
+
+def test_an_answer_or_a_withdrawal_with_another_id_leaves_a_request_waiting() -> None:
+    scene = long_by_strategy()
+    asked = waiting(scene, "flat")
+    assert "was not withdrawn" in refusal(scene, withdrawal(4.1, "another"))
+    assert "has no effect" in refusal(scene, confirm(4.2, "another"))
+    assert scene.send(decline(4.3, "another")) == []
+    assert list(orders_in(scene.send(confirm(5, asked.id)))) == ["exit"]
+
+
+def test_a_decline_after_the_confirmation_does_not_undo_it() -> None:
+    scene = long_by_strategy()
+    asked = waiting(scene, "flat")
+    confirmed = scene.send(confirm(5, asked.id))
+    assert scene.send(decline(5, asked.id)) == []
+    fill_all(scene, confirmed)
+    assert scene.held() == 0
+
+
+def test_a_flat_is_rejected_if_the_position_has_closed_before_its_confirmation() -> None:
+    scene = risk_scene(manual_trades=True)
+    orders = orders_in(scene.send(request(1, "long")))
+    scene.send(filled(orders["entry"], 100))
+    asked = waiting(scene, "flat")
+    scene.send(filled(orders["stop"], 90, minutes=4.5))
+    answers = scene.send(confirm(5, asked.id))
+    assert kinds(answers) == ["TradeRejected"]
+    assert only(TradeRejected, answers).reason == "the position has changed since"
+
+
+def test_a_flat_is_rejected_if_it_would_close_more_than_the_person_was_shown() -> None:
+    code = rule_file("return Want(0.5) if bar.close == 100 else Want(1)")
+    scene = Scene(rule_book(code, risk={"order_pct": 10, "manual_trades": True}))
+    fill_all(scene, scene.market([100.0] * 3))
+    asked = waiting(scene, "flat")
+    fill_all(scene, scene.market([101.0], 4))
+    assert scene.held() > (asked.closes or 0) > 0
+    answers = scene.send(confirm(5, asked.id))
+    assert kinds(answers) == ["TradeRejected"]
+    assert only(TradeRejected, answers).reason == "the position has changed since"
+
+
+def test_a_request_that_is_withdrawn_before_its_order_is_sent_is_rejected_and_never_retried() -> None:
+    scene = risk_scene(manual_trades=True)
+    command = request(1, "long")
+    answers = scene.moment(command, withdrawal(1, command.id))
+    rejected = only(TradeRejected, answers)
+    assert (rejected.request, rejected.reason) == (command.id, "withdrawn")
+    assert not all_of(OrderRequested, answers + scene.market([100.0] * 3, 2))
+
+
+@pytest.mark.parametrize(
+    ("older", "newer", "roles"), [("flat", "short", ["exit", "stop", "entry"]), ("short", "flat", ["exit"])]
+)
+def test_of_two_requests_at_once_the_newer_trades_and_the_older_is_told_so(
+    older: str, newer: str, roles: list[str]
+) -> None:
+    scene = long_by_strategy()
+    first = request(4, older)
+    second = request(4, newer)
+    answers = scene.moment(first, second)
+    rejected = only(TradeRejected, answers)
+    assert (rejected.request, rejected.reason) == (first.id, "a newer proposal takes its place")
+    assert {each.request for each in all_of(TradeApproved, answers)} == {second.id}
+    assert list(orders_in(answers)) == roles
 
 
 def test_a_withdrawal_cancels_the_rest_of_the_entry_and_keeps_the_stop() -> None:

@@ -16,11 +16,11 @@ from quorum.replay.difference.rerun import OnProgress, RerunInputs, check_reprod
 from quorum.replay.frictions.replays import Answers, FrictionRerun
 from quorum.replay.frictions.steps import FRICTIONS, Friction, FrictionSetup, chain_to, votes_are_strategy
 from quorum.reports.pages.compare import Finished
+from quorum.reports.pages.comparison_table import ComparisonRow, ComparisonTable
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, QuorumError
 
-TITLE = "From the idea to reality"
 DECIMALS = 6
 SHOWN_DECIMALS = 2
 
@@ -49,6 +49,11 @@ class Frictions(Struct, frozen=True):
     rows: list[FrictionRow]
     total: FrictionRow
     notes: list[str]
+
+    def table(self) -> ComparisonTable:
+        """Return the table that people see."""
+        *rows, total = (ComparisonRow(row.cells) for row in (*self.rows, self.total))
+        return ComparisonTable(self.headings, rows, total, self.notes, "From the idea to reality")
 
 
 def frictions_of(

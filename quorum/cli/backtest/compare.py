@@ -13,6 +13,7 @@ from quorum.runtime.garbage_collection import gc_paused
 if TYPE_CHECKING:
     from quorum.replay.difference.align import EventPair
     from quorum.replay.difference.comparison import RunComparison
+    from quorum.reports.pages.comparison_table import ComparisonTable
 
 
 def compare(
@@ -68,12 +69,10 @@ def compare(
         with open_source(run, book) as opened:
             _compare_with_benchmark(opened.folder, benchmark, as_json)
     elif other is None:
-        from quorum.cli.backtest.compare_live import compare_with_backtest
-
         with open_source(run, book, measured=False) as (folder, session):
             if session:
                 tell(session.sentence)
-            compare_with_backtest(folder, archive, code or [], html, as_json)
+            _compare_with_backtest(folder, archive, code or [], html, as_json)
     else:
         refuse_options(ctx, "two runs", "archive", "code", "html")
         with open_sources([run, other], book) as (a, b):
@@ -98,6 +97,27 @@ def _compare_with_benchmark(folder: Path, benchmark: str, as_json: bool) -> None
     print_caveats(run.caveats)
 
 
+def _compare_with_backtest(run: Path, archive: str | None, code: list[Path], html: Path | None, as_json: bool) -> None:
+    """Print why a live book made more or less than its backtest, and write that to the page `html` if given."""
+    from quorum.connectors.store.protocol import place_of
+    from quorum.display.console import counted_progress
+    from quorum.display.formats import moment
+    from quorum.research.gap.chain import split_gap
+    from quorum.research.gap.page import gap_table, headline, write_gap
+    from quorum.user_code.consent import admitted
+
+    files = admitted(code)
+    with counted_progress("replays") as on_progress:
+        found = split_gap(run, place_of(archive) if archive else None, files, on_progress)
+    if as_json:
+        print_json(found)
+    else:
+        say(f"{found.book}, {moment(found.start)} to {moment(found.end)} UTC", headline(found))
+        print_comparison_table(gap_table(found))
+    if html:
+        write_gap(found, html)
+
+
 def _compare_runs(a: Path, b: Path, heading: str, as_json: bool) -> None:
     from quorum.replay.difference.comparison import PAGE, compare_runs
 
@@ -110,10 +130,26 @@ def _compare_runs(a: Path, b: Path, heading: str, as_json: bool) -> None:
         print_comparison(compared)
 
 
+def print_comparison_table(table: ComparisonTable) -> None:
+    """Print a table with its total and notes. Details are indented, and those without evidence are left out."""
+    rows = []
+    for row in table.rows:
+        label, *figures = row.cells
+        if not row.is_detail:
+            rows.append(row.cells)
+        elif row.evidence:
+            rows.append((f"  {label}", *figures))
+    if table.total:
+        rows += [(), table.total.cells]
+    print_table(table.headings, rows, table.title)
+    say(*table.notes)
+
+
 def print_comparison(compared: RunComparison) -> None:
     """Print a comparison of two runs: differing settings, metrics, where their logs first differ, and caveats."""
     from quorum.display.formats import MINUS, measured, number
     from quorum.reports.measures.metrics import SHOWN_METRICS
+    from quorum.reports.pages.comparison_table import ComparisonRow, ComparisonTable
 
     if compared.settings:
         print_table(("setting", "A", "B"), ((each.setting, each.a, each.b) for each in compared.settings))
@@ -122,14 +158,13 @@ def print_comparison(compared: RunComparison) -> None:
     rows = []
     for pair in compared.metrics:
         metric = SHOWN_METRICS[pair.metric]
-        label = metric.label
         unit = metric.unit
         change = pair.difference or 0
         size = f"{number(abs(change))} points" if unit == "%" else measured(abs(change), unit)
         difference = ("+" if change > 0 else MINUS) + size if change else ""
-        rows.append((label, measured(pair.a, unit), measured(pair.b, unit), difference))
-    print_table(("metric", "A", "B", f"B {MINUS} A"), rows)
-    say(*_differences(compared))
+        rows.append(ComparisonRow((metric.label, measured(pair.a, unit), measured(pair.b, unit), difference)))
+    headings = "metric", "A", "B", f"B {MINUS} A"
+    print_comparison_table(ComparisonTable(headings, rows, notes=list(_differences(compared))))
     print_caveats(compared.caveats)
 
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.backtest.compare import print_comparison_table
 from quorum.cli.options import AsJson, LakeBook, refuse_options
 from quorum.cli.printing import emphasize, print_caveats, print_columns, print_json, print_table, say
 from quorum.display.choices import one_of
@@ -148,11 +149,8 @@ def _frictions(
 
 
 def _print_frictions(found: Frictions | None, obstacle: str | None) -> None:
-    from quorum.replay.frictions.table import TITLE
-
     if found:
-        print_table(found.headings, [*(row.cells for row in found.rows), (), found.total.cells], TITLE)
-        say(*found.notes)
+        print_comparison_table(found.table())
     elif obstacle:
         say(f"The frictions cannot be shown: {obstacle}.")
 
@@ -236,16 +234,14 @@ def _print_earnings(found: VoterEarnings | VoterShares, kept_in: Path | None) ->
     """Print each voter's share, bill and net, and where to find the orders behind them."""
     from quorum.cli.league_tables import print_shares
     from quorum.reports.league.shares import VoterShares
-    from quorum.reports.pages.voter_earnings import HEADINGS
     from quorum.runs.rundir import EARNINGS, REPORT
 
     if isinstance(found, VoterShares):
         print_shares(found)
         return
-    *voters, total = ((each.label, *each.cells()) for each in (*found.rows, found.total))
-    print_table(HEADINGS, [*voters, (), total], f"What each voter earned, {found.currency}")
+    print_comparison_table(found.table())
     kept = f" or open {kept_in / (REPORT if (kept_in / REPORT).is_file() else EARNINGS)}" if kept_in else ""
-    say(*found.notes(), f"For the orders behind each share, use --orders VOTER{kept}", "")
+    say(f"For the orders behind each share, use --orders VOTER{kept}", "")
 
 
 def _print_orders(run: Path, voter: str, silent: list[str], archive: str | None, as_json: bool) -> None:

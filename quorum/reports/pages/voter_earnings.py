@@ -14,13 +14,13 @@ import msgspec
 from quorum.display import formats
 from quorum.ledger.money import CONTEXT
 from quorum.reports.measures.assumptions import FEW_DAYS
+from quorum.reports.pages.comparison_table import ComparisonRow, ComparisonTable
 from quorum.reports.pages.run_report import templates, without_section
 from quorum.runs.atomic_folder import NewFolder
 from quorum.runs.rundir import EARNINGS, REPORT
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import DivergedError
 
-HEADINGS = ("Voter", "Share", "Bill, USD", "Net", "95 % interval", "Last to join")
 ORDER_HEADINGS = ("Placed, UTC", "Instrument", "Order", "Filled without", "Filled with", "Order id")
 RULE = "the rule alone"
 MIN_DAYS = 5
@@ -114,13 +114,14 @@ class EarningsRow(_Amounts, frozen=True, kw_only=True):
         """The name to show."""
         return f"{self.name} (screen)" if self.kind == "screen" else self.name
 
-    def cells(self) -> tuple[str, ...]:
-        """Return the texts under `HEADINGS`, without the first."""
+    def shown(self) -> ComparisonRow:
+        """Return the row of `VoterEarnings.table`."""
         bounds = self.interval or ()
         decimals = 0 if any(abs(bound) >= _WIDE for bound in bounds) else 2
         interval = " to ".join(formats.signed(bound, decimals) for bound in bounds) or formats.NOTHING
         last = formats.signed(self.steps[0].gain if self.kind == "voter" and self.steps else None)
-        return formats.signed(self.share), formats.number(self.bill_usd), formats.signed(self.net), interval, last
+        amounts = formats.signed(self.share), formats.number(self.bill_usd), formats.signed(self.net)
+        return ComparisonRow((self.label, *amounts, interval, last), self.share, self.steps)
 
     def options(self, step: MarginalProfit) -> str:
         """Return the options of `quorum explain` that list all orders of a step."""
@@ -150,6 +151,16 @@ class VoterEarnings(msgspec.Struct, frozen=True, kw_only=True):
     coalitions: list[Coalition]
     caveats: tuple[str, ...] = ()
     """Reasons to doubt a share even if its interval excludes zero."""
+
+    def table(self) -> ComparisonTable:
+        """Return the table that people see."""
+        return ComparisonTable(
+            title=f"What each voter earned, {self.currency}",
+            headings=("Voter", "Share", "Bill, USD", "Net", "95 % interval", "Last to join"),
+            rows=[row.shown() for row in self.rows],
+            total=self.total.shown(),
+            notes=list(self.notes()),
+        )
 
     def notes(self) -> Iterator[str]:
         """Yield the notes on the voters' earnings: the conclusion, what the columns mean, and caveats."""
@@ -213,5 +224,5 @@ def with_kept_earnings(page: bytes, path: Path, log_sha256: str) -> bytes:
 
 def _with_earnings(page: bytes, earnings: VoterEarnings) -> bytes:
     template = templates().get_template("earnings.html")
-    section = template.render(earnings=earnings, headings=HEADINGS, order_headings=ORDER_HEADINGS).encode()
+    section = template.render(earnings=earnings, order_headings=ORDER_HEADINGS).encode()
     return without_section(page, "earnings").replace(_NEXT_SECTION, section + _NEXT_SECTION, 1)

@@ -1,12 +1,12 @@
 """Shows why live trading differed from its backtest: a table, and a page with a waterfall chart and the orders."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from itertools import accumulate
 from pathlib import Path
-from typing import NamedTuple
 
-from quorum.display.formats import moment, number, price, signed
+from quorum.display.formats import NOTHING, moment, number, price, signed
+from quorum.reports.pages.comparison_table import ComparisonRow, ComparisonTable
 from quorum.reports.pages.figures import Waterfall, WaterfallRow
 from quorum.reports.pages.run_report import write_page
 from quorum.research.gap.account import Changed, CombinedFills
@@ -20,49 +20,44 @@ SMALL_CAPITAL = 100
 """Below it, the book's currency is taken to be a coin, for which two decimals are too few."""
 
 
-class GapRow(NamedTuple):
-    """A row of the table that compares live trading with its backtest: a total, a cause, or a detail of a cause."""
-
-    label: str
-    amount: Decimal
-    text: str
-    orders: list[Changed] | None = None
-    """Set for a step."""
+def gap_table(gap: Gap) -> ComparisonTable:
+    """Return the table that people see: the backtest's profit, each cause with its steps, and the live profit."""
+    *shown, live = rows(gap)
+    return ComparisonTable(("Part and step", gap.currency, "Changed orders"), shown, live, list(remarks(gap)))
 
 
-def rows(gap: Gap) -> Iterator[GapRow]:
-    """Yield the table of a live-versus-backtest comparison: backtest profit, each cause with its steps, live profit.
-
-    Profits are rounded before they are subtracted, so the cents add up.
-    """
+def rows(gap: Gap) -> Iterator[ComparisonRow]:
+    """Yield the rows of `gap_table`. Profits are rounded before they are subtracted, so the cents add up."""
     decimals = _decimals(gap)
 
-    def row(label: str, before: Decimal, after: Decimal, orders: list[Changed] | None = None) -> GapRow:
+    def row(label: str, before: Decimal, after: Decimal, orders: Sequence[Changed] = ()) -> ComparisonRow:
         amount = round(after, decimals) - round(before, decimals)
-        return GapRow(label, amount, signed(amount, decimals), orders)
+        changed = f"{len(orders):,}, from {moment(orders[0].at)}" if orders else ""
+        return ComparisonRow((label, signed(amount, decimals), changed), amount, orders)
 
     profit = gap.backtest
     yield row("backtest", Decimal(0), profit)
     for name, part in gap.parts.items():
         if name == "data" and gap.market_events is None:
-            yield GapRow(name, part.amount, "not measured")
+            yield ComparisonRow((name, NOTHING, "not measured"), part.amount)
             continue
         yield row(name, profit, part.steps[-1].profit)
         for step in part.steps:
-            yield row(step.label, profit, step.profit, step.orders)
+            yield row(step.label, profit, step.profit, step.orders)._replace(is_detail=True)
             profit = step.profit
     yield row("live", Decimal(0), gap.live)
 
 
 def headline(gap: Gap) -> str:
     """Return one sentence on how a live session's profit compares with its backtest's."""
-    backtest, *parts, live = (row for row in rows(gap) if row.orders is None)
+    backtest, *parts, live = (row for row in rows(gap) if not row.is_detail)
     amount = live.amount - backtest.amount
     largest = max(parts, key=lambda row: abs(row.amount))
     if not largest.amount:
         return "Live made the same as its backtest."
     size = f"{number(abs(amount), _decimals(gap))} {gap.currency} {'less' if amount < 0 else 'more'}"
-    return f"Live made {size} than its backtest; the largest part is {largest.label} ({largest.text})."
+    label, figure, _ = largest.cells
+    return f"Live made {size} than its backtest; the largest part is {label} ({figure})."
 
 
 def remarks(gap: Gap) -> Iterator[str]:
@@ -103,17 +98,17 @@ def traded(side: CombinedFills | None) -> str:
 
 def write_gap(gap: Gap, path: Path) -> None:
     """Write the HTML page that compares a live session with its backtest. It works offline."""
-    texts = {"headline": headline(gap), "remarks": list(remarks(gap)), "traded": traded, "decimals": _decimals(gap)}
+    texts = {"headline": headline(gap), "traded": traded, "decimals": _decimals(gap)}
     path.parent.mkdir(parents=True, exist_ok=True)
-    write_page("gap", path, [_waterfall(gap)], {"gap": gap, "rows": list(rows(gap)), "max_orders": MAX_ORDERS, **texts})
+    write_page("gap", path, [_waterfall(gap)], {"gap": gap, "table": gap_table(gap), "max_orders": MAX_ORDERS, **texts})
 
 
 def _waterfall(gap: Gap) -> Waterfall:
     """Return a chart that leads from the backtest's profit, cause by cause, to the live profit."""
-    *causes, live = (row for row in rows(gap) if row.orders is None)
+    *causes, live = (row for row in rows(gap) if not row.is_detail)
     levels = [*accumulate(row.amount for row in causes), live.amount]
     bars = [
-        WaterfallRow([row.label, row.text], float(row.amount), float(level))
+        WaterfallRow(list(row.cells[:2]), float(row.amount), float(level))
         for row, level in zip([*causes, live], levels, strict=True)
     ]
     return Waterfall("Profit by cause", ["Part", gap.currency], bars)

@@ -109,7 +109,7 @@ def gap_of(
     assert gap.backtest + sum(part.amount for part in gap.parts.values()) == gap.live == played.profit
     for step in (step for part in gap.parts.values() for step in part.steps):
         assert sum(order.amount for order in step.orders) == step.amount
-    *shown, live = (row.amount for row in rows(gap) if row.orders is None)
+    *shown, live = (row.amount for row in rows(gap) if not row.is_detail)
     assert sum(shown) == live
     return gap
 
@@ -182,7 +182,10 @@ def test_all_effects_together_leave_nothing_for_the_last_step(tmp_path: Path) ->
     printed = json.loads(quorum("compare", run, "--archive", ARCHIVE, "--json", "--html", page).out)
     assert sum(Decimal(part["amount"]) for part in printed["parts"].values()) == gap.gap
     assert "Fill prices: " in page.read_text()
-    assert "data          not measured" in quorum("compare", run).out
+    lines = [" ".join(line.split()) for line in quorum("compare", run).out.splitlines()]
+    assert "data \N{EN DASH} not measured" in lines
+    assert any(line.startswith("fee rates \N{MINUS SIGN}417.94 28, from 2024-01-01") for line in lines)
+    assert "funding 0.00" not in lines
 
 
 @pytest.mark.slow

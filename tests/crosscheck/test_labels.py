@@ -375,6 +375,49 @@ def test_no_accepted_signal_sees_a_later_price() -> None:
     assert accepted > 75
 
 
+def average(close: Any, bars: int, **options: Any) -> Any:
+    return close.ewm(span=bars, **options).mean() if options else close.rolling(bars).mean()
+
+
+SMOOTHED = {
+    "a crossover": lambda close: average(close, 5) > average(close, 20),
+    "a slow one, long or short": lambda close: np.sign(average(close, 10) - average(close, 30)),
+    "an exponential one": lambda close: average(close, 12, adjust=False) > average(close, 26, adjust=False),
+    "a mixed one": lambda close: average(close, 5, adjust=True) > average(close, 20),
+    "momentum": lambda close: close > close.shift(12),
+    "an average's slope": lambda close: np.tanh(100 * average(close, 20).pct_change()),
+    "a distance of averages": lambda close: np.tanh(20 * (average(close, 5) / average(close, 20) - 1)),
+}
+RESAMPLED = [(0, "4h"), (0, "1D"), (1, "1D"), (2, "1D"), (3, "W-MON"), (4, "W-MON")]
+
+
+def filled(bars: Any, rule: str, compute: Any, *, shift: int = 0, take: str = "last") -> Any:
+    coarse = bars.close.resample(rule, label="left", closed="left").agg(take).dropna()
+    return compute(coarse).astype(float).shift(shift).reindex(bars.index, method="ffill")
+
+
+@pytest.mark.parametrize("name", SMOOTHED)
+@pytest.mark.parametrize(("market", "rule"), RESAMPLED)
+def test_a_smoothed_series_that_is_filled_forward_is_refused_unless_it_is_causal(name, market, rule):
+    bars = MARKETS[market][0]
+    assert published(bars, filled(bars, rule, SMOOTHED[name])) is None
+    assert published(bars, filled(bars, rule, SMOOTHED[name], shift=1))
+    assert published(bars, filled(bars, rule, SMOOTHED[name], take="first"))
+
+
+def test_a_coarse_filter_is_found_inside_a_finer_signal():
+    bars = MARKETS[0][0]
+    with pytest.raises(api.QuorumError, match=r"3 bars ahead where a period starts.*shift that series"):
+        api.backtest(bars=bars, signal=trend(bars.close, 20) * filled(bars, "4h", lambda close: trend(close, 6)))
+    assert published(bars, trend(bars.close, 20) * filled(bars, "4h", lambda close: trend(close, 6), shift=1))
+
+
+@pytest.mark.parametrize("rule", ["W-MON", "MS"])
+def test_a_signal_from_the_first_close_of_each_period_is_causal(rule):
+    bars = MARKETS[3][0]
+    assert published(bars, filled(bars, rule, lambda close: trend(close, 10), take="first"))
+
+
 def causal(close: Any, random: Any) -> Any:
     bars = int(random.integers(2, 60))
     rule = "W" if close.index[1] - close.index[0] >= pd.Timedelta("1D") else "4h"

@@ -167,14 +167,29 @@ class BarTimes:
                 "sort the bars before you compute it",
                 name=name,
             )
-        elif foretold := next(filter(None, map(self._foresight.of, views)), None):
+            return
+
+        foretold = next(filter(None, map(self._foresight.of, views)), None)
+        if foretold is None:
+            return
+        ahead = "one bar" if foretold.bars == 1 else f"{foretold.bars:,} bars"
+        if foretold.is_filled_forward:
+            yield Caveat.of(
+                "look_ahead",
+                "{name} foretells prices up to {ahead} ahead where a period starts, as a resampled series does once it"
+                " is filled forward",
+                "shift that series by one period before you fill it",
+                name=name,
+                ahead=ahead,
+            )
+        else:
             yield Caveat.of(
                 "look_ahead",
                 "{name} foretells prices {ahead} ahead implausibly well (correlation {correlation:.2f}), as it would"
                 " after `shift(-1)` or with a period's last value in its earlier rows",
                 "compute each row from that row and earlier ones",
                 name=name,
-                ahead="one bar" if foretold.bars == 1 else f"{foretold.bars:,} bars",
+                ahead=ahead,
                 correlation=round(foretold.correlation, 2),
             )
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.market.frame import Floats, Ints
+from quorum.research.frames.crossovers import is_unfinished_crossover
 from quorum.schemas.base import NS_PER_DAY
 from quorum.strategies.columns.answers import carried
 from quorum.strategies.columns.periods import A_MONDAY_NS, LENGTHS_NS, WEEK_NS
@@ -24,6 +25,10 @@ STANDARD_ERRORS = 5
 """Chance gets this far once in two million tries."""
 FEWER_STANDARD_ERRORS = 4
 """For a test that is made only once. Chance gets this far once in 16,000 tries."""
+ERRORS_AT_STARTS = 3.5
+"""For a column that changes only as periods start, which is suspect in itself. Chance: once in 2,000 tries."""
+MOST_AT_STARTS = 0.15
+"""A smoothed column follows its period's move only weakly. But no real forecast of a period is this good."""
 MOST_OF_MOMENTUM = 0.15
 """Prices whose own past has this correlation with their future have trends that an honest column can follow."""
 FEW_CHANGES = range(12, 100)
@@ -48,6 +53,20 @@ class Foretold(NamedTuple):
 
     bars: int
     correlation: float
+    is_filled_forward: bool = False
+    """Whether it sees that far from the first bars of periods, as a resampled series does."""
+
+
+class _Grid(NamedTuple):
+    """The bars, divided into periods of one length."""
+
+    firsts: Ints
+    lasts: Ints
+    """The rows of each period's first and last bar."""
+    rests: Floats
+    """The move from each period's first close to its last, in standard deviations."""
+    bars_ahead: int
+    """The most bars that follow a period's first."""
 
 
 class Foresight:
@@ -66,7 +85,8 @@ class Foresight:
     def of(self, column: Floats) -> Foretold | None:
         """Return what a column foretells, or None if it is not suspect. NaN keeps the value before it."""
         held = carried(column)
-        changes = np.sign(np.nan_to_num(np.diff(held, axis=0, prepend=np.nan)))
+        steps = np.nan_to_num(np.diff(held, axis=0, prepend=np.nan))
+        changes = np.sign(steps)
         if not (changes.any() and self._moves.any()):
             return None
         is_stated = ~np.isnan(held)
@@ -75,8 +95,9 @@ class Foresight:
         values /= np.abs(values).max()
         found = [*self._of_single_bars(changes), *self._of_periods(changes), *self._of_few_changes(changes)]
         if not found:
-            over_spans = [*self._of_holding(changes, values), *self._of_spans(changes, values)]
+            over_spans = [*self._of_holding(changes, values), *self._of_spans(changes, values), *self._of_starts(steps)]
             found = [each for each in over_spans if each.bars == 1 or not self._has_trends]
+        found = found or [*self._of_crossovers(held, changes)]
         return max(found, key=lambda each: abs(each.correlation), default=None)
 
     @cached_property
@@ -143,10 +164,52 @@ class Foresight:
         # A week of `resample("W-MON", label="left")` includes the Monday after it.
         since, until = (days.searchsorted(days[np.minimum(bounds(n) + 1, len(days) - 1)], "right") - 1 for n in (-1, 0))
         a_day_later = self._agreeing(changes, rows, since, until)
-        if a_day_later >= max(ALL_BUT_EDGES * len(rows), agreeing[best] + FEWEST_MORE) and _is_plain(
-            a_day_later, len(rows)
-        ):
-            yield Foretold(int((until - rows).max()), 2 * a_day_later / len(rows) - 1)
+        bars = int((until - rows).max())
+        explains_more = a_day_later >= max(ALL_BUT_EDGES * len(rows), agreeing[best] + FEWEST_MORE)
+        if bars > 0 and explains_more and _is_plain(a_day_later, len(rows)):
+            yield Foretold(bars, 2 * a_day_later / len(rows) - 1)
+
+    def _of_starts(self, steps: Floats) -> Iterator[Foretold]:
+        """Yield the periods whose remaining move the column follows on their first bars, however weakly.
+
+        This finds a coarse column that was smoothed before it was filled forward, or combined with a finer one after.
+        """
+        count = np.count_nonzero(steps)
+        for grid in self._grids:
+            at_starts = steps[grid.firsts]
+            is_coarse = np.count_nonzero(at_starts) == count
+            least_errors = ERRORS_AT_STARTS if is_coarse else FEWER_STANDARD_ERRORS
+
+            # The newest close has little part in an average's step, but much in how that step differs from the last.
+            views = [at_starts]
+            if is_coarse:
+                views.append(np.diff(at_starts, axis=0, prepend=0) * (at_starts != 0))
+            for view in views:
+                correlation = _correlation(np.sign(view), grid.rests, span=1, least_errors=least_errors, is_sparse=True)
+                if abs(correlation) > MOST_AT_STARTS:
+                    yield Foretold(grid.bars_ahead, correlation, is_filled_forward=True)
+
+    def _of_crossovers(self, held: Floats, changes: Floats) -> Iterator[Foretold]:
+        """Yield the period on whose closes the column is a crossover of averages. Its busiest instrument is tested."""
+        place = np.count_nonzero(changes, axis=0).argmax()
+        count = np.count_nonzero(changes[:, place])
+        grid = next((each for each in self._grids if np.count_nonzero(changes[each.firsts, place]) == count), None)
+        if grid and is_unfinished_crossover(np.exp(self._levels[grid.lasts, place]), held[grid.firsts, place]):
+            yield Foretold(grid.bars_ahead, 1.0, is_filled_forward=True)
+
+    @cached_property
+    def _grids(self) -> list[_Grid]:
+        """The bars in months, weeks, days and so on, longest first."""
+        sums = np.vstack([np.zeros_like(self._moves[0]), self._moves.cumsum(axis=0)])
+        grids = []
+        for periods in self._calendars():
+            lasts = np.flatnonzero(np.diff(periods, append=periods[-1] + 1))
+            firsts = np.append(0, lasts[:-1] + 1)
+            later_bars = lasts - firsts
+            rests = (sums[lasts] - sums[firsts]) / np.sqrt(np.maximum(later_bars, 1))[:, None]
+            if later_bars.any():
+                grids.append(_Grid(firsts, lasts, rests, int(later_bars.max())))
+        return grids
 
     def _calendars(self) -> Iterator[Ints]:
         """Yield the number of each step's month, week, day and so on, for the periods that have several bars."""

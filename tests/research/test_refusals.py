@@ -88,6 +88,23 @@ def test_a_crash_needs_no_confirmation(gap: float, volume: float) -> None:
     assert run.metrics["total_return_pct"] == pytest.approx(110 * gap - 100)
 
 
+VOLUMES = np.random.default_rng(0).uniform(0.7e9, 1.3e9, 40)
+
+
+@pytest.mark.parametrize("ratio", [5 / 4, 4 / 3, 3 / 2, 5 / 2])
+@pytest.mark.parametrize("overnight", [0.975, 1, 1.025])
+def test_an_uncommon_split_is_refused_if_trading_stays_calm(ratio: float, overnight: float) -> None:
+    volumes = np.where(np.arange(40) < 20, VOLUMES, VOLUMES * ratio)
+    with pytest.raises(QuorumError, match="as in a split"):
+        backtest(bars=bars_of(overnight / ratio, volumes), signal=LONG)
+
+
+@pytest.mark.parametrize("gap", [0.8, 0.75, 0.4])
+def test_the_same_fall_with_heavy_trading_is_a_crash(gap: float) -> None:
+    run = backtest(bars=bars_of(gap, np.where(np.arange(40) == 20, 1e10, VOLUMES)), signal=LONG, venue=FREE)
+    assert run.metrics["total_return_pct"] == pytest.approx(110 * gap - 100)
+
+
 @pytest.mark.parametrize(
     ("signal", "is_held"),
     [

@@ -22,6 +22,7 @@ Adjustment = Literal["", "raw", "unadjusted", "adjusted"]
 Unmodeled = Literal[
     "dividends",
     "splits",
+    "calm gaps",
     "negative prices",
     "unchecked",
     "doubtful",
@@ -32,7 +33,8 @@ Unmodeled = Literal[
     "raw",
 ]
 """Some count even without times: `dividends` says that all others are known, `jumps` that the splits are known,
-`only closes` that no bar has a range, and `raw` that the prices include no dividends.
+`only closes` that no bar has a range, and `raw` that the prices include no dividends. `splits` are gaps by a split's
+ratio, and `calm gaps` those after which trading went on as usual.
 """
 
 

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from quorum.archive.column_checks import Floats, Ints, Mask
 from quorum.archive.importers.batch import ImportBatch
 from quorum.archive.importers.clues import known_kind
-from quorum.archive.importers.report import Gaps, Outliers
+from quorum.archive.importers.report import Gaps, ImportReport, Outliers, Unmodeled
+from quorum.archive.importers.split_gaps import follow_calm_gaps, follow_splits
 from quorum.archive.layout import MARKET_KINDS, by_value
 from quorum.connectors.external_data import utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
@@ -33,15 +34,6 @@ MISSING_MARKERS = (-1, -9, -99, -99.99, -999, -999.99, -9_999, -99_999, -999_999
 OPEN_WEEKS = 4
 SELDOM = 0.25
 """A weekday with at most this share of the busiest one's bars has only special sessions."""
-SMALL_SPLITS = {5 / 4: 0.01, 4 / 3: 0.01, 3 / 2: 0.02}
-"""Ratios below 2, each with how far an open may be from the price that it implies. Reverse splits are larger."""
-LEAST_LARGE_SPLIT = 1.75
-OVERNIGHT_MOVE = 0.03
-LARGE_SPLIT_MOVE = 0.04
-"""How far an open may be from the price that a larger split implies."""
-USUAL_BARS = 20
-CRASH_FACTOR = 3
-"""A crash has this many times the median range or volume of the bars before it."""
 
 
 def measure(batch: ImportBatch) -> None:
@@ -80,8 +72,8 @@ def _measure_instruments(batch: ImportBatch) -> None:
     may_hide_splits &= batch.settings.define.get("prices", "").lower() != "adjusted"
     found = []
     for key, rows in by_value(table, "key"):
-        if may_hide_splits and (follow := _follow_splits(rows)).any():
-            report.unmodeled.setdefault(key, {})["splits"] = rows["observed_at"].to_numpy()[1:][follow].tolist()
+        if may_hide_splits:
+            _note_gaps(report, key, rows)
         if rows.num_rows > 1 or len(report.keys) == 1:
             found.append(market_measures(batch.kind, rows))
     if batch.numbered and (holes := [each for each, _ in found if each]):
@@ -90,6 +82,15 @@ def _measure_instruments(batch: ImportBatch) -> None:
     if moves := [each for _, each in found if each]:
         total = {name: sum(getattr(each, name) for each in moves) for name in ("rows", "spikes")}
         report.outliers = replace(max(moves, key=lambda each: (each.spikes > 0, abs(each.largest_pct))), **total)
+
+
+def _note_gaps(report: ImportReport, key: str, bars: pa.Table) -> None:
+    """Note the ends of the bars that may follow a split. A backtest sees only closes, and could not tell."""
+    ends = bars["observed_at"].to_numpy()[1:]
+    found: dict[Unmodeled, Mask] = {"splits": follow_splits(bars), "calm gaps": follow_calm_gaps(bars)}
+    for noted_as, follow in found.items():
+        if follow.any():
+            report.unmodeled.setdefault(key, {})[noted_as] = ends[follow].tolist()
 
 
 def kept_below_zero(batch: ImportBatch) -> Mask:
@@ -118,46 +119,6 @@ def kept_below_zero(batch: ImportBatch) -> Mask:
         are_futures = all(known_kind(key, batch) == "future" for key in set(keys[kept]))
         batch.note("prices below zero were kept" + ("" if are_futures else "; unless this is a future, check the file"))
     return kept
-
-
-def _follow_splits(table: pa.Table) -> Mask:
-    """Return which bars but the first open at a fraction or a multiple of the close before them."""
-    gaps = table["open"].to_numpy()[1:] / table["close"].to_numpy()[:-1]
-    ratios = np.maximum(gaps, 1 / gaps)
-    found: Mask = (ratios > LEAST_LARGE_SPLIT) & np.isclose(ratios, np.round(2 * ratios) / 2, rtol=LARGE_SPLIT_MOVE)
-    for before in np.flatnonzero(found).tolist():
-        found[before] = not _is_rush(_bars_up_to(table, before + 1), max(1 / gaps[before], 1))
-    for split, tolerance in SMALL_SPLITS.items():
-        for before in np.flatnonzero(np.isclose(1 / gaps, split, rtol=tolerance)).tolist():
-            found[before] = not _is_crash(_bars_up_to(table, before + 1))
-    return found
-
-
-def _bars_up_to(table: pa.Table, last: int) -> pa.Table:
-    return table[max(last - USUAL_BARS, 0) : last + 1]
-
-
-def _is_rush(bars: pa.Table, new_shares: float = 1) -> bool:
-    """Return whether the last bar is far busier than those before, even if each share has become `new_shares`."""
-    volumes = bars["volume"].to_numpy()
-    is_daily = bars["interval_ns"][0].as_py() >= NS_PER_DAY  # a session's first minutes are always busy
-    return bool(is_daily and volumes[-1] > CRASH_FACTOR * new_shares * np.median(volumes[:-1]) > 0)
-
-
-def _is_crash(bars: pa.Table) -> bool:
-    """Return whether the last bar is unusually wide or busy, locked at a limit, or wins back half of its gap.
-
-    A split leaves trading as it was.
-    """
-    before, close = bars["close"].to_numpy()[-2:]
-    if close > (before + bars["open"][-1].as_py()) / 2:
-        return True
-    ranges = bars["high"].to_numpy() / bars["low"].to_numpy() - 1
-    usual_range = float(np.median(ranges[:-1]))
-    is_wide = ranges[-1] > max(CRASH_FACTOR * usual_range, OVERNIGHT_MOVE)
-    is_locked = usual_range > 0 and ranges[-1] == 0
-    is_daily = bars["interval_ns"][0].as_py() >= NS_PER_DAY
-    return bool(is_wide or _is_rush(bars) or (is_daily and is_locked))
 
 
 def market_measures(kind: str, table: pa.Table) -> tuple[Gaps | None, Outliers | None]:

@@ -1,6 +1,6 @@
 """Finds the jumps in a run's prices that no corporate action explains, and tells likely splits from possible crashes.
 
-A split moves the price between two bars, by a whole ratio or 3 for 2, and leaves trading as it was. Only an import sees
+A split moves the price between two bars, by a ratio of small numbers, and leaves trading as it was. Only an import sees
 the opens and volumes that show this, so it notes such gaps. A move inside a daily bar is real, unless it is huge.
 """
 
@@ -20,7 +20,7 @@ AFTER_GAP = 0.1
 SMALLEST_GAP = 1.1
 """Ratio of closes below which a noted gap has closed again, or lies outside the run."""
 SMALLEST_SPLIT = 1.5
-"""Falls of 20 % and 25 % are far more often bad news than splits of 5 for 4 and 4 for 3, so those are only named."""
+"""A smaller fall is far more often bad news than a split, unless an import has seen that trading stayed calm."""
 LARGEST_USUAL_MOVE = 1.75
 """Ratio of prices up to which a rise, or the move of a week or a month, is no sign of a split."""
 LARGEST_CRASH = 4.5
@@ -87,7 +87,7 @@ class SampledPrices(NamedTuple):
         whole = np.maximum(np.round(ratios), 2)
         has_gap = self._contain("splits", ratios)
         fits_gap = np.isclose(ratios, whole, rtol=AFTER_GAP) | np.isclose(ratios, SMALLEST_SPLIT, rtol=NEAR)
-        is_split = has_gap & fits_gap
+        is_split = (has_gap & fits_gap) | self._contain("calm gaps", ratios)
 
         # Prices may only look adjusted, because they have many decimals. So a stock's gap still counts.
         if self.are_splits_known:
@@ -103,7 +103,7 @@ class SampledPrices(NamedTuple):
         # A week hides the gap inside its bar, and no import looks for gaps among ticks.
         is_hidden = (self.bar_ns != NS_PER_DAY) & (moves < 1) & np.isclose(ratios, whole, rtol=NEAR)
         is_clear = is_split | (is_near & (is_hidden | (ratios > LARGEST_CRASH)))
-        return has_gap | is_near, is_clear & (self.closes or self.is_stock)
+        return has_gap | is_split | is_near, is_clear & (self.closes or self.is_stock)
 
     def _contain(self, noted_as: str, ratios: Floats) -> Mask:
         """Return which moves contain a gap that an import has noted, and that no corporate action explains."""

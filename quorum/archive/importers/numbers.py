@@ -52,7 +52,8 @@ def _may_group_by_points(texts: Mapping[str, pa.ChunkedArray], batch: ImportBatc
     """Return whether a CSV file may come from a country in which 15.951 is a whole number.
 
     Three decimals alone do not suggest it, because many currencies have them. A semicolon as the separator does, as do
-    dates such as 08.05.2023, and volumes with three decimals.
+    dates such as 08.05.2023, and volumes with three decimals. Spreadsheets write tabs in every country, so beside those
+    a date such as 08/05/2023 is enough.
     """
     if not batch.report.separator or batch.vendor.name:
         return False
@@ -60,9 +61,10 @@ def _may_group_by_points(texts: Mapping[str, pa.ChunkedArray], batch: ImportBatc
     if any(re.search(r"\.(\d\d?|\d{4,})$", value) for values in sampled.values() for value in values):
         return False
     dates = batch.time_cells.columns if batch.time_cells else ()
+    mark = r"\. ?" if batch.report.separator == "," else r"(\. ?|[/-])"
     return (
         batch.report.separator == ";"
-        or any(mostly(column, r"^\d\d?\. ?\d\d?\. ?\d\d") for column in dates)
+        or any(mostly(column, rf"^\d\d?{mark}\d\d?{mark}\d\d") for column in dates)
         or any("." in value for value in sampled.get("volume", ()))
     )
 

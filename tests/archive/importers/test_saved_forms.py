@@ -74,7 +74,12 @@ def test_a_text_that_was_written_as_no_formula_is_restored(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(
-    ("line", "volume"), [("16.01.2024;{0};{0};{0};{0};{1}", "587"), ("2024-01-16,{0},{0},{0},{0},{1}", "587.926")]
+    ("line", "volume"),
+    [
+        ("16.01.2024;{0};{0};{0};{0};{1}", "587"),
+        ("16/01/2024\t{0}\t{0}\t{0}\t{0}\t{1}", "587"),
+        ("2024-01-16,{0},{0},{0},{0},{1}", "587.926"),
+    ],
 )
 def test_a_point_that_may_group_thousands_is_not_guessed(tmp_path: Path, line: str, volume: str) -> None:
     lines = [line.replace("16", day).format("15.951", volume) for day in ("16", "17")]

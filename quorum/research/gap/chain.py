@@ -7,7 +7,6 @@ limits.
 
 from collections.abc import Collection, Iterator, Mapping
 from decimal import Decimal, localcontext
-from itertools import accumulate
 from pathlib import Path
 
 import msgspec
@@ -130,7 +129,10 @@ def _setups(session: LiveSession, inputs: GapInputs) -> list[GapStep]:
         GapStep.FUNDING: session.has_real_funding,
         GapStep.REJECTIONS: bool(session.journaled(OrderRejected)),
     }
-    return list(accumulate(GapStep, lambda earlier, step: step if needed.get(step, True) else earlier))
+    setups: list[GapStep] = []
+    for step in GapStep:
+        setups.append(step if needed.get(step, True) else setups[-1])
+    return setups
 
 
 def _repeats(session: LiveSession, account: ReplayAccount) -> bool:

@@ -37,8 +37,9 @@ def follow_splits(table: pa.Table) -> Mask:
 def follow_calm_gaps(table: pa.Table) -> Mask:
     """Return which bars but the first open lower by an uncommon split's ratio, and then trade as usual."""
     gaps = _gaps(table)
-    found: Mask = np.isclose(1 / gaps[:, None], UNCOMMON_SPLITS, rtol=OVERNIGHT_MOVE).any(axis=1)
-    for before in np.flatnonzero(found).tolist():
+    is_near = np.isclose(1 / gaps[:, None], UNCOMMON_SPLITS, rtol=OVERNIGHT_MOVE).any(axis=1)
+    found = np.zeros(len(gaps), np.bool_)
+    for before in np.flatnonzero(is_near).tolist():
         bars = _bars_up_to(table, before + 1)
         has_volume = np.ptp(bars["volume"].to_numpy()[:-1]) > 0  # a constant is a placeholder, and shows no calm
         stands_out = 1 - gaps[before] > CALM_RANGES * np.median(_ranges(bars)[:-1])

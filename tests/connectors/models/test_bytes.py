@@ -8,7 +8,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from quorum.connectors.models import client
+from quorum.connectors.models import client, provider_of
 from quorum.connectors.voters.protocol import Failure, Opinion
 from quorum.replay.cassette.gateway import answered
 from quorum.schemas.checks import check
@@ -73,12 +73,14 @@ def test_any_response_bytes_yield_an_opinion_or_a_failure(
     wire: Wire, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "WAIT_S", 0.001)
-    desk = Desk(settings_of(wire, server), per_day_usd=None)  # all examples would share the default budget
+    model = settings_of(wire, server)
+    provider = provider_of(model, 20.0)
     seen: dict[type[Any], int] = {Opinion: 0, Failure: 0}
 
     @settings(max_examples=sized(60, nightly=150), deadline=None, suppress_health_check=list(HealthCheck))
     @given(st.lists(_answers(wire), min_size=1, max_size=2))
     def holds(script: list[Response]) -> None:
+        desk = Desk(model, provider)  # a new client, because one that has met rate limits rightly stops calling
         server.plays(script)
         answer = desk.ask(20.0)
         check(answered(question(), answer, 7))

@@ -5,7 +5,6 @@ import re
 import shutil
 import subprocess
 import sys
-import urllib.request
 from collections.abc import Iterator
 from itertools import takewhile
 from pathlib import Path
@@ -18,6 +17,7 @@ from quorum.schemas.codec import decode
 from quorum.schemas.topics import TOPIC_OF
 from tests.support.architecture.tree import ROOT
 from tests.support.cli.commands import EXAMPLES, quorum
+from tests.support.health import page_at
 from tests.support.installed import BLOCK, HINT, User, copy_of_the_clone, new_user
 from tests.support.patience import wait_for
 from tests.support.s3 import s3_client
@@ -115,8 +115,4 @@ def test_make_demo_works_in_a_new_clone(tmp_path: Path) -> None:
 
 
 def answers(port: int) -> bool:
-    try:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/login"):
-            return True
-    except OSError:
-        return False
+    return page_at(f"http://127.0.0.1:{port}/login").is_ok

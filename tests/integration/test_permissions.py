@@ -11,8 +11,6 @@ from functools import partial
 from itertools import product
 from pathlib import Path
 from unittest.mock import Mock
-from urllib.error import HTTPError, URLError
-from urllib.request import urlopen
 
 import pytest
 import yaml
@@ -57,6 +55,7 @@ from quorum.testkit.venue.server import serve
 from tests.support.cli.commands import CommandResult, quorum
 from tests.support.connectors.receivers import HttpReceiver, running
 from tests.support.connectors.venues.rig import SPOT
+from tests.support.health import page_at
 from tests.support.integration.session import Session, sample_events, settings_of, write_live_book
 from tests.support.integration.venues import VenueSession
 from tests.support.patience import PATIENCE_S
@@ -139,13 +138,8 @@ def enter(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> Kafka:
 
 def names_missing_permission(port: int, user: str) -> bool:
     """Return whether a worker is not ready and its health page names the missing permission."""
-    try:
-        urlopen(f"http://127.0.0.1:{port}/readyz").close()
-    except HTTPError as error:
-        return f"user '{user}' lacks Read on topic" in error.read().decode()
-    except URLError:
-        pass  # not listening yet
-    return False
+    page = page_at(f"http://127.0.0.1:{port}/readyz")
+    return not page.is_ok and f"user '{user}' lacks Read on topic" in page.text
 
 
 def topic_text(kafka: Kafka, topic: str) -> str:

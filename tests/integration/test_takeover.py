@@ -4,9 +4,8 @@ import json
 import os
 import signal
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 
@@ -16,6 +15,7 @@ from quorum.runtime.crashes import CRASHED
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
+from tests.support.health import page_at
 from tests.support.integration.readings import JournalCount
 from tests.support.integration.session import Session, sample_events, write_live_book, wrongly_answered
 from tests.support.patience import PATIENCE_S
@@ -69,9 +69,8 @@ def test_a_worker_replaces_its_killed_processes(kafka: Kafka, tmp_path: Path) ->
     events = sample_events(book, 300)
 
     def page(name: str) -> str:
-        with suppress(OSError), urlopen(f"http://127.0.0.1:{port}/{name}") as answer:
-            return str(answer.read().decode())
-        return ""
+        found = page_at(f"http://127.0.0.1:{port}/{name}")
+        return found.text if found.is_ok else ""
 
     with closing(Session(kafka, tmp_path)) as session:
         session.books = [tmp_path / "alpha.yaml"]

@@ -6,12 +6,12 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 import yaml
 
-from tests.support.patience import PATIENCE_S, wait_for
+from tests.support.health import page_at
+from tests.support.patience import wait_for
 from tests.support.timeouts import RUN
 
 NO_SEAWEEDFS = "no SeaweedFS: `weed` is not on the PATH"
@@ -45,11 +45,7 @@ def running_seaweedfs(folder: Path) -> Iterator[str]:
 
     def answers() -> bool:
         assert server.poll() is None, (folder / "weed.log").read_text()
-        try:
-            urlopen(f"{url}/healthz", timeout=PATIENCE_S).close()
-        except OSError:
-            return False
-        return True
+        return page_at(f"{url}/healthz").is_ok
 
     try:
         wait_for(answers)

@@ -14,7 +14,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
-from urllib.request import urlopen
 
 from quorum.replay.cassette.find_questions import ArchiveSpan, record_span
 from quorum.replay.cassette.recorded import RecordedVerdicts
@@ -23,6 +22,7 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import ModelCallEnded, VerdictGiven
+from tests.support.health import page_at
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 SERVERS = ("llama-server", "ollama")
@@ -80,7 +80,7 @@ def serving(program: str, weights: Path, folder: Path) -> Iterator[str]:
 def _wait_for(url: str, server: subprocess.Popen[bytes], log: Path) -> None:
     until = time.monotonic() + PATIENCE_S
     while server.poll() is None and time.monotonic() < until:
-        with suppress(OSError), urlopen(url, timeout=PATIENCE_S):
+        if page_at(url).is_ok:
             return
         time.sleep(0.1)
     raise RuntimeError(f"the server has not started:\n{log.read_text()}")

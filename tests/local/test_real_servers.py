@@ -42,7 +42,9 @@ def test_ollama_on_its_defaults_reads_the_whole_question_of_ask(
     with serving("ollama", weights, tmp_path) as endpoint, mornings(tmp_path, monkeypatch) as user:
         user.services.filings.append(Report("2025-12-10T16:30:00", "10-K", facts))
         for minute in range(60):
-            title = f"Nvidia {' '.join(random.sample(words, 6))} in {random.randrange(10**9):,} cases"
+            # The news are limited by their characters, and each digit is a token.
+            figures = " and ".join(f"{random.randrange(10**12):,}" for _ in range(3))
+            title = f"Nvidia {' '.join(random.sample(words, 6))} in {figures} cases"
             user.services.articles.append(Article(f"2026-02-04T10:{minute:02}:00Z", title))
         (nvda,) = user.ask("2026-02-04T13:00", "NVDA", "--model", f"ollama:small@{endpoint}")["symbols"]
 

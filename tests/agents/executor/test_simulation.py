@@ -24,7 +24,7 @@ def _book_all_funding(state: ExecutorState, inst: TradedInstrument, payments: Se
 MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "an order ends before its trades add up": lambda p: p.setitem(life.TRANSITIONS, ("sent", "seen_ended"), "ended"),
     "a cancel counts once it is sent": lambda p: p.setitem(life.TRANSITIONS, ("open", "cancel"), "ending"),
-    "not found means lost": lambda p: p.setattr(reports, "_deadline", lambda *_: 0),
+    "not found means lost": lambda p: p.setattr(reports, "_visible_by", lambda *_: 0),
     "an unidentified trade is external": lambda p: p.setattr(trades, "_may_own", lambda *_: False),
     "fees in the coin are ignored": lambda p: p.setattr(trades, "_book_coin_fee", lambda *_: None),
     "funding is ignored": lambda p: p.setattr(trades, "on_funding", lambda *_: None),
@@ -34,7 +34,9 @@ MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "a stop fails without a failure": lambda p: p.setattr(protection, "MAX_FAILURES", 0),
     "whole positions are dust": lambda p: p.setattr(protection, "_is_dust", lambda _, quantity: bool(quantity)),
     "the owner's funding is the book's": lambda p: p.setattr(trades, "on_funding", _book_all_funding),
-    "the owner's trades are the book's": lambda p: p.setattr(trades, "_taken", lambda _, trade: trade.quantity),
+    "the owner's trades are the book's": lambda p: p.setattr(
+        trades, "_taken_from_book", lambda _, trade: trade.quantity
+    ),
     "the rules are read only once": lambda p: p.setattr(
         markets, "task", lambda _: VenueCall(Rank.POLL, ReadMarkets(), NEVER)
     ),

@@ -73,6 +73,7 @@ from tests.support.simulation.refusals import LossLimits, false_refusals
 EXACT = Context(prec=80)
 SLACK = 1 + Decimal("1e-9")
 """Tolerance for rounded limits."""
+LIQUIDATION = "external/liquidation/"
 AVERAGE_STEP = Decimal("1e-9")
 """Tolerance per fill for realised PnL, because average costs are rounded; cash, equity and quantities are exact."""
 
@@ -128,6 +129,8 @@ class Checker:
         self._last_fill: dict[str, tuple[int, Decimal]] = {}
         self._approved_today: Counter[int] = Counter()
         self._delisted: set[str] = set()
+        self._liquidations: dict[int, dict[str, Decimal]] = {}
+        """By time, the prices at which the venue closes all positions."""
         self._restated: dict[str, tuple[int, Decimal]] = {}
         """Journal position of an instrument's last split or delisting, and the position after it."""
         self._asked: dict[str, ConfirmationRequested] = {}
@@ -169,6 +172,9 @@ class Checker:
 
     def violations(self, events: list[Event]) -> list[Violation]:
         """Process all events of a run, and return its violations."""
+        for event in events:
+            if isinstance(event, OrderFilled) and event.order.startswith(LIQUIDATION):
+                self._liquidations.setdefault(event.occurred_at, {})[event.key] = event.price
         self.bars = {(each.key, each.occurred_at): each for each in events if isinstance(each, BarClosed)}
         with localcontext(EXACT):
             for event in events:
@@ -369,6 +375,9 @@ class Checker:
     # Fills
 
     def _on_filled(self, fill: OrderFilled) -> None:
+        if fill.order.startswith(LIQUIDATION):
+            self._on_liquidated(fill)
+            return
         order = self.orders.get(fill.order)
         if order is None:
             self._report("unknown order", fill, "", f"filled {fill.order!r}, which was never requested")
@@ -393,6 +402,20 @@ class Checker:
         if after * order.sign > 0:
             self._check_opening(order, fill, before, after)
         self._last_fill[name] = (fill.seq, fill.price)
+
+    def _on_liquidated(self, fill: OrderFilled) -> None:
+        """Check that the venue closes whole positions, and only in an account that is ruined at their fills' prices."""
+        accounts = self.accounts
+        is_ruined = True
+        if prices := self._liquidations.pop(fill.occurred_at, None):  # the first fill of a liquidation
+            accounts.price |= prices
+            rates = {each.id: Decimal(repr(each.maintenance_margin_pct)) / 100 for each in self.book.instruments}
+            margin = sum(abs(accounts.worth(name)) * rate for name, rate in rates.items())
+            is_ruined = accounts.equity() <= margin * SLACK
+        self._realised = accounts.fill(fill.key, fill)
+        self._fills += 1
+        if accounts.quantity[fill.key] or not is_ruined:
+            self._report("unknown order", fill, fill.key, "the venue liquidated a sound account, or part of a position")
 
     def _check_opening(self, order: Order, fill: OrderFilled, before: Decimal, after: Decimal) -> None:
         """Check a fill that opens or increases a position against all of its limits."""

@@ -33,8 +33,8 @@ SIGNALS = (
     "np.where(rows % 50 > 30, np.nan, side)",
     '{"position": side, "stop_pct": np.full(len(rows), 0.5), "take_profit_pct": np.full(len(rows), 2.0)}',
     '{"position": side, "trail_pct": np.full(len(rows), 1.0)}',
-    '{"position": side, "stop": decided * (1 - side / 100)}',
-    '{"position": side, "trail_price": decided * (1 - side / 50)}',
+    '{"position": side, "stop": np.abs(decided) * (1 - side / 100)}',
+    '{"position": side, "trail_price": np.abs(decided) * (1 - side / 50)}',
     '{"enter_long": side > 0, "exit_long": side < 0, "stop_pct": np.full(len(rows), 0.5)}',
     '{"enter_long": side > 0, "enter_short": side < 0}',
 )

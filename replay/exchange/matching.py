@@ -192,6 +192,8 @@ def match(order: Working, moment: Moment, stretch: Stretch) -> Hit | None:
     if order.may_take and is_marketable:
         return Hit(end, phase)
     resting_price = gap_price if phase == "open" else level
+    if phase == "close" and is_marketable:  # it came to rest in an overlapping bar, and this one never had its price
+        resting_price = moment.values[HIGH if buys else LOW]
     return Hit(resting_price, phase, "maker") if end_excess < 0.0 else None
 
 

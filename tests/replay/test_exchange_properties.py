@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 from hypothesis import event as note
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from quorum.market.frame import BAR, QUOTE, TRADE
@@ -23,7 +23,7 @@ from quorum.schemas.events.execution import (
     OrderRejected,
     OrderRequested,
 )
-from tests.support.replay.exchange_cases import IDS, INSTRUMENTS, STEP, Case, cases
+from tests.support.replay.exchange_cases import IDS, INSTRUMENTS, STEP, Case, case_of, cases
 from tests.support.replay.venue import Row, book_of, drive, frame_of, ns, order, send
 
 ENDS = (OrderRejected, OrderCanceled, OrderExpired)
@@ -218,6 +218,7 @@ def test_no_fill_beats_the_best_price_of_its_row(case: Case) -> None:
 
 
 @given(cases)
+@example(case_of(seed=59910, row_count=56, order_count=20))  # a limit order rests between two overlapping bars
 def test_without_slippage_a_bar_fills_only_at_prices_within_its_range(case: Case) -> None:
     rows = [row for row in case.rows if row.kind == BAR]
     events, _ = run(case._replace(rows=rows, venue=case.venue | {"slippage_bps": 0.0}, cuts=[]))

@@ -41,7 +41,8 @@ def follow_calm_gaps(table: pa.Table) -> Mask:
     found = np.zeros(len(gaps), np.bool_)
     for before in np.flatnonzero(is_near).tolist():
         bars = _bars_up_to(table, before + 1)
-        has_volume = np.ptp(bars["volume"].to_numpy()[:-1]) > 0  # a constant is a placeholder, and shows no calm
+        volumes = bars["volume"].to_numpy()[:-1]
+        has_volume = len(np.unique(volumes[volumes > 0])) > 1  # a constant is a placeholder, and shows no calm
         stands_out = 1 - gaps[before] > CALM_RANGES * np.median(_ranges(bars)[:-1])
         found[before] = has_volume and stands_out and not _is_crash(bars, 1 / gaps[before])
     return found

@@ -95,8 +95,8 @@ def test_a_function_in_hostile_markets(first):
     assert sum(map(in_hostile_market, range(first, first + 20))) > 500
 
 
-@pytest.mark.parametrize("first", [0, *(pytest.param(n, marks=pytest.mark.nightly) for n in range(5, 200, 5))])
-def test_signals_and_weights_in_markets_with_holes_and_actions(first, tmp_path: Path, monkeypatch):
+@pytest.mark.parametrize("seeds", [range(5), pytest.param(range(5, 200), marks=pytest.mark.nightly)], ids=str)
+def test_signals_and_weights_in_markets_with_holes_and_actions(seeds, tmp_path: Path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    books = (each for seed in range(first, first + 5) for each in random_books(seed, tmp_path))
-    assert sum(passed_over(book, shared.data) for shared, book in books) > 200
+    books = (each for seed in seeds for each in random_books(seed, tmp_path))
+    assert sum(passed_over(book, shared.data) for shared, book in books) > 40 * len(seeds)

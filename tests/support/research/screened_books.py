@@ -97,7 +97,7 @@ def random_books(seed: int, folder: Path, *, with_atrs: bool = False) -> Iterato
         return build_book(*changed_settings(book, rule, None, changes, archive))
 
     markets = [_bars(draw, symbol, times, has_holes=len(symbols) > 1 or random.random() < 0.3) for symbol in symbols]
-    frames = FrameArchive(pa.concat_tables(bars for bars, _ in markets), None, build)
+    frames = FrameArchive(pa.concat_tables(bars for bars, _ in markets), None, build, "label")
     if kind == "weights":
         frames.add_weights(_weights(draw, symbols, times, markets[0][0]))
     else:

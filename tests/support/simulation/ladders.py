@@ -9,8 +9,10 @@ from msgspec.structs import replace
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.decisions import BreakerTripped, TradeApproved
+from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised
 from tests.support.simulation.accounts import MARKET, Violation
+from tests.support.simulation.checker import LIQUIDATION
 from tests.support.simulation.hostile import Run, Scenario
 from tests.support.strategies.rules import rule_file
 
@@ -96,8 +98,10 @@ def floods(run: Run) -> Iterator[Violation]:
 
 def false_alarms(run: Run) -> Iterator[Violation]:
     """Yield what the desk holds against the simulated exchange, which keeps the contract."""
+    # A liquidation rightly halts the book. `Checker` verifies that the account was ruined.
+    liquidations = {each.id for each in run.events if isinstance(each, OrderFilled) and LIQUIDATION in each.order}
     for event in run.events:
-        if isinstance(event, BreakerTripped) and event.rule == "invariant":
+        if isinstance(event, BreakerTripped) and event.rule == "invariant" and event.cause not in liquidations:
             yield Violation("false alarm", event.observed_at, event.key, event.reason)
         elif isinstance(event, AlertRaised) and ("reconcile" in event.text or "is still open" in event.text):
             yield Violation("false alarm", event.observed_at, event.key, event.text)

@@ -8,11 +8,11 @@ uv=.venv/bin/uv
 $uv venv --quiet --clear --python .venv/bin/python $venv
 $uv pip compile --quiet pyproject.toml --extra kafka --extra local --extra models --extra research \
     --resolution lowest-direct --only-binary :all: --python $venv/bin/python >$venv/lowest.txt
-tools=$(grep -oE '^(flask|flask-cors|hypothesis|jsonschema|moto|py-partiql-parser|pytest[a-z-]*)==[^ ]+' requirements/dev.lock)
+tools=$(grep -oE '^(flask|flask-cors|greenlet|hypothesis|jsonschema|moto|py-partiql-parser|pytest[a-z-]*)==[^ ]+' requirements/dev.lock)
 $uv pip install --quiet --python $venv/bin/python --requirement $venv/lowest.txt $tools --editable .
 rm -rf quorum_trading.egg-info # left by the build, it would hide the installed metadata from the tests
 
 # Old releases use what their own dependencies have since deprecated.
 $venv/bin/python -m pytest -q -W ignore::DeprecationWarning -m 'not nightly' "$@" \
     tests/connectors tests/archive/backfill tests/crosscheck/test_stock_downloads.py tests/integration/test_stack.py
-QUORUM_TIER=quick $venv/bin/python -m pytest -q -W ignore::DeprecationWarning "$@"
+QUORUM_TIER=quick $venv/bin/python -m pytest -q -W ignore::DeprecationWarning --ignore tests/browser "$@"

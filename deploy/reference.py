@@ -20,9 +20,9 @@ from quorum.cli.commands import PANELS, Command, all_commands
 from quorum.display.output import json_text
 from quorum.schemas import fields
 from quorum.schemas.base import Event
+from quorum.schemas.book.bar_defaults import defaults_for
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.jsonschema import book_schema, entry_of, sections, settings_in
-from quorum.schemas.book.parse import defaults_for
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import MAX_RECORD_BYTES
 from quorum.schemas.jsonschema import Schema, schema_of

@@ -10,8 +10,8 @@ import msgspec
 
 from quorum.api.listing import ServedBook
 from quorum.replay.difference.changes import PARAMETER, SECTIONS, rule_option
+from quorum.schemas.book.bar_defaults import defaults_for
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.parse import defaults_for
 from quorum.schemas.errors import BookError
 
 Value = float | bool | str | None

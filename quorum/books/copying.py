@@ -13,9 +13,11 @@ from quorum.books.files import parse_settings, with_instruments, written_setting
 from quorum.books.starter import SCHEMA_FILE
 from quorum.runs.replay_inputs import Replayed, local_places
 from quorum.runs.rundir import open_run
+from quorum.schemas.book.bar_defaults import following_bars, of_bar_length
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code, with_code_as
-from quorum.schemas.book.parse import following_bars, of_bar_length, with_values, without_values
+from quorum.schemas.book.idle import without_idle, without_mark
+from quorum.schemas.book.parse import with_values, without_values
 from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
@@ -59,7 +61,7 @@ def _seen_from(folder: Path, written: str, run: Path) -> str:
 
 def settings_of(book: Book, folder: Path) -> dict[str, Any]:
     """Return the fewest settings that give a book, without its operators and accounts. Its code must be in `folder`."""
-    book = replace(book, operators={}, accounts={})
+    book = without_idle(replace(book, operators={}, accounts={}))
     short, full = (
         msgspec.json.decode(msgspec.json.encode(with_code_as(each, lambda code: _file_of(code, folder))))
         for each in (_without_defaults(book), msgspec.to_builtins(book))
@@ -67,7 +69,7 @@ def settings_of(book: Book, folder: Path) -> dict[str, Any]:
     # What follows the bar length is left out, so that it follows a change too. Other values of these must be stated.
     following = following_bars(book)
     stated = {path: value for path, (value, default) in of_bar_length(book).items() if value != default}
-    short = with_values(without_values(short, following), stated)
+    short = without_mark(with_values(without_values(short, following), stated))
     short = {name: value for name, value in short.items() if value != {}}
     full = without_values(full, following)
 

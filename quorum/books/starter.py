@@ -19,8 +19,9 @@ from quorum.books.read_errors import reading
 from quorum.display.output import json_text
 from quorum.files.atomic_writes import atomic_write
 from quorum.files.strict_yaml import parse_yaml
+from quorum.schemas.book.bar_defaults import DAY_MIN, LONG_BAR_MIN
 from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, summary_of
-from quorum.schemas.book.parse import DAY_MIN, LONG_BAR_MIN, parse_book
+from quorum.schemas.book.parse import parse_book
 from quorum.schemas.book.required_limits import suggested_limits, unstated_limits
 from quorum.schemas.errors import BookError, FileAccess
 from quorum.schemas.jsonschema import Schema

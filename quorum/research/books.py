@@ -12,6 +12,7 @@ import numpy as np
 from quorum.books.files import read_settings
 from quorum.books.universe import with_archive
 from quorum.schemas.book.code import Code
+from quorum.schemas.book.idle import after_change
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 from quorum.strategies.host.loading import code_of
@@ -45,11 +46,13 @@ def changed_settings(
         )
     if rule is not None:
         data["strategy"] = _with_rule(data.get("strategy", {}), rule, path.parent)
+        data = after_change(data, ["strategy.rule"])
     if params is not None:
         data = _merged(data, {"strategy": {"with": plain(params)}})
     sections = {name: value for name, value in changes.items() if "." not in name}
     paths = {name: value for name, value in changes.items() if "." in name}
-    return with_archive(with_values(_merged(data, plain(sections)), plain(paths)), path.parent, archive), path
+    data = after_change(_merged(data, plain(sections)), _paths_in(sections))
+    return with_archive(with_values(data, plain(paths)), path.parent, archive), path
 
 
 @contextmanager
@@ -71,7 +74,10 @@ def without_votes(settings: dict[str, Any], rule: Code | str) -> dict[str, Any]:
     if not isinstance(strategy, dict):  # refused when the book is built
         return kept
     own = {name: each for name, each in strategy.items() if name != "with"}
-    return kept | {"strategy": own | {"mode": "advisory", "rule": rule}}
+    return after_change(
+        kept | {"strategy": own | {"mode": "advisory", "rule": rule}},
+        ["analysts.models", "strategy.mode", "strategy.rule"],
+    )
 
 
 def _with_rule(strategy: object, rule: object, folder: Path) -> object:
@@ -93,6 +99,15 @@ def _merged(old: Any, new: Any) -> Any:
     if isinstance(old, dict) and isinstance(new, dict):
         return old | {name: _merged(old.get(name), value) for name, value in new.items()}
     return new
+
+
+def _paths_in(settings: Mapping[str, object]) -> Iterator[str]:
+    """Yield the dotted path of each value in nested settings."""
+    for name, value in settings.items():
+        if isinstance(value, Mapping) and value:
+            yield from (f"{name}.{path}" for path in _paths_in(value))
+        else:
+            yield str(name)
 
 
 def plain(value: Any) -> Any:

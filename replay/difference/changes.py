@@ -17,11 +17,12 @@ from quorum.books.hints import explained, setting_meant, with_unit
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
 from quorum.reports.measures.caveat import CONFIRMABLE
+from quorum.schemas.book.bar_defaults import following_bars
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, Reset
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
-from quorum.schemas.book.parse import Scalar, following_bars, parse_book, with_values, without_values
+from quorum.schemas.book.parse import Scalar, parse_book, restated, with_values, without_values
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerResponse
 from quorum.schemas.jsonschema import field_doc
@@ -240,16 +241,16 @@ def changed_book(book: Book, change: WhatIfChange, rule_file: Code | None = None
     code.
     """
     check_allowed(book, change.settings)
-    data = without_values(msgspec.to_builtins(book), following_bars(book))
+    data = without_values(restated(msgspec.to_builtins(book)), following_bars(book))
     data["instruments"] = list(data["instruments"])
     rule: str | Code = rule_file or book.strategy.rule
     if change.rule is not None:
         rule = _rules(book)[one_of(_rules(book), change.rule, "rule")]
     if rule != book.strategy.rule:
-        data["strategy"] |= {"rule": rule, "with": {}}
+        data = with_values(data, {"strategy.rule": rule, "strategy.with": {}})
     if change.models is not None:
         known = [model.name for model in _models(book)]
-        data["analysts"]["models"] = [one_of(known, name, "model") for name in change.models]
+        data = with_values(data, {"analysts.models": [one_of(known, name, "model") for name in change.models]})
     data = _with_settings(data, change.settings)
     for name in (*data["analysts"]["models"], data["analysts"]["screen"]):
         if name in VOTERS:

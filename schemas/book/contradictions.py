@@ -138,8 +138,6 @@ def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     may_have_stop = book.sets_stop or not isinstance(strategy.rule, str)
     if any(EXITS[setting].needs_stop for setting in exits.in_use) and not may_have_stop:
         yield "exits", "a managed position needs a stop-loss from the start; set exits.stop_pct or strategy.stop_atr"
-    if exits.trail_after_atr and not (exits.trail_atr or exits.trail_pct):
-        yield "exits.trail_after_atr", "has no effect without a trailing stop; set trail_atr or trail_pct"
 
 
 def _replay_contradictions(book: Book) -> Iterator[tuple[str, str]]:
@@ -167,8 +165,6 @@ def _memory_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _lesson_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     lessons = book.lessons
     known = known_conditions(book.asked)
-    if lessons.trust and not lessons.learn:
-        yield "lessons.trust", "has no effect without `learn: true`; set that, or remove this setting"
     kept = min(lessons.window_trades, book.rag.max_trades) if book.rag else lessons.window_trades
     if lessons.learn and kept < lessons.fewest_trades:
         yield "lessons.min_trades", f"needs lessons.window_trades and rag.max_trades of {lessons.fewest_trades} or more"

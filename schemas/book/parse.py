@@ -1,95 +1,81 @@
 """Builds a book from the contents of its file and rejects invalid or contradictory settings."""
 
-import math
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 
 from quorum.schemas.base import venue_of
+from quorum.schemas.book.bar_defaults import defaults_for
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.features import FeatureSettings
+from quorum.schemas.book.idle import (
+    MAY_IDLE,
+    after_change,
+    allowed_to_idle,
+    idle_settings,
+    refuse_idle,
+    without_idle,
+    without_mark,
+)
 from quorum.schemas.book.instrument import implied_by
-from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
+from quorum.schemas.book.risk import SIZING_NUMBERS, RiskSettings
 from quorum.schemas.book.settings import Section, bounded
 from quorum.schemas.errors import BookError
-
-HOUR_MIN = 60
-DAY_MIN = 1440
-LONG_BAR_MIN = 15
-"""Bars at least this long, in minutes, get no questions between them and no latency."""
-DAILY_NEWS_TOKENS = 1_200
-"""Enough for a filing and 20 headlines. The whole question then still fits into a context of 4,096 tokens."""
-_LONGEST_BAR_S = 366 * 86_400
-"""Longer bars get the time limits of this length, which are still within their bounds."""
-
 
 Scalar = int | float | str | bool
 """A single value of a setting."""
 
 
 def parse_book(data: object) -> Book:
-    """Build a book from parsed YAML (maps, lists, scalars). Raises BookError, which names the invalid field."""
+    """Build a book from parsed YAML (maps, lists, scalars). Raises BookError, which names the invalid field.
+
+    No setting of the result is idle. One that a change has switched off gets its default, and any other is refused.
+    """
+    allowed = allowed_to_idle(data)
     try:
-        data = _completed(_with_defaults(data))
+        data = _completed(_with_defaults(_with_sizing(without_mark(data), allowed)))
         book = msgspec.convert(data, Book)
         if (basket_s := max(map(book.basket_s, book.accounts), default=0)) > book.risk.max_order_delay_s:
             book = msgspec.convert(_with_default(data, "risk.max_order_delay_s", basket_s), Book)
     except msgspec.ValidationError as error:
         message = str(error).replace(" - at `key` in `", ", at a name in `").replace(" - at `", ", at `")
         raise BookError(message.replace("`$.", "`")) from None
-    check_book(book)
-    return book
+    _check_values(book)
+    refuse_idle(each for each in idle_settings(book) if each.pattern not in allowed)
+    return without_idle(book)
 
 
-def defaults_for(bar_s: int) -> dict[str, object]:
-    """Return the default values of the settings that depend on the bar length, for bars of `bar_s` seconds.
+def restated(stored: dict[str, Any]) -> dict[str, Any]:
+    """Return a stored book's settings, which have every value, as the start of another book.
 
-    The keys are dotted paths, such as `analysts.every_min`, in which `*` stands for any name. Long bars get no latency,
-    so that a decision at the close fills at the next open.
+    Earlier releases accepted idle settings, so those are not refused. A sizing number can select its method again.
     """
-    bar_min = math.ceil(bar_s / 60)
-    every_min = max(15, bar_min)
-    window_min = max(HOUR_MIN, bar_min)
-    is_long = bar_min >= LONG_BAR_MIN
-    is_daily = bar_min >= DAY_MIN
-    return {
-        "mark_every_min": min(window_min, DAY_MIN),
-        "text.max_texts": 64 if is_daily else 8,
-        "text.max_tokens": DAILY_NEWS_TOKENS if is_daily else None,
-        "text.max_age_s": 60 * window_min,
-        "text.window_min": window_min,
-        "models.*.latency_ms": 0 if is_long else 200,
-        "analysts.every_min": every_min,
-        "analysts.deadline_s": min(max(30, bar_s // 10), 600),
-        "analysts.on_news": not is_long,
-        "strategy.bias_ttl_min": 4 * every_min,
-        "risk.max_price_age_s": max(USUAL_PRICE_AGE_S, 120 * bar_min),
-        "breakers.cooldown_min": window_min,
-        "venue.latency_ms": 0 if is_long else 100,
-    }
+    with suppress(msgspec.ValidationError):  # `parse_book` reports it
+        book = msgspec.convert(stored, Book)
+        sizing = ("sizing", *SIZING_NUMBERS)
+        if all(getattr(book.risk, name) == getattr(RiskSettings(), name) for name in sizing):
+            stored = without_values(stored, [f"risk.{name}" for name in sizing])
+        if patterns := frozenset(each.pattern for each in idle_settings(book)):
+            return stored | {MAY_IDLE: patterns}
+    return stored
 
 
-def of_bar_length(book: Book) -> dict[str, tuple[object, object]]:
-    """Return the value and the default of each of a book's settings that depend on the bar length, by dotted path."""
-    found: dict[str, tuple[object, object]] = {}
-    for path, default in defaults_for(min(book.features.bar_s, _LONGEST_BAR_S)).items():
-        section, _, name = path.rpartition(".")
-        owners: dict[str, object] = {path: getattr(book, section, book)}
-        if section == "models.*":
-            owners = {f"models.{model}.{name}": each for model, each in book.models.items()}
-        found |= {place: (getattr(owner, name), default) for place, owner in owners.items()}
-    return found
-
-
-def following_bars(book: Book) -> list[str]:
-    """Return the paths of the settings that have the default for a book's bar length.
-
-    A stored book has every value, so this is how to tell which of them follow when the bar length changes.
-    """
-    return [path for path, (value, default) in of_bar_length(book).items() if value == default]
+def _with_sizing(data: object, allowed_to_idle: frozenset[str]) -> object:
+    """Return a book's file with the sizing method whose numbers it states, if it names none. Raises BookError."""
+    risk = data.get("risk") if isinstance(data, dict) else None
+    if not isinstance(risk, dict) or "sizing" in risk:
+        return data
+    stated = [name for name in SIZING_NUMBERS if name in risk]
+    methods = {SIZING_NUMBERS[name] for name in stated}
+    if len(methods) == 1:
+        return _with_default(data, "risk.sizing", methods.pop())
+    if any(f"risk.{name}" not in allowed_to_idle for name in stated):
+        raise BookError(f"{' and '.join(stated)} belong to different methods; keep those of one, at `risk.sizing`")
+    return data
 
 
 class _Bars(Section, frozen=True, forbid_unknown_fields=False):
@@ -108,7 +94,7 @@ def _with_defaults(data: object) -> object:
             " the limits that you want under `risk` and `breakers`, since none is on by default"
         )
     bar_s = bounded(msgspec.convert(data, _Bars)).features.bar_s
-    for path, value in defaults_for(min(bar_s, _LONGEST_BAR_S)).items():
+    for path, value in defaults_for(bar_s).items():
         data = _with_default(data, path, value)
     return data
 
@@ -167,8 +153,17 @@ def _with_kind(instrument: object) -> object:
     return implied | instrument if instrument.get("kind") in (None, implied.get("kind")) else instrument
 
 
-def check_book(book: Book) -> None:
-    """Raise BookError if new settings are out of bounds or contradict each other."""
+def check_book(book: Book, running: Book | None = None) -> None:
+    """Raise BookError if new settings are out of bounds, contradict each other, or would have no effect.
+
+    A setting may stay idle if it is so in the `running` book, which an earlier release may have started.
+    """
+    _check_values(book)
+    inherited = list(idle_settings(running)) if running else []
+    refuse_idle(each for each in idle_settings(book) if each not in inherited)
+
+
+def _check_values(book: Book) -> None:
     try:
         bounded(book)
     except msgspec.ValidationError as error:
@@ -181,7 +176,8 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
     """Return a copy of a book's parsed YAML with some settings overridden.
 
     `setting` maps dotted paths, such as `risk.order_pct`, to new values. Missing sections are created. Raises BookError
-    if a path runs through a plain value or past the end of a list. Names are not validated here.
+    if a path runs through a plain value or past the end of a list. Names are not validated here. The file's
+    own settings that the new values switch off are dropped when the result is parsed.
     """
     changed: dict[str, Any] = _copied(data)
     for place, value in setting.items():
@@ -195,7 +191,7 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
             section[int(name) if isinstance(section, list) else name] = value
         except AttributeError, IndexError, TypeError, ValueError:
             raise BookError(f"{place} is not a setting of the book; use a path like risk.order_pct") from None
-    return changed
+    return after_change(changed, setting)
 
 
 def without_values(data: dict[str, Any], paths: Iterable[str]) -> dict[str, Any]:

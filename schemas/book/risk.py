@@ -51,7 +51,8 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     sizing: Literal["fixed_fraction", "volatility", "risk_per_trade", "kelly"] = "fixed_fraction"
     """How the size of an entry is computed. `fixed_fraction` uses `order_pct`, `volatility` aims at
     `target_volatility_pct`, `risk_per_trade` fixes the loss at the stop, and `kelly` applies the Kelly criterion to the
-    book's closed trades."""
+    book's closed trades. If you state the number of one method, such as `risk_per_trade_pct`, the default is that
+    method."""
     target_volatility_pct: Percent = 5.0
     """For sizing `volatility`: the annualized volatility that one position should have, in percent of equity. With 5,
     an instrument with a volatility of 20 % gets 25 % of equity."""
@@ -145,6 +146,14 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     code: Code | None = None
     """Python file with your own risk checks and breakers, relative to the book."""
 
+
+SIZING_NUMBERS = {
+    "target_volatility_pct": "volatility",
+    "risk_per_trade_pct": "risk_per_trade",
+    "kelly_fraction": "kelly",
+    "min_kelly_trades": "kelly",
+}
+"""The method that reads each number. A book that states the number and no `sizing` gets that method."""
 
 NUMERIC_LIMITS = tuple(
     name for name, kind in get_type_hints(RiskSettings).items() if kind in (int, float, int | None, float | None)

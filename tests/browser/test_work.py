@@ -17,7 +17,7 @@ from quorum.api.security.credentials import USUAL
 from quorum.books.files import load_book
 from quorum.connectors.extras import not_installed
 from quorum.runs.rundir import RunDir
-from quorum.schemas.book.parse import of_bar_length
+from quorum.schemas.book.bar_defaults import of_bar_length
 from tests.support.api.prices import daily_csv
 from tests.support.api.serving import Server, serving
 from tests.support.api.workbench import PAID, VOTING

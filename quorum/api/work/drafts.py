@@ -33,9 +33,10 @@ from quorum.replay.difference import changes
 from quorum.replay.difference.changes import Changeable, ModelOption, WhatIfChange
 from quorum.reports.pages.compare import Finished
 from quorum.runs.time_span import as_setting, parse_span
+from quorum.schemas.book.bar_defaults import of_bar_length
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
-from quorum.schemas.book.parse import Scalar, of_bar_length, with_values
+from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
 from quorum.strategies.runtime import require_trusted

@@ -69,7 +69,7 @@ def _simulated(book: Book) -> Book:
     """
     import msgspec
 
-    from quorum.schemas.book.parse import parse_book
+    from quorum.schemas.book.parse import parse_book, with_values
     from quorum.schemas.errors import BookError
     from quorum.streams.hosting.book_conflicts import is_taken_by_live_book
 
@@ -78,4 +78,4 @@ def _simulated(book: Book) -> Book:
     name = book.name + SUFFIX
     if is_taken_by_live_book(name):
         raise BookError(f"{name} is a book of `quorum live`; give the simulated one another name with --set name=NAME")
-    return parse_book(msgspec.to_builtins(book) | {"name": name, "accounts": {}})
+    return parse_book(with_values(msgspec.to_builtins(book), {"name": name, "accounts": {}}))

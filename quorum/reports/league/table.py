@@ -20,8 +20,8 @@ from quorum.reports.league.finding import Evidence, finding_of
 from quorum.reports.league.hit_rate import hit_rate
 from quorum.reports.league.skill import LEVEL, Gains, gains_of
 from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.bar_defaults import DAY_MIN
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.parse import DAY_MIN
 from quorum.schemas.book.web_search import searches_web
 from quorum.schemas.currencies import money_of
 from quorum.schemas.events.accounting import VOTE_NAME

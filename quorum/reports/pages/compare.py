@@ -18,9 +18,9 @@ from quorum.reports.measures.own_time import FIRST_SIGNAL
 from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
 from quorum.runs.replay_inputs import Replayed
 from quorum.runs.rundir import SUMMARY, RunDir, open_run
+from quorum.schemas.book.bar_defaults import following_bars
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.parse import following_bars
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 

@@ -360,7 +360,7 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
     """
     try:
         book = book_of(event.settings)
-        check_book(book)
+        check_book(book, next((each for each in running if each.name == name), None))
         started(book)
         # Having been backtested here is not enough: anyone who can write to the topic could then start an old draft.
         for code in filterfalse(may_run_live, book.hosted_code):

@@ -122,6 +122,7 @@ def _main() -> None:
     with TemporaryDirectory() as folder, ExitStack() as stack:
         os.chdir(folder)
         os.environ.update({f"QUORUM_{each}": f"{folder}/{each}" for each in ("PAPER_DIR", "TOKEN_DIR", "TRIAL_LOG")})
+        os.environ["XDG_STATE_HOME"] = f"{folder}/state"
         _write_runs([arguments.against] if arguments.against else list(QUORUM))
 
         caught_up = Event()

@@ -58,6 +58,7 @@ def worker_environment(kafka: Kafka, root: Path = ROOT) -> dict[str, str]:
 def running(kafka: Kafka, folder: Path, root: Path, *commands: list[str]) -> Iterator[list[int]]:
     """Run programs of a checkout against a namespace, yield their process ids, and kill them at the end."""
     own_files = {"QUORUM_PAPER_DIR": str(folder / "books"), "QUORUM_TRUST_DIR": str(folder / "trusted")}
+    own_files["XDG_STATE_HOME"] = str(folder / "state")
     environment = worker_environment(kafka, root) | own_files
     with ExitStack() as stack:
         pids = []

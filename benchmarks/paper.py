@@ -554,7 +554,8 @@ def play_load(log: EmbeddedLog) -> list[float]:
 def tick_to_order(folder: Path) -> list[float]:
     """Return the ms from each bar to its committed order, for a book with a user's rule that lives in `folder`."""
     book = book_file(folder / "book.yaml", has_own_rule=True)
-    with patch.dict(os.environ, QUORUM_PAPER_DIR=str(folder / "books"), QUORUM_TRUST_DIR=str(folder / "trusted")):
+    folders = {"QUORUM_PAPER_DIR": "books", "QUORUM_TRUST_DIR": "trusted", "XDG_STATE_HOME": "state"}
+    with patch.dict(os.environ, {variable: str(folder / name) for variable, name in folders.items()}):
         return result_of(play_load, folder, str(book))
 
 
@@ -588,6 +589,7 @@ def main() -> None:
     for name in [name for name in os.environ if name.startswith(("QUORUM_", "PYTHONDONT"))]:
         del os.environ[name]
     os.environ.update(KEYS, QUORUM_PAPER_DIR=str(folder / "books"), XDG_CONFIG_HOME=str(folder / "config"))
+    os.environ["XDG_STATE_HOME"] = str(folder / "state")
     print(f"working in {folder}", flush=True)
     fault = ""
     for fault in cases[options.case](folder, options):

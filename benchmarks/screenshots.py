@@ -124,7 +124,10 @@ def _of_a_live_book(page: Page, kafka: Kafka) -> None:
 
 def _of_a_position(page: Page, folder: Path) -> None:
     book = make_book(name="btc", models=0, strategy={"rule": "external"}, risk={"manual_trades": True})
-    with patch.dict(os.environ, QUORUM_PAPER_DIR=str(folder / "paper")), running(book, time.time_ns()) as rig:
+    with (
+        patch.dict(os.environ, QUORUM_PAPER_DIR=str(folder / "paper"), XDG_STATE_HOME=str(folder / "state")),
+        running(book, time.time_ns()) as rig,
+    ):
         rig.trade(1, 40_000.0)
         rig.command(TradeRequested, instrument=book.instruments[0].id, target="long", stop_price=39_500.0)
         rig.trade(2, 40_000.0)
@@ -154,7 +157,7 @@ def _of_three_books(page: Page, folder: Path) -> None:
             rig.trade(1, price)
             yield rig
 
-    with patch.dict(os.environ, QUORUM_PAPER_DIR=str(folder / "paper")):
+    with patch.dict(os.environ, QUORUM_PAPER_DIR=str(folder / "paper"), XDG_STATE_HOME=str(folder / "state")):
         with trading("trend", 39_880.0) as down:
             down.log.store.note_command("cd /home/ann/trading && quorum paper trend.yaml")
         with (

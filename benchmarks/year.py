@@ -88,7 +88,7 @@ def be_paper(books: Path, now: int, feed: Feed | None, *arguments: str) -> None:
 
     run_parts = EmbeddedWorker.run
     WEEK_CLOCK[0] = now
-    os.environ["QUORUM_PAPER_DIR"] = str(books)
+    os.environ.update(QUORUM_PAPER_DIR=str(books), XDG_STATE_HOME=str(books.with_name("state")))
     patch.object(EmbeddedWorker, "run", run_with_feed).start()
     for owner, name in ((time, "time_ns"), (SteadyClock, "__call__"), (SteadyClock, "latest")):
         patch.object(owner, name, lambda *_: WEEK_CLOCK[0]).start()

@@ -85,6 +85,8 @@ class EventLog(BookLog):
     """The topics of some live books. Methods raise one of `errors` if they cannot be reached."""
 
     errors: tuple[type[Exception], ...] = (LogError,)
+    address: str
+    """The value of `--log` that chooses this log."""
 
     @abstractmethod
     def deployment(self) -> str:

@@ -64,6 +64,7 @@ class KafkaLog(EventLog):
     def __init__(self, kafka: Kafka) -> None:
         self.kafka = kafka
         self.where = f"Kafka at {kafka.bootstrap}"
+        self.address = kafka.address
 
     def deployment(self) -> str:
         return deployment(self.kafka)

@@ -82,6 +82,7 @@ def _folders_of_the_session(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["QUORUM_TRUST_DIR"] = str(tmp_path_factory.mktemp("trusted"))
     os.environ["QUORUM_TOKEN_DIR"] = str(tmp_path_factory.mktemp("tokens"))
     os.environ["QUORUM_PAPER_DIR"] = str(tmp_path_factory.mktemp("paper") / "session")
+    os.environ["XDG_STATE_HOME"] = str(tmp_path_factory.mktemp("state") / "session")
     os.environ["QUORUM_CACHE_DIR"] = str(tmp_path_factory.mktemp("cache"))
     os.environ["QUORUM_TRIAL_LOG"] = str(tmp_path_factory.mktemp("trials") / "session")
 
@@ -94,12 +95,14 @@ def _no_keys_of_earlier_modules() -> None:
 
 @pytest.fixture(autouse=True)
 def _state_of_the_test() -> Iterator[None]:
-    """Start each test with no code trusted and no trial logged."""
+    """Start each test with no code trusted, no trial logged, no live book, and no broker of the developer's."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("QUORUM_TRUST_DIR", str(Path(os.environ["QUORUM_TRUST_DIR"]) / secrets.token_hex(8)))
         patch.setenv("QUORUM_PAPER_DIR", str(Path(os.environ["QUORUM_PAPER_DIR"]).with_name(secrets.token_hex(8))))
+        patch.setenv("XDG_STATE_HOME", str(Path(os.environ["XDG_STATE_HOME"]).with_name(secrets.token_hex(8))))
         patch.setenv("QUORUM_TRIAL_LOG", str(Path(os.environ["QUORUM_TRIAL_LOG"]).with_name(secrets.token_hex(8))))
         patch.setattr("quorum.user_code.consent._vouched", set())
+        patch.setattr("quorum.cli.log_search._local_broker", lambda: "none")
         yield
 
 

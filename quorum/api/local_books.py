@@ -7,15 +7,17 @@ import asyncio
 import logging
 import os
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager, suppress
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from quorum.files.user_folders import BOOK_LOG, books_folder
+from quorum.files.user_folders import BOOK_LOG, log_folders
 from quorum.schemas.errors import QuorumError
+from quorum.streams.ops.namesakes import activity_in_folder, most_active
 
 if TYPE_CHECKING:
     from quorum.streams.transports.embedded.log import EmbeddedFollower, EmbeddedLog
@@ -37,11 +39,11 @@ class LocalBook(NamedTuple):
 
 
 class LocalBooks:
-    """The books whose embedded logs are in the user's folder. Only the event loop may use it."""
+    """The books of this user that have embedded logs, in any folder. Only the event loop may use it."""
 
-    def __init__(self, history_s: float, only: str = "") -> None:
-        """`only` is the name of the one book to follow."""
-        self._folder = books_folder()
+    def __init__(self, history_s: float, only: str = "", folders: Sequence[Path] = ()) -> None:
+        """`only` is the name of the one book to follow. With `folders`, no other logs are looked for."""
+        self._folders = folders
         self._history_s = history_s
         self._only = {only} if only else None
         self.books: dict[str, LocalBook] = {}
@@ -50,6 +52,8 @@ class LocalBooks:
         """Why a book's log cannot be read."""
         self._inodes: dict[str, int] = {}
         """Of each log that was found. Another one means that the log was deleted and begun again, or restored."""
+        self.ambiguous: set[str] = set()
+        """Names that are not followed, because they may mean several books."""
         self._reader = ThreadPoolExecutor(1, "books")
         self._loader = ThreadPoolExecutor(1, "loader")
         self._reading: asyncio.Task[None] | None = None
@@ -94,8 +98,8 @@ class LocalBooks:
     async def _read(self) -> None:
         self._read_at_s = time.monotonic()
         self._discover()
-        for name, book in list(self.books.items()):
-            with self._failing(name):
+        for book in list(self.books.values()):
+            with self._failing(book.event_log.store.folder):
                 await self._catch_up(book.follower)
 
     async def _catch_up(self, follower: EmbeddedFollower) -> None:
@@ -111,21 +115,33 @@ class LocalBooks:
             for name in self.failures:
                 self._inodes[name] = 0
 
-        logs = {name: found for name, found in _logs_in(self._folder) if not self._only or name in self._only}
+        logs = {folder.name: (folder, status) for folder, status in _with_status(self._meant_folders())}
         for name in [name for name in self._inodes if name not in logs]:
             self._drop(name)
             self.failures.pop(name, None)
 
-        for name in sorted(logs, key=lambda name: -logs[name].st_mtime):  # those that are running come first
-            if self._inodes.get(name) != logs[name].st_ino:
+        for name in sorted(logs, key=lambda name: -logs[name][1].st_mtime):  # those that are running come first
+            folder, status = logs[name]
+            if self._inodes.get(name) != status.st_ino:
                 self._drop(name)
-                self._inodes[name] = logs[name].st_ino
-                self.loading[name] = asyncio.create_task(self._load(name))
+                self._inodes[name] = status.st_ino
+                self.loading[name] = asyncio.create_task(self._load(folder))
 
-    async def _load(self, name: str) -> None:
-        with self._failing(name):
+    def _meant_folders(self) -> list[Path]:
+        """Return the folder that each name means, as for a command. Note the names that may mean several."""
+        by_name = defaultdict(list)
+        for folder in self._folders or log_folders():
+            if not self._only or folder.name in self._only:
+                by_name[folder.name].append(folder)
+        meant = {name: most_active(x, activity_in_folder) if len(x) > 1 else x for name, x in by_name.items()}
+        self.ambiguous = {name for name, folders in meant.items() if len(folders) > 1}
+        return [folders[0] for name, folders in meant.items() if name not in self.ambiguous]
+
+    async def _load(self, folder: Path) -> None:
+        name = folder.name
+        with self._failing(folder):
             loop = asyncio.get_running_loop()
-            self.books[name] = await loop.run_in_executor(self._loader, _loaded, self._folder / name, self._history_s)
+            self.books[name] = await loop.run_in_executor(self._loader, _loaded, folder, self._history_s)
             self.failures.pop(name, None)
         del self.loading[name]
 
@@ -137,13 +153,14 @@ class LocalBooks:
             book.event_log.store.close()
 
     @contextmanager
-    def _failing(self, name: str) -> Iterator[None]:
+    def _failing(self, folder: Path) -> Iterator[None]:
         """Set a book aside if the block fails, since records may be lost by then. The other books go on."""
+        name = folder.name
         try:
             yield
         except Exception as error:
             reason = str(error) if isinstance(error, QuorumError) else type(error).__name__
-            reason = reason.replace(f"{self._folder}{os.sep}", "")
+            reason = reason.replace(f"{folder.parent}{os.sep}", "")
             if reason != self.failures.get(name) and not isinstance(error, QuorumError):
                 log.exception("book is no longer followed", extra={"book": name})
             self.failures[name] = reason
@@ -151,12 +168,11 @@ class LocalBooks:
                 book.event_log.store.close()
 
 
-def _logs_in(folder: Path) -> Iterator[tuple[str, os.stat_result]]:
-    """Yield the name of each book that has been started, and the status of its log's file."""
-    with suppress(OSError), os.scandir(folder) as entries:
-        for entry in entries:
-            with suppress(OSError):
-                yield entry.name, os.stat(f"{entry.path}/{BOOK_LOG}")  # noqa: PTH116 - pathlib is slow
+def _with_status(folders: Sequence[Path]) -> Iterator[tuple[Path, os.stat_result]]:
+    """Yield each folder whose log still exists, and the status of its file."""
+    for folder in folders:
+        with suppress(OSError):
+            yield folder, os.stat(f"{folder}/{BOOK_LOG}")  # noqa: PTH116 - pathlib is slow
 
 
 def _loaded(folder: Path, history_s: float) -> LocalBook:

@@ -5,6 +5,7 @@ Timelines change on the event loop only, so a handler that does not await sees o
 
 import asyncio
 import logging
+import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, nullcontext, suppress
@@ -16,6 +17,7 @@ from quorum.api.local_books import FRESH_S, LocalBooks
 from quorum.api.run_folders import RunFolders
 from quorum.runs.rundir import BOOK
 from quorum.schemas.errors import ArchiveError, LogError, NotFoundError, QuorumError
+from quorum.streams.ops.namesakes import Activity, most_active
 
 if TYPE_CHECKING:
     from quorum.projection.timeline.timeline import Timeline
@@ -25,6 +27,10 @@ if TYPE_CHECKING:
 MAX_LOADED_RUNS = 4
 HISTORY_S = 86_400.0
 LIVE = "live:"
+AMBIGUOUS = (
+    "several logs have a book of this name; `quorum status` lists them, and `quorum control` and `quorum serve` choose"
+    " one with --log"
+)
 log = logging.getLogger(__name__)
 
 
@@ -47,17 +53,19 @@ class ServedBooks:
         history_s: float = HISTORY_S,
         workspace: Path | None = None,
         only: str = "",
+        folders: Sequence[Path] = (),
     ) -> None:
         """`runs` are run folders, or folders that contain some. Raises ArchiveError if one is neither.
 
         `event_log` is Kafka's, or that of the book in whose process the server runs. A workspace adds its own runs, and
-        the books of this machine, or `only` the one of that name.
+        the books of this machine, or `only` the one of that name. `folders` are the embedded logs to show instead.
         """
         self.event_log = event_log
         self._history_s = history_s
+        self._only = only
         self.workspace = workspace
         self.runs = RunFolders(runs, workspace)
-        self.local = LocalBooks(history_s, only) if workspace else None
+        self.local = LocalBooks(history_s, only, folders) if workspace or folders else None
         self.follower: TimelineFollower | None = None
         self.problem = ""
         """Why the books of `event_log` are no longer updated; empty while they are."""
@@ -67,20 +75,41 @@ class ServedBooks:
         self._changed = asyncio.Event()
 
     def logs(self) -> list[FollowedLog]:
-        """Return the logs of the live books. If a book is in two, `event_log` counts, as it does for commands."""
-        logs = [FollowedLog(self.event_log, self.follower)] if self.event_log and self.follower else []
-        taken = self.follower.timelines if self.follower else {}
+        """Return the logs of the live books. One of this machine is left out if its name means a book on Kafka."""
         local = list(self.local.books.items()) if self.local else []
-        return logs + [FollowedLog(*book, name) for name, book in local if name not in taken]
+        logs = [FollowedLog(*book, name) for name, book in local]
+        shown = [logged for logged in logs if logged in self._logs_of(logged.book)]
+        return [FollowedLog(self.event_log, self.follower), *shown] if self.event_log and self.follower else shown
 
     def log_of(self, source: ServedBook) -> FollowedLog | None:
         """Return the log of a live book, or None for a run."""
-        logs = self.logs() if source.kind == "live" else []
-        return next((each for each in logs if source.name in each.follower.timelines), None)
+        return next(iter(self._logs_of(source.name)), None) if source.kind == "live" else None
+
+    def ambiguous(self) -> set[str]:
+        """Return the names that may mean several books. Such a name is not shown, and takes no command."""
+        if self.local is None:
+            return set()
+        return self.local.ambiguous | {name for name in self.local.books if len(self._logs_of(name)) > 1}
+
+    def _logs_of(self, name: str) -> list[FollowedLog]:
+        """Return the logs that a book's name may mean, by the rule of commands."""
+        logs = [FollowedLog(self.event_log, self.follower)] if self.event_log and self.follower else []
+        if self.local and (book := self.local.books.get(name)):
+            logs.append(FollowedLog(*book, name))
+        logs = [logged for logged in logs if name in logged.follower.timelines]
+        if len(logs) <= 1:
+            return logs
+        now = time.time_ns()
+        return most_active(logs, lambda logged: Activity.in_state(logged.follower.overview.books[name].state(now)))
 
     def live(self) -> dict[ServedBook, Timeline]:
         """Return the live books, sorted by name."""
         timelines = {name: each for logged in self.logs() for name, each in list(logged.follower.timelines.items())}
+        for name in self.ambiguous():
+            timelines.pop(name, None)
+        if self._only:  # a book that the page has started is among the local ones
+            local = self.local.books if self.local else {}
+            timelines = {name: timeline for name, timeline in timelines.items() if name == self._only or name in local}
         names = sorted(name for name, each in timelines.items() if each.last_seq)
         return {ServedBook(id=LIVE + name, kind="live", name=name): timelines[name] for name in names}
 
@@ -94,11 +123,13 @@ class ServedBooks:
         return [*self.live(), *(each for each in self.runs.all() if not each.study)]
 
     def find(self, id: str) -> ServedBook:
-        """Return the live book or the run with this id. Raises NotFoundError.
+        """Return the live book or the run with this id. Raises NotFoundError, or QuorumError if it is ambiguous.
 
         The digest in a run's id may be left out if no other run has that name.
         """
         if id.startswith(LIVE):
+            if id.removeprefix(LIVE) in self.ambiguous():
+                raise QuorumError(f"{id}: {AMBIGUOUS}")
             found = [each for each in self.live() if each.id == id]
         else:
             found = [exact] if (exact := self.runs.get(id)) else self.runs.named(id)

@@ -16,9 +16,10 @@ from quorum.cli.command_suggestions import GUESSES
 from quorum.schemas.errors import QuorumError
 
 type Command = TyperCommand | TyperGroup
-# typer passes these two to the methods of a group, but does not export their classes.
+# typer uses these three in the methods of a group, but does not export their classes.
 type Context = Any
 type HelpFormatter = Any
+type Parameter = Any
 
 
 class TopCommand(NamedTuple):
@@ -74,6 +75,19 @@ PANELS = {
 }
 COMMANDS = {name: entry for panel in PANELS.values() for name, entry in panel.items()}
 ALIASES = {"backtest": ("replay",), "arena": ("models", "arena")}
+ON_LIVE_BOOKS = (
+    "status",
+    "control",
+    "books",
+    "why",
+    "serve",
+    "venue check",
+    "models list",
+    "models promote",
+    "models demote",
+    "ops letters",
+)
+"""The commands and groups that address live books. Each gets the option `--log`."""
 _TYPO_LIKENESS = 0.7
 
 
@@ -124,8 +138,32 @@ def _load(name: str) -> Command:
         parent.command(name, epilog=getattr(loaded, "EXAMPLES", None))(target)
     command = _subcommands(typer.main.get_group(parent))[name]
     _tidy_help(command)
+    for path, leaf in _leaves((name,), command):
+        if path[0] in ON_LIVE_BOOKS or " ".join(path) in ON_LIVE_BOOKS:
+            leaf.params.append(_log_option())
     command.short_help = COMMANDS[name].summary  # a shell shows it beside a completion
     return command
+
+
+@cache
+def _log_option() -> Parameter:
+    """Return the option `--log`. Its value goes to the search for the book, so no command has to pass it on."""
+    from quorum.cli.log_search import searching
+
+    def begin_search(ctx: typer.Context, value: str) -> str:
+        ctx.with_resource(searching(value))
+        return value
+
+    option = typer.Option(
+        "",
+        metavar="WHERE",
+        callback=begin_search,
+        expose_value=False,
+        help="Use only this log: a book's folder, `kafka`, or kafka:HOST:PORT[/NAMESPACE]. Default: search all.",
+    )
+    holder = typer.Typer(add_completion=False)
+    holder.command()(lambda log=option: log)
+    return typer.main.get_command(holder).params[0]
 
 
 def _subcommands(command: Command) -> dict[str, Command]:

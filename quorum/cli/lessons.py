@@ -13,7 +13,8 @@ from quorum.agents.memory.status import LessonEvent, lessons_in
 from quorum.agents.state.memory import Lesson
 from quorum.books.files import load_book
 from quorum.cli.backtest.replay_summary import completed
-from quorum.cli.live_connection import log_of, running_desk
+from quorum.cli.live_connection import running_desk
+from quorum.cli.log_search import log_of
 from quorum.cli.printing import print_table, say, tell
 from quorum.display.formats import day
 from quorum.replay.settings import BacktestOptions

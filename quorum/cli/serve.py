@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live_connection import kafka_log
-from quorum.cli.options import SERVE_PORT
+from quorum.cli.log_search import KAFKA, answering, is_cluster, known_clusters, live_logs, log_of, named_log, open_log
+from quorum.cli.options import SERVE_PORT, refuse_options
 from quorum.cli.printing import say, tell
-from quorum.files.user_folders import BOOK_LOG, books_folder
 from quorum.runtime.garbage_collection import freeze, gc_paused
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.api.security.access import ServerAccess
+    from quorum.streams.event_log import EventLog
 
 WORKSPACE = typer.Option(
     exists=True,
@@ -40,9 +40,9 @@ def serve(
         list[str] | None,
         typer.Argument(metavar="[RUNS]...", help="Run folders, folders that contain runs, or lakes."),
     ] = None,
-    book: Annotated[str, typer.Option(help="Show only this book of a lake, or of this machine.")] = "",
+    book: Annotated[str, typer.Option(help="Show only this book of a lake, or this live book.")] = "",
     workspace: Annotated[Path | None, WORKSPACE] = None,
-    live: Annotated[bool, typer.Option("--live", help="Follow the books on Kafka (QUORUM_KAFKA_*).")] = False,
+    live: Annotated[bool, typer.Option("--live", help="Follow Kafka (QUORUM_KAFKA_*), or fail.")] = False,
     history: Annotated[
         int, typer.Option(min=1, metavar="HOURS", help="Hours of the live books' history to load.")
     ] = 24,
@@ -60,7 +60,7 @@ def serve(
 
     Without arguments, the current folder is the workspace, and the web UI shows the runs in its subfolders `runs` and
     `out`. Beside them, it shows every book of `quorum paper` and `quorum live` on this machine, also those that are
-    down or start later.
+    down or start later, and the books on Kafka if `quorum status` finds a cluster.
 
     Example: quorum serve
 
@@ -81,15 +81,16 @@ def serve(
     if any(map(is_lake, runs or ())):  # the default action would leave the copy of a session on the disk
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     folders = ctx.with_resource(open_sources(runs, book)) if runs else []
-    event_log = kafka_log() if live else None
-    if book and not (live or runs or (books_folder() / book / BOOK_LOG).is_file()):
-        raise QuorumError(f"this machine has no live book {book!r}; `quorum status` lists them")
-    sources = ServedBooks(folders, event_log, history * 3_600, workspace, book)
+    if live:
+        refuse_options(ctx, "--live", "log")
+    only = "" if runs else book  # with runs, it names the book of a lake
+    event_log, embedded = (open_log(KAFKA), []) if live else _logs_to_follow(only, workspace)
+    sources = ServedBooks(folders, event_log, history * 3_600, workspace, only, embedded)
     if port is None and (url or live):  # a proxy or a container expects it there
         port = SERVE_PORT
     with listen_at(host, port) as listener:
         announce(access, host, listener.getsockname()[1])
-        if live:
+        if event_log:
             say(f"Pages open once the last {history} h have been read from Kafka.")
         with gc_paused():  # a browser can connect meanwhile
             from quorum.api.app import create_app
@@ -97,6 +98,17 @@ def serve(
             server = server_of(create_app(sources, access, is_lazy=event_log is None), access)
             freeze()  # all this lasts as long as the server
         server.run([listener])
+
+
+def _logs_to_follow(book: str, workspace: Path | None) -> tuple[EventLog | None, list[Path]]:
+    """Return Kafka's log, if there is one, and the folders of embedded logs; none if the server is to find them."""
+    if book or named_log():
+        logs = [log_of(book)] if book else live_logs()
+        return (logs[0], []) if is_cluster(logs[0].address) else (None, [Path(log.address) for log in logs])
+    clusters = answering(known_clusters()) if workspace else []
+    if len(clusters) > 1:
+        tell(f"a server follows one cluster; for the books on {clusters[1]}, start another with --log {clusters[1]}")
+    return open_log(clusters[0]) if clusters else None, []
 
 
 def listen_at(host: str, port: int | None) -> socket.socket:

@@ -2,10 +2,9 @@
 
 from collections.abc import Sequence
 from contextlib import closing, suppress
-from pathlib import Path
 
 from quorum.agents.policy.setting_changes import account_names, sharing_refusal
-from quorum.files.user_folders import books_folder
+from quorum.files.user_folders import KafkaNote, books_folder, kafka_notes, remember_books_folder
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.streams.event_log import EventLog
@@ -41,51 +40,39 @@ def remember_kafka(event_log: EventLog, books: Sequence[Book]) -> None:
     for book in () if isinstance(event_log, EmbeddedLog) else books:
         with suppress(OSError):  # a read-only folder can get no SQLite log either
             books_folder().mkdir(mode=0o700, parents=True, exist_ok=True)
-            lines = [event_log.where, *sorted(account_names(book))]
-            _kafka_note(book.name).write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
+            KafkaNote(books_folder() / f"{book.name}.kafka", event_log.address, frozenset(account_names(book))).write()
+            remember_books_folder()
 
 
 def release_accounts(name: str) -> None:
     """Note on this machine that a book on Kafka has been retired, so another may use its accounts."""
-    with suppress(OSError):  # it has no note here
-        where, _ = _read_note(_kafka_note(name))
-        _kafka_note(name).write_text(f"{where}\n", encoding="utf-8")
+    for note in kafka_notes(name):
+        with suppress(OSError):
+            note._replace(accounts=frozenset()).write()
 
 
 def is_taken_by_live_book(name: str) -> bool:
     """Return whether a book of this name has run on Kafka, or has a SQLite log with accounts."""
     embedded = EmbeddedLog.of(name)
     if not embedded.store.exists:
-        return _kafka_note(name).exists()
+        return bool(kafka_notes(name))
     with closing(embedded.store):
         registry = loaded_registry(embedded)
     return any(book.accounts for book in (*registry.books, *registry.files.values()))
 
 
-def _kafka_note(name: str) -> Path:
-    return books_folder() / f"{name}.kafka"
-
-
-def _read_note(note: Path) -> tuple[str, set[str]]:
-    """Return where a book's log is, and the names of its accounts."""
-    where, _, accounts = note.read_text("utf-8").partition("\n")
-    return where, set(accounts.splitlines())
-
-
 def _refuse_book_of_kafka(book: Book) -> None:
     """Raise BookError if a book on Kafka has this book's name, or one of its accounts."""
-    note = _kafka_note(book.name)
-    if note.exists():
+    for note in kafka_notes(book.name):
         raise BookError(
-            f"{book.name} has its log on {_read_note(note)[0]}; continue it there with --kafka or"
-            f" QUORUM_KAFKA_BOOTSTRAP. To start a new book without Kafka, choose another name, or delete {note}"
+            f"{book.name} has its log on {note.where}; continue it there with --kafka or"
+            f" QUORUM_KAFKA_BOOTSTRAP. To start a new book without Kafka, choose another name, or delete {note.path}"
         )
-    for note in sorted(books_folder().glob("*.kafka")):
-        where, accounts = _read_note(note)
-        if shared := accounts & account_names(book):
+    for note in kafka_notes():
+        if shared := note.accounts & account_names(book):
             raise BookError(
-                f"{note.stem} already trades in the account {min(shared)}, on {where}; retire it there, or give"
-                f" {book.name} a subaccount and a `profile`. If it is already retired, delete {note}"
+                f"{note.path.stem} already trades in the account {min(shared)}, on {note.where}; retire it there, or"
+                f" give {book.name} a subaccount and a `profile`. If it is already retired, delete {note.path}"
             )
 
 

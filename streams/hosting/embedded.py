@@ -11,6 +11,7 @@ from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.connectors.venues.adapter_choice import open_venue
 from quorum.connectors.venues.credentials import Credentials
+from quorum.files.user_folders import remember_books_folder
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import BookChangeRequested, RulesChanged
@@ -86,6 +87,7 @@ class EmbeddedProcess(Process):
     def run(self, *prepare: Callable[[], None], display: AbstractContextManager[object]) -> None:
         """Start the desk, call `prepare`, and run the parts within `display` until a signal comes."""
         with self.serving() as stopping, nullcontext() if self.past else self._store.owned():
+            remember_books_folder()
             worker = EmbeddedWorker(self.event_log, self.registry, self.health, self._clock)
             with worker.deciding(stopping):
                 for step in prepare:

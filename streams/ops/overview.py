@@ -285,9 +285,10 @@ class Watcher(ABC):
 
 
 def joined(watchers: Sequence[Watcher]) -> Overview:
-    """Merge the overviews of several logs. If two have a book of the same name, the first wins, as for commands."""
+    """Merge the overviews of several logs, to list their books. Two books of the same name are both kept."""
     overview = Overview()
-    for watcher in reversed(watchers):
-        overview.books |= {view.book: view for view in watcher.overview.in_order(retired=True)}
+    for number, watcher in enumerate(watchers):
+        for view in watcher.overview.in_order(retired=True):
+            overview.books[f"{view.book}/{number}" if view.book in overview.books else view.book] = view
         overview.partial |= watcher.overview.partial
     return overview

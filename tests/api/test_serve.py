@@ -112,4 +112,4 @@ def test_the_running_book_is_served_beside_the_runs_and_its_equity_follows_the_p
     assert (len(listed["live"]), len(listed["runs"])) == (1, 1)
     equity = chart["equity"]["equity"][:4]
     assert equity == sorted(set(equity)), "all of this lies between two marks"
-    assert "no live book" in refusal("serve", "--book=eth")
+    assert "no book 'eth'" in refusal("serve", "--book=eth")

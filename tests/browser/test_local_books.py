@@ -30,7 +30,6 @@ from tests.support.patience import wait_for
 @pytest.fixture(autouse=True)
 def _workspace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("quorum.cli.live_connection._local_broker", lambda: "none")
 
 
 @contextmanager

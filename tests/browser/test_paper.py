@@ -148,7 +148,6 @@ def test_a_past_position_cannot_be_closed(tab: Page) -> None:
 def test_every_place_says_what_is_at_stake_as_the_terminal_does(
     tab: Page, account: dict[str, Any] | None, words: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorum.cli.live_connection._local_broker", lambda: "none")
     monkeypatch.setattr("quorum.streams.workers.sequencer.intake.unstated_limits", lambda *_: {})
     venue = BTC.partition("@")[2]
     text = f"{words} at {venue}" if account else words
@@ -165,10 +164,7 @@ def test_every_place_says_what_is_at_stake_as_the_terminal_does(
         expect(tab.get_by_role("dialog").locator(".money")).to_be_in_viewport(ratio=1)
 
 
-def test_a_book_without_accounts_is_not_paper_once_another_executor_takes_its_orders(
-    tab: Page, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("quorum.cli.live_connection._local_broker", lambda: "none")
+def test_a_book_without_accounts_is_not_paper_once_another_executor_takes_its_orders(tab: Page) -> None:
     with shown(tab) as rig:
         trade(rig, "long", 900)
         expect(position(tab, BTC)).to_contain_text("LONG")

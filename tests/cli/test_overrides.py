@@ -102,7 +102,7 @@ def test_applying_another_limit_needs_a_reason(
     registry = Mock(books=[load_book(BOOK)], retired=set())
     request = Mock()
     for name, result in (
-        ("cli.live.books.log_of", Mock()),
+        ("cli.live.books.log_of", Mock(address="kafka:x:1")),
         ("streams.workers.sequencer.registry.loaded_registry", registry),
     ):
         monkeypatch.setattr(f"quorum.{name}", Mock(return_value=result))
@@ -130,7 +130,7 @@ def test_each_applied_book_is_sent_or_named(
         "cli.live_connection.log_of",
         "streams.workers.sequencer.registry.loaded_registry",
     ):
-        monkeypatch.setattr(f"quorum.{name}", Mock(return_value=Mock(books=[], retired=set())))
+        monkeypatch.setattr(f"quorum.{name}", Mock(return_value=Mock(books=[], retired=set(), address="kafka:x:1")))
     for name in "abc":
         (tmp_path / f"{name}.yaml").write_text(f"name: {name}\ninstruments: [{{id: A/USD@x}}]", encoding="utf-8")
     ended = quorum("books", "apply", *sorted(tmp_path.glob("*.yaml")), "--yes")

@@ -11,7 +11,7 @@ from starlette.responses import StreamingResponse
 
 from quorum.api.listing import RunSummary, ServedBook, StudySummary
 from quorum.api.route_helpers import Json, OrderedJson, Served, held, returns
-from quorum.api.served_books import ServedBooks
+from quorum.api.served_books import AMBIGUOUS, ServedBooks
 from quorum.api.shared_results import Broadcast
 from quorum.projection.state import BookState
 from quorum.runs.label import Label
@@ -153,6 +153,7 @@ def _problems(sources: ServedBooks, shown: set[str]) -> list[str]:
     for follower in (each.follower for each in sources.logs()):
         for name in (view.book for view in follower.overview.in_order() if view.book not in shown):
             reasons[name] = follower.unreadable.get(name, "no desk has started it")
+    reasons |= dict.fromkeys(sorted(sources.ambiguous()), AMBIGUOUS)
     hidden = (f"Book {name} is not shown: {reason}." for name, reason in reasons.items())
     skipped = (f"A run is not shown: {reason}" for reason in sources.runs.skipped.values())
     return [*filter(None, [sources.problem]), *skipped, *hidden]

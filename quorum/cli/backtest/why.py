@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live_connection import live_logs
+from quorum.cli.log_search import live_logs
 from quorum.cli.options import AsJson, LakeBook, Overrides, refuse_options
 from quorum.cli.printing import say
 from quorum.display.output import printable
@@ -44,7 +44,7 @@ def why(
     book: LakeBook = "",
     lake: Annotated[str, typer.Option(metavar="PLACE", help="Look for a model's answer in this lake.")] = "",
     live: Annotated[
-        bool, typer.Option("--live", help="Look for a model's answer in Kafka, newest records first.")
+        bool, typer.Option("--live", help="Look for a model's answer in the live logs, newest records first.")
     ] = False,
     cassette: Annotated[Path | None, typer.Option(help="Folder in which the model's calls were recorded.")] = None,
     at: Annotated[
@@ -79,14 +79,16 @@ def why(
     if not is_lake(source or target):
         refuse_options(ctx, "anything but a session in a lake", "book")
     if source or lake or live or (_LIKE_AN_ID.fullmatch(target) and not Path(target).exists()):
-        refuse_options(ctx, "an id", "at", "since", "each", "overrides")
+        refuse_options(ctx, "an id", "at", "since", "each", "overrides", *([] if live else ["log"]))
         run = ctx.with_resource(open_source(source, book, measured=False)).folder if source else None
         _explain_id(ctx, target, *_place(run, lake, live, cassette, archive), run, as_json)
         return
-    from quorum.cli.backtest.why_not import answer
+    from quorum.cli.backtest.why_not import answer, is_live_book
     from quorum.reports.explain.text import why_not_lines
 
     refuse_options(ctx, "a book", "cassette")
+    if not is_live_book(target):
+        refuse_options(ctx, "anything but a live book", "log")
     if is_lake(target):
         target = str(ctx.with_resource(open_source(target, book)).folder)
     found = answer(target, *parse_span(since, at, ("--from", "--at")), archive, overrides, each=each)

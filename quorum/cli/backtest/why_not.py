@@ -5,7 +5,7 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from quorum.cli.live_connection import log_of
+from quorum.cli.log_search import log_of
 from quorum.display.formats import moment
 from quorum.projection.timeline.run_loader import read_timeline
 from quorum.projection.timeline.timeline import Timeline
@@ -13,6 +13,12 @@ from quorum.reports.explain.why_not import WhyNot, why_not
 from quorum.runs.rundir import BOOK, open_run
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
+
+
+def is_live_book(book: str) -> bool:
+    """Return whether the argument is a live book's name, and neither a run nor a file."""
+    path = Path(book)
+    return not (path / BOOK).is_file() and (path.is_dir() or not path.suffix) and path.name == book
 
 
 def answer(
@@ -24,9 +30,8 @@ def answer(
     trade, and not just the nearest miss for each reason. Raises QuorumError.
     """
     path = Path(book)
-    is_run = (path / BOOK).is_file()
     is_file = bool(path.suffix) and not path.is_dir()
-    is_live = not is_run and not is_file and path.name == book
+    is_live = is_live_book(book)
     if (archive or overrides) and not is_file:
         raise BookError(
             "--archive and --set are for a BOOK.yaml; a run or a live book has its own data and settings, so omit them"

@@ -192,6 +192,7 @@ def trade(
 
 @commands.command("pending")
 def pending(
+    ctx: typer.Context,
     book: BookOrRun,
     kind: Annotated[
         Kind | None, typer.Option(help="List only this kind of item. `lesson` also shows win rates.")
@@ -217,6 +218,8 @@ def pending(
     from quorum.cli.live.pending import print_pending
 
     is_run = Path(book).is_dir() and is_path(book)
+    if is_run:
+        refuse_options(ctx, "a run", "log")
     print_pending(book if is_run else book_name(book), kind, is_run=is_run, as_json=as_json)
 
 
@@ -308,8 +311,8 @@ def learn(
         seq = send(command_of("review", book, operator), wait_s)
         lessons.print_review(book, seq)
     elif Path(book).is_dir():
-        refuse_options(ctx, "a run", *of_backtest, "operator", "wait_s")
+        refuse_options(ctx, "a run", *of_backtest, "operator", "wait_s", "log")
         lessons.print_search(lessons.of_run(Path(book)))
     else:
-        refuse_options(ctx, "a BOOK.yaml", "operator", "wait_s")
+        refuse_options(ctx, "a BOOK.yaml", "operator", "wait_s", "log")
         lessons.print_search(lessons.of_backtest(Path(book), overrides, archive, start, end))

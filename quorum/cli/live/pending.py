@@ -10,7 +10,8 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorum.cli.live_connection import command_of, log_of, running_book
+from quorum.cli.live_connection import command_of, running_book
+from quorum.cli.log_search import log_of
 from quorum.cli.printing import print_json, say
 from quorum.display.formats import moment
 from quorum.display.output import printable

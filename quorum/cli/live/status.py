@@ -1,15 +1,21 @@
 """`quorum status`: shows the state, equity, positions and lag of every book."""
 
 import time
+from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from functools import lru_cache
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live_connection import live_logs
+from quorum.cli.log_search import live_logs
 from quorum.cli.printing import print_json, say
 from quorum.schemas.errors import KafkaError
+
+if TYPE_CHECKING:
+    from quorum.streams.event_log import EventLog
+    from quorum.streams.ops.overview import Watcher
 
 
 def status(
@@ -28,9 +34,9 @@ def status(
     A book's money is `paper` (simulated), `testnet` (a venue's demo account), `REAL MONEY`, or `possibly REAL MONEY`
     (your own executor). Equity is valued at the latest prices, and today's PnL counts from midnight UTC.
 
-    The command reads Kafka if QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set. Otherwise it shows the books of
-    this machine, and those on a local Kafka broker. It changes nothing, but warns of topic settings that can lose
-    records. In a terminal the table updates until Ctrl-C, and in a pipe it is printed once.
+    The command shows the books of this machine, and those on Kafka: the cluster in QUORUM_KAFKA_BOOTSTRAP or a local
+    broker, and any on which you have started a book from here. It changes nothing, but warns of topic settings that can
+    lose records. In a terminal the table updates until Ctrl-C, and in a pipe it is printed once.
 
     Example: quorum status --json
     """
@@ -52,7 +58,7 @@ def status(
 
         @lru_cache(1)
         def hazards(_minute: float = 0) -> list[str]:
-            return [line for each in logs for line in each.hazards()]
+            return [*_namesakes(logs, watchers), *(line for each in logs for line in each.hazards())]
 
         if as_json:
             print_json(document(joined(watchers), time.time_ns(), retired=retired) | {"hazards": hazards()})
@@ -70,3 +76,12 @@ def status(
                         watcher.follow(every / len(watchers))
     if missing:
         raise KafkaError(f"this status is incomplete: {missing}")
+
+
+def _namesakes(logs: Sequence[EventLog], watchers: Sequence[Watcher]) -> list[str]:
+    """Return a line for each name that several rows have, with their logs in the order of the rows."""
+    addresses = defaultdict(list)
+    for event_log, watcher in zip(logs, watchers, strict=True):
+        for view in watcher.overview.in_order():
+            addresses[view.book].append(event_log.address)
+    return [f"{book} is the name of a book in {' and in '.join(x)}" for book, x in addresses.items() if len(x) > 1]

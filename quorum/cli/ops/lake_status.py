@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from quorum.cli.live_connection import cluster, is_kafka_chosen
+from quorum.cli.live_connection import cluster
+from quorum.cli.log_search import is_kafka_chosen
 from quorum.cli.printing import fail, print_table, say, tell
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import Store

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live_connection import live_logs
+from quorum.cli.log_search import live_logs
 from quorum.cli.options import refuse_options
 from quorum.cli.printing import say
 from quorum.display.output import printable

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
 
-from quorum.cli.live_connection import cluster, log_of
+from quorum.cli.log_search import log_of
 from quorum.cli.options import Overrides, refuse_options
 from quorum.cli.printing import fail, say
 from quorum.cli.venue.options import CannotWithdraw, Url, VenueName, chosen
@@ -18,6 +18,7 @@ from quorum.schemas.errors import BookError
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.streams.event_log import EventLog
+    from quorum.streams.kafka_log import KafkaLog
     from quorum.streams.workers.executor.driver import ExecutorLog
 
 
@@ -76,6 +77,7 @@ def check(
         refuse_options(ctx, "--reconcile", "cannot_withdraw")
         _reconcile(ctx, which, venue, url, overrides)
         return
+    refuse_options(ctx, "a check without --reconcile or --missed-trades", "log")
     book = inspect_book(Path(which), overrides)
     name = chosen(book, venue)
     verdicts = set()
@@ -148,7 +150,7 @@ def _as_executor(book: Book, name: str, event_log: EventLog) -> Iterator[Executo
         return
     from quorum.streams.workers.executor.topics import FencedLog, require_current_secret
 
-    kafka = cluster()
+    kafka = cast("KafkaLog", event_log).kafka
     secret = signing_secret(book.accounts[name], credentials_of(book.accounts[name]))
     require_current_secret(kafka, book.name, name, secret)
     yield FencedLog(kafka, book.name, name, secret)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from quorum.agents.state.snapshot import NEVER
-from quorum.files.user_folders import books_folder
+from quorum.files.user_folders import books_folder, log_folders
 from quorum.lake.format.embedded import StoredEvent
 from quorum.projection.timeline.spilled_events import Shelf
 from quorum.runs.log import DERIVED_TOPICS
@@ -71,7 +71,7 @@ class EmbeddedLog(EventLog):
     def __init__(self, folder: Path) -> None:
         self.store = SqliteStore(folder)
         self.book = folder.name
-        self.where = str(folder)
+        self.where = self.address = str(folder)
         self._following = threading.Semaphore()
         self.inbox: InputQueue | None = None
         """Set by the process that decides. Elsewhere, market data and texts wait on their topics like other inputs."""
@@ -83,8 +83,8 @@ class EmbeddedLog(EventLog):
 
     @classmethod
     def all(cls) -> list[Self]:
-        """Return the logs in the user's folder whose books have been started."""
-        return [log for log in map(cls, sorted(books_folder().glob("*/"))) if log.store.exists]
+        """Return the logs of all books that this user has started, in any folder."""
+        return list(map(cls, log_folders()))
 
     def deployment(self) -> str:
         return f"embedded/{self.store.fact('id')}"

@@ -144,6 +144,11 @@ class SqliteStore:
             return False
         return True
 
+    @property
+    def is_running(self) -> bool:
+        """Whether a process runs the book. None has yet run a backup, which has no lock."""
+        return (self.folder / "alive").exists() and not self.is_down
+
     def _check_owned(self, now: int) -> None:
         """Raise ReplacedError if the file or its lock was deleted or replaced. It looks once in `CHECK_NS` at most.
 

@@ -92,6 +92,11 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
         """The addresses in `bootstrap`, read as librdkafka does: it allows spaces, and a prefix such as `SSL://`."""
         return [address.rpartition("://")[2] for address in self.bootstrap.replace(",", " ").split()]
 
+    @property
+    def address(self) -> str:
+        """The brokers and the namespace, as `--log` takes them."""
+        return f"kafka:{','.join(self.brokers)}{self.namespace and f'/{self.namespace}'}"
+
     def name(self, name: str) -> str:
         """Return the name of a topic, group or transaction in this namespace."""
         return f"{self.namespace}{name}"

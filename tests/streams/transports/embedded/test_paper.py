@@ -176,7 +176,7 @@ def test_a_users_code_runs_only_in_children_without_the_keys_and_paper_leaves_th
 
 def test_a_book_of_kafka_does_not_start_again_on_an_embedded_log() -> None:
     example = EXAMPLES / "live.yaml"
-    remember_kafka(Mock(where="Kafka at there:9092"), [load_book(example)])
+    remember_kafka(Mock(address="kafka:there:9092"), [load_book(example)])
     code, sentence = failure(example, command="live")
     assert (code, "there:9092" in sentence) == (2, True)
     assert not EmbeddedLog.of("live").store.exists
@@ -184,7 +184,7 @@ def test_a_book_of_kafka_does_not_start_again_on_an_embedded_log() -> None:
 
 def test_an_account_of_a_book_on_kafka_is_refused_to_a_new_embedded_book_until_that_is_retired() -> None:
     established = load_book(EXAMPLES / "venue" / "book.yaml")
-    remember_kafka(Mock(where="Kafka at there:9092"), [established])
+    remember_kafka(Mock(address="kafka:there:9092"), [established])
     admit = partial(check_admissible, EmbeddedLog.of("new"), Mock(books=(), retired=()))
     with pytest.raises(BookError, match="first already trades"):
         admit([replace(established, name="new")])

@@ -265,15 +265,13 @@ def test_the_terminal_says_why_an_entry_is_canceled(capsys: pytest.CaptureFixtur
     assert out.count("Canceling") == out.count(f"Canceling the entry in {BTC}: paused") == out.count("  paper  ") == 1
 
 
-def test_status_has_the_equity_before_the_first_mark(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.cli.live_connection._local_broker", lambda: "none")
+def test_status_has_the_equity_before_the_first_mark() -> None:
     with running(now=recently()) as rig:
         (shown,) = json.loads(quorum("status", "--json").out)["books"]
     assert (Decimal(shown["equity"]), shown["equity_at"]) == (BOOK.cash, rig.now)
 
 
-def test_commands_find_the_book_without_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.cli.live_connection._local_broker", lambda: "none")
+def test_commands_find_the_book_without_kafka() -> None:
     with running(now=recently()) as rig, running(replace(BOOK, name="second"), recently()):
         rig.open_position()
         shown = {each["book"]: each["positions"] for each in json.loads(quorum("status", "--json").out)["books"]}
@@ -328,8 +326,7 @@ def test_fills_before_the_first_look_and_stops_are_shown(capsys: pytest.CaptureF
             out = capsys.readouterr().out
             assert ("Bought" in out or "Sold" in out) == (started_after < fill.seq)
             assert f"stop {stop.level:.10g} (simulated)" in out
-        with patch("quorum.cli.live_connection._local_broker", return_value="none"):
-            assert f"stop {stop.level:.10g}" in quorum("status").out
+        assert f"stop {stop.level:.10g}" in quorum("status").out
 
 
 # Events over HTTP

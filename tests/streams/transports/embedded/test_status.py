@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from quorum.api.routes.overview import health_of
 from quorum.api.served_books import ServedBooks
-from quorum.cli.live_connection import TELLTALE_TOPICS, live_logs
+from quorum.cli.log_search import TELLTALE_TOPICS, _local_broker, live_logs
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeRequested
@@ -150,6 +150,7 @@ def test_a_book_is_down_as_soon_as_its_process_has_ended() -> None:
 @pytest.mark.parametrize("topics", [(), ("orders", "alerts", "control"), ("paper-fills",)])
 def test_a_local_broker_counts_only_with_our_topics(topics: tuple[str, ...], monkeypatch: pytest.MonkeyPatch) -> None:
     assert set(TELLTALE_TOPICS) <= {each.name for each in TOPICS}
+    monkeypatch.setattr("quorum.cli.log_search._local_broker", _local_broker)
     refused = Mock(side_effect=lambda names, _: {name: ABSENT for name in names if name not in topics})
     monkeypatch.setattr("quorum.streams.transports.kafka.cluster.Cluster.refused", refused)
     with socket.create_server(("127.0.0.1", 0)) as listener:

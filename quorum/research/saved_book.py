@@ -42,8 +42,11 @@ def save_book(run: Finished, function_file: str, folder: Path) -> Path:
         if folder.exists():
             raise BookError(f"{folder}: already exists; name a new folder for the book")
         folder.mkdir(parents=True)
+    files = [
+        STRATEGY if is_function(code) else Path(code.file).name for code in run.book.code if not built_in_name(code)
+    ]
     try:
-        with claiming([folder]), FileAccess(folder, "written", BookError):
+        with claiming(folder / name for name in files), FileAccess(folder, "written", BookError):
             book = _with_files(run.book, function_file, folder)
             period = replace(book.replay, start=_time(sources.start_ns), end=_time(sources.end_ns))
             book = replace(book, archive=_archive(sources, folder), replay=period)
@@ -69,7 +72,7 @@ def _with_files(book: Book, function_file: str, folder: Path) -> Book:
 def _copy(code: Code, folder: Path) -> None:
     if code.files:
         raise BookError(f"{code.file} loads a model's files; name it where it is, with `quorum new BOOK.yaml --rule`")
-    if not (has_run(code) and gets_keys(code)):  # the new folder is trusted, and the run may be a stranger's
+    if not (has_run(code) and gets_keys(code)):  # the copy is trusted, and the run may be a stranger's
         raise BookError(
             f"{code.file} has not run here as trusted code; backtest your own copy of it, and save that run"
         )

@@ -17,9 +17,11 @@ from quorum.schemas.errors import BookError
 from quorum.user_code.code import read_code
 from quorum.user_code.trust import (
     has_run_from_own_folder,
+    is_own_file,
     is_own_folder,
     is_shared_folder,
     is_trusted,
+    own_file,
     own_folder,
     remember_run,
     trust,
@@ -28,7 +30,7 @@ from quorum.user_code.trust import (
 _vouched: set[Code] = set()
 """Code that this process has read from the user's folders, or from Quorum's own."""
 _claimed: set[Path] = set()
-"""Folders that become the user's if the current command succeeds."""
+"""Files that become the user's if the current command succeeds."""
 _reported: set[Path] = set()
 
 
@@ -43,13 +45,13 @@ def admit(files: Mapping[Path, Code], key_names: Collection[str] = ()) -> None:
         _vouched.discard(code)  # a notebook's process may outlive the trust
         if is_trusted(code):
             continue
-        foreign = [each for each in _parts(path, code) if not _is_own(each.parent)]
+        foreign = [each for each in _parts(path, code) if not (_is_own_file(each) or is_own_folder(each.parent))]
         if foreign and not _can_ask():
             untrusted.append(path.resolve())
         else:
             _ask(foreign, code)
             vouch_for(code)
-            remember_run(code, path.resolve().parent)
+            remember_run(code, path if _is_own_file(path.resolve()) else path.resolve().parent)
     if untrusted:
         withhold_keys(key_names)
         _report(untrusted)
@@ -85,23 +87,34 @@ def guard_keys(code: Code) -> None:
 
 
 @contextmanager
-def claiming(folders: Iterable[Path]) -> Iterator[None]:
-    """Trust the code in these folders during the block, and permanently if the block succeeds.
+def claiming(written: Iterable[Path], named: Iterable[Path] = ()) -> Iterator[list[Path]]:
+    """Trust files during the block, and permanently if it succeeds. Yield those that were not trusted before.
 
-    Shared folders, such as Downloads, are left out. A job of the web UI trusts nothing, because only a person at a
-    terminal may grant trust.
+    This is all the trust that a command grants without asking. It never covers a folder, which may hold a stranger's
+    files. `written` are the files that Quorum writes itself. `named` are those that the user calls their own, and count
+    only directly in the working folder.
+
+    Files in shared folders, such as Downloads, are left out, because another file may take their name. A job of the web
+    UI trusts nothing, because only a person at a terminal may grant trust.
     """
-    claimed = set() if is_job() else {x.resolve() for x in folders if not is_shared_folder(x)}
-    _claimed.update(claimed)
+    files = [*written, *(file for file in named if file.resolve().parent == Path.cwd())]
+    claimed = [] if is_job() else [file for file in files if _can_be_claimed(file)]
+    paths = {file.resolve() for file in claimed}
+    _claimed.update(paths)
     try:
-        yield
+        yield claimed
     finally:
-        _claimed.difference_update(claimed)
+        _claimed.difference_update(paths)
     try:
-        for folder in claimed:
-            own_folder(folder)
+        for path in paths:
+            own_file(path)
     except BookError as error:  # the command's own work is done
         sys.stderr.write(f"quorum: {error}\n")
+
+
+def _can_be_claimed(file: Path) -> bool:
+    folder = file.resolve().parent
+    return not (is_shared_folder(folder) or is_own_folder(folder) or is_own_file(file))
 
 
 class Handover(NamedTuple):
@@ -132,8 +145,8 @@ def _parts(path: Path, code: Code) -> list[Path]:
     return [path.resolve(), *(Path(each.path).resolve() for each in code.files or ())]
 
 
-def _is_own(folder: Path) -> bool:
-    return folder in _claimed or is_own_folder(folder)
+def _is_own_file(file: Path) -> bool:
+    return file in _claimed or is_own_file(file)
 
 
 def _can_ask() -> bool:

@@ -1,7 +1,7 @@
-"""Remembers which code this user trusts on this machine: exact texts by their digests, and the user's own folders.
+"""Remembers which code this user trusts on this machine: exact texts by their digests, and own files and folders.
 
-A folder counts for the files that are read from it. Code in a topic, lake or run has no folder. It counts as the user's
-own if the same text has run from such a folder, and otherwise needs its digest.
+An own file counts whatever its text, and so do the files in an own folder. Code in a topic, lake or run has no path. It
+counts as the user's own if the same text has run from such a file or folder, and otherwise needs its digest.
 """
 
 import os
@@ -20,6 +20,7 @@ from quorum.user_code.code import copy_verified
 
 WITHOUT_KEYS = "without-keys"
 FOLDERS = "folders"
+FILES = "files"
 HAS_RUN = "has-run"
 """Subfolders of the trust folder."""
 
@@ -42,28 +43,28 @@ def is_trusted(code: Code) -> bool:
     return _is_recorded(code, trust_folder())
 
 
-def remember_run(code: Code, folder: Path) -> None:
-    """Note that this source code has been read from one of the user's folders, in order to run it.
+def remember_run(code: Code, origin: Path) -> None:
+    """Note that this source code has been read from the user's own file or folder `origin`, in order to run it.
 
     A failure is ignored: the code can still run now, and a later what-if says how to trust it.
     """
     if not has_run_from_own_folder(code):
         with suppress(BookError), _recording(code, trust_folder() / HAS_RUN):
-            (trust_folder() / HAS_RUN / code.sha256).write_bytes(os.fsencode(folder.resolve()))
+            (trust_folder() / HAS_RUN / code.sha256).write_bytes(os.fsencode(origin.resolve()))
 
 
 def has_run_from_own_folder(code: Code) -> bool:
-    """Return whether this exact source code has run from a folder that the user still trusts.
+    """Return whether this exact source code has run from a file or folder that the user still trusts.
 
     That is never enough for code that loads a trained model, because a stranger's run could name other files for it.
     """
     if code.files is not None:
         return False
     try:
-        folder = os.fsdecode((trust_folder() / HAS_RUN / code.sha256).read_bytes())
+        origin = os.fsdecode((trust_folder() / HAS_RUN / code.sha256).read_bytes())
     except OSError:
         return False
-    return bool(folder) and is_own_folder(Path(folder))
+    return bool(origin) and (is_own_folder(Path(origin)) or is_own_file(Path(origin)))
 
 
 def may_run_live(code: Code) -> bool:
@@ -83,14 +84,22 @@ def trusted_copy(file: ModelFile) -> Path:
 
 def own_folder(folder: Path) -> None:
     """Trust the files directly in a folder, also after edits. Raises BookError if that cannot be recorded."""
-    if not is_own_folder(folder):
-        with _recording(folder, trust_folder() / FOLDERS):
-            _mark_of(folder).write_bytes(os.fsencode(folder.resolve()) + b"\n")
+    _mark(folder, FOLDERS)
+
+
+def own_file(file: Path) -> None:
+    """Trust one file, also after edits. Raises BookError if that cannot be recorded."""
+    _mark(file, FILES)
+
+
+def is_own_file(file: Path) -> bool:
+    """Return whether the user trusts the file at this path, apart from its folder."""
+    return _exist(_mark_of(file, FILES))
 
 
 def is_own_folder(folder: Path) -> bool:
     """Return whether the user trusts this folder. Its parent does not count: downloads are unpacked into subfolders."""
-    return _exist(_mark_of(folder))
+    return _exist(_mark_of(folder, FOLDERS))
 
 
 def is_shared_folder(folder: Path) -> bool:
@@ -143,5 +152,11 @@ def _copy_of(file: ModelFile, store: Path) -> Path:
     return store / f"model-{file.sha256}"
 
 
-def _mark_of(folder: Path) -> Path:
-    return trust_folder() / FOLDERS / sha256(os.fsencode(folder.resolve())).hexdigest()
+def _mark(path: Path, kind: str) -> None:
+    if not _exist(_mark_of(path, kind)):
+        with _recording(path, trust_folder() / kind):
+            _mark_of(path, kind).write_bytes(os.fsencode(path.resolve()) + b"\n")
+
+
+def _mark_of(path: Path, kind: str) -> Path:
+    return trust_folder() / kind / sha256(os.fsencode(path.resolve())).hexdigest()

@@ -32,11 +32,11 @@ def _own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert quorum("new", "rsi.yaml", "--rule=rsi.py", "--archive=archive").code == 0
 
 
-def test_code_that_has_run_from_a_trusted_folder_is_trusted_until_the_folder_is_not(tmp_path: Path) -> None:
+def test_code_that_has_run_from_a_trusted_file_is_trusted_until_the_file_is_not(tmp_path: Path) -> None:
     assert quorum(*REPLAY).code == 0
     Path("rsi.py").write_text(RULE.replace("30.0", "31.0"))
     assert quorum(*WHAT_IF).code == 0
-    shutil.rmtree(tmp_path / "trust" / "folders")
+    shutil.rmtree(tmp_path / "trust" / "files")
     assert "is not trusted" in refusal(*WHAT_IF)
 
 

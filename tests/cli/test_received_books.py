@@ -24,7 +24,7 @@ from quorum.runtime.environment import VARIABLES, keys_restored, withhold_keys
 from quorum.strategies.host import loading
 from quorum.strategies.host.host import CodeHost
 from quorum.strategies.runtime import live
-from quorum.user_code.trust import is_own_folder, is_trusted, may_run_live
+from quorum.user_code.trust import is_own_file, is_own_folder, is_trusted, may_run_live
 from tests.support.api.serving import serving
 from tests.support.cli import commands
 from tests.support.connectors.models.own import PATIENCE_S
@@ -138,7 +138,7 @@ def test_pure_files_are_no_exception(kind: str) -> None:
     assert "OPENAI_API_KEY" not in os.environ
 
 
-@pytest.mark.parametrize("consent", ["strategy trust guest.py", "strategy trust .", "new mine.yaml"])
+@pytest.mark.parametrize("consent", ["strategy trust guest.py", "strategy trust ."])
 @pytest.mark.parametrize("kind", ["python", "model"])
 def test_trusted_code_gets_the_keys_and_only_a_folder_covers_edits(kind: str, consent: str) -> None:
     write_book(kind)
@@ -152,7 +152,7 @@ def test_trusted_code_gets_the_keys_and_only_a_folder_covers_edits(kind: str, co
 
 @pytest.mark.parametrize("way", ["../guest.py", "archive/guest.py", "linked code", "linked pickle"])
 def test_a_folder_does_not_vouch_for_files_elsewhere(way: str) -> None:
-    quorum("new mine.yaml")
+    quorum("strategy trust .")
     if way.endswith(".py"):
         write_book("model", way)
     else:
@@ -164,21 +164,23 @@ def test_a_folder_does_not_vouch_for_files_elsewhere(way: str) -> None:
 
 
 @pytest.mark.parametrize("place", ["HOME", "TMPDIR", "writable by all"])
-def test_new_claims_no_folder_in_which_downloads_land(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_claims_no_file_where_downloads_land(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if place.isupper():
         monkeypatch.setenv(place, str(Path.cwd()))
     else:
         Path.cwd().chmod(0o1777)
-    quorum("new mine.yaml")
-    assert not is_own_folder(Path.cwd())
+    quorum("new mine.py")
+    assert not is_own_file(Path("mine.py"))
 
 
-def test_new_claims_nothing_if_it_fails_or_copies_a_book_from_outside(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_claims_nothing_if_it_fails_or_takes_a_file_from_outside(monkeypatch: pytest.MonkeyPatch) -> None:
     write_book("model")
-    quorum("new book.yaml", code=2)
+    quorum("new guest.py", code=2)
+    quorum("new book.yaml --rule guest.py", code=2)
     monkeypatch.chdir("..")
     quorum("new received/copy.yaml --like received/book.yaml")
-    assert not is_own_folder(Path("received"))
+    quorum("new other.yaml --rule received/guest.py --archive received/archive")
+    assert not is_own_file(Path("received/guest.py"))
 
 
 @pytest.mark.parametrize("refusal", [b"n\n", b"\n", b"\x04"])
@@ -239,7 +241,7 @@ def test_workers_get_withheld_keys_only_for_quorums_own_use() -> None:
 @pytest.mark.slow
 def test_the_workers_of_a_sweep_know_the_users_own_code() -> None:
     write_book("model")
-    quorum("new mine.yaml")
+    quorum("new mine.yaml --rule guest.py")
     quorum("sweep book.yaml --vary risk.order_pct=5,10 --workers 2")
     assert {KEY in line for line in Path("seen").read_text().splitlines()} == {True}
 

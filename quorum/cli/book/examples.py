@@ -8,13 +8,13 @@ from quorum.runtime.bundled import bundled_files
 from quorum.schemas.errors import QuorumError
 
 
-def write_bundled(folder: Path) -> None:
+def write_bundled(folder: Path) -> list[Path]:
     """Copy the examples or the documentation that come with Quorum into `folder`, named `examples` or `docs`.
 
-    Existing files are kept, with a remark if they differ from the originals.
+    Return the files that were written. Existing files are kept, with a remark if they differ from the originals.
     """
     files = bundled_files(folder.name)
-    written = 0
+    written = []
     if links := sorted({x for name in files for part in name.parents[:-1] if (x := folder.parent / part).is_symlink()}):
         raise QuorumError(f"{links[0]}: is a link, so the files would land elsewhere; remove it, or use another folder")
     for name, original in files.items():
@@ -24,11 +24,12 @@ def write_bundled(folder: Path) -> None:
         try:
             with target.open("xb") as file:  # also refuses a symbolic link
                 file.write(content)
-            written += 1
+            written.append(target)
         except FileExistsError:
             if not target.is_file() or target.read_bytes() != content:
                 tell(f"{target} differs from the original, and is kept; delete it to get the original")
-    already = f"; {len(files) - written:,} were already there" if written < len(files) else ""
-    say(f"{folder}: wrote {written:,} {'file' if written == 1 else 'files'}{already}")
+    already = f"; {len(files) - len(written):,} were already there" if len(written) < len(files) else ""
+    say(f"{folder}: wrote {len(written):,} {'file' if len(written) == 1 else 'files'}{already}")
     if folder.name == "examples":
         say(f"Try next: quorum replay {shlex.quote(str(folder / 'btc.yaml'))}")
+    return written

@@ -2,13 +2,13 @@
 
 import os
 import re
-from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
+from quorum.cli.book.trusting import trusting
 from quorum.cli.options import MODEL_FORMS, Overrides, refuse_options
 from quorum.cli.prerequisites import models_of_options, modules_of_tickers, require_installed
 from quorum.cli.printing import say, tell
@@ -85,8 +85,9 @@ def new(
     The command also writes book.schema.json, with which an editor can complete and check settings. If the instruments
     would make the book longer than 30 lines, they go into BOOK.instruments.yaml.
 
-    The book's folder becomes trusted: Quorum runs the Python files in it without asking, and they have access to your
-    API keys. See docs/security.md.
+    The Python files that the command writes become trusted, as does a file in the working folder that you name with
+    --rule or --model. They run without a question, also after edits, and can read your API keys. No other file is
+    trusted. See docs/security.md.
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
 
@@ -116,7 +117,7 @@ def new(
         from quorum.cli.book.examples import write_bundled
 
         refuse_options(ctx, f"`quorum new {book.name}`", *ctx.params.keys() - {"book"})
-        write_bundled(book)
+        ctx.with_resource(trusting(write_bundled(book)))
         return
 
     from quorum.books.files import build_book
@@ -124,9 +125,8 @@ def new(
     from quorum.books.overrides import assignments
     from quorum.books.starter import book_yaml, shortened, write_book
     from quorum.files.strict_yaml import parse_yaml
-    from quorum.user_code.consent import claiming
 
-    ctx.with_resource(claiming(_own_folders(book)))
+    ctx.with_resource(trusting([book], [rule, *(model or [])]))
     if book.suffix == ".py":
         from quorum.cli.book.strategy import write_strategy
 
@@ -167,14 +167,6 @@ def new(
     say(*(f"{path}" for path in files))
     if built and not built.has_portfolio and not all(each.shortable for each in built.instruments if each.traded):
         tell(_NO_SHORTS.format(file=list(files)[-1]))
-
-
-def _own_folders(file: Path) -> Iterator[Path]:
-    """Yield the working folder if the new file goes into or below it, and the file's folder if that has no code yet."""
-    if file.resolve().is_relative_to(Path.cwd()):
-        yield Path.cwd()
-    if not any(file.parent.glob("*.py")):
-        yield file.parent
 
 
 def _write_changed(book: Path, data: dict[str, Any], overrides: list[str], *, force: bool) -> None:

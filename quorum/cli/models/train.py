@@ -376,7 +376,7 @@ def boost(
     from quorum.research.books import without_votes
     from quorum.research.feature_table import FeatureRows
     from quorum.research.learning.boost import train
-    from quorum.research.learning.boost.folder import RULE, save, untrained_rule
+    from quorum.research.learning.boost.folder import MODELS, RULE, save, untrained_rule
     from quorum.schemas.base import NS_PER_S
     from quorum.user_code.code import read_code
     from quorum.user_code.consent import claiming, gets_keys, vouch_for
@@ -391,7 +391,7 @@ def boost(
     examples = train.examples_of(features, data, horizon)
     with ProgressBar() as bar:
         periods = list(bar.track(train.walk_forward(examples, folds, seed), folds + 1, description="training"))
-    with claiming([] if any(out.glob("*.py")) else [out]):
+    with claiming([out / MODELS] if (out / RULE).exists() else [out / MODELS, out / RULE]):
         save(out, untrained.source, plain, examples, periods, seed)
     _print_periods(examples, periods[:-1])
     rule = read_code(out / RULE)

@@ -23,11 +23,17 @@ QuorumError
 
 from typing import Literal
 
+from quorum.schemas.logins import without_logins
+
 
 class QuorumError(Exception):
     """An error that the user can fix. The command line prints only its message."""
 
     exit_code = 2
+
+    def __str__(self) -> str:
+        """Return the message without the login of any URL, because many messages quote what the user wrote."""
+        return without_logins(super().__str__())
 
 
 class RefusedError(QuorumError, ValueError):

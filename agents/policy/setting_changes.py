@@ -15,6 +15,7 @@ from quorum.ledger.money import CENT, ZERO, floor_to_step, magnitude, plain, rem
 from quorum.ledger.rates import is_bought_outright
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.code import with_code_as
+from quorum.schemas.book.logins import with_hidden_logins
 from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings, is_lower_bound
 from quorum.schemas.book.settings import bounded
 from quorum.schemas.currencies import money_of
@@ -205,7 +206,7 @@ def _differences(path: str, before: object, after: object) -> Iterator[tuple[str
         for name in dict.fromkeys((*before, *after)):
             yield from _differences(f"{path}.{name}" if path else name, before.get(name), after.get(name))
     elif before != after:
-        yield path, before, after
+        yield path, with_hidden_logins(before), with_hidden_logins(after)
 
 
 # An operator's changes to the limits

@@ -28,6 +28,8 @@ from quorum.schemas.codec import UNREADABLE
 SDK_TIMEOUT_S = 600.0
 MAX_STREAM_BYTES = 16_000_000
 """Maximum size of a stream. Each of a reply's 16,384 tokens may come in an event of several hundred bytes."""
+BASIC = "Basic "
+"""Begins a key that is the login of a reverse proxy, and so the whole `Authorization` header."""
 _STREAM = "text/event-stream"
 _UNSENT = {"ConnectError", "ConnectTimeout", "PoolTimeout", "ProxyError", "UnsupportedProtocol", "LocalProtocolError"}
 _FAILURES = {"APIError", "HTTPError"}
@@ -70,7 +72,11 @@ def http_client(address: Address, build: Callable[..., httpx2.Client]) -> httpx2
             if not _PLAIN_HEADER.fullmatch(name) and value not in credentials:
                 del request.headers[name]
 
-    hooks = {} if address.is_own else {"request": [drop_environment_headers]}
+    def log_in_to_proxy(request: httpx2.Request) -> None:
+        if address.key.startswith(BASIC):
+            request.headers["authorization"] = address.key
+
+    hooks = {} if address.is_own else {"request": [drop_environment_headers, log_in_to_proxy]}
     direct = {"http://": None} if address.secret else {}  # a key in clear text must not pass a proxy
     return build(follow_redirects=False, event_hooks=hooks, mounts=direct)
 

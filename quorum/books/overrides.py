@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, get_args, get_type_hints
 
 from quorum.runtime.environment import VARIABLES
 from quorum.schemas.errors import BookError
+from quorum.schemas.logins import has_login, without_logins
 
 if TYPE_CHECKING:
     from quorum.schemas.book.parse import Scalar
@@ -49,7 +50,7 @@ def overridden(data: dict[str, Any], path: Path) -> dict[str, Any]:
     from quorum.schemas.book.parse import with_values
 
     for setting, name in variables.items():
-        sys.stderr.write(f"quorum: {path}: {name} sets {setting} to {VARIABLES[name]}\n")
+        sys.stderr.write(f"quorum: {path}: {name} sets {setting} to {without_logins(VARIABLES[name])}\n")
     return with_values(data, environment_values())
 
 
@@ -136,6 +137,10 @@ def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
     place, equals, values = text.partition("=")
     if not equals or not place or not values:
         raise BookError(f"--vary {text!r}: write PATH=FROM:TO:STEP or PATH=A,B,C, as in risk.order_pct=1:20:1")
+    if has_login(values):  # before the text is cut at its commas and colons
+        from quorum.schemas.book.logins import refuse_logins
+
+        refuse_logins({place: values})
     if "=" in values:
         raise BookError(f"--vary {text!r}: give each setting its own --vary")
     if question := doubt_about_commas(values):

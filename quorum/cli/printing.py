@@ -13,6 +13,7 @@ import typer
 from quorum.display.output import json_text
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.errors import QuorumError
+from quorum.schemas.logins import without_logins
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -39,7 +40,7 @@ def print_json(document: object) -> None:
 
 def tell(*sentences: str) -> None:
     """Print remarks that are not part of the result on standard error."""
-    sys.stderr.writelines(f"quorum: {sentence}\n" for sentence in sentences)
+    sys.stderr.writelines(f"quorum: {without_logins(sentence)}\n" for sentence in sentences)
 
 
 def fail(*sentences: str, code: int = FAILED) -> NoReturn:

@@ -22,6 +22,7 @@ from quorum.schemas.book.idle import (
     without_mark,
 )
 from quorum.schemas.book.instrument import implied_by
+from quorum.schemas.book.logins import has_logins, refuse_logins, with_hidden_logins
 from quorum.schemas.book.risk import SIZING_NUMBERS, RiskSettings
 from quorum.schemas.book.settings import Section, bounded
 from quorum.schemas.errors import BookError
@@ -35,6 +36,7 @@ def parse_book(data: object) -> Book:
 
     No setting of the result is idle. One that a change has switched off gets its default, and any other is refused.
     """
+    refuse_logins(data)
     allowed = allowed_to_idle(data)
     try:
         data = _completed(_with_defaults(_with_sizing(without_mark(data), allowed)))
@@ -53,7 +55,9 @@ def restated(stored: dict[str, Any]) -> dict[str, Any]:
     """Return a stored book's settings, which have every value, as the start of another book.
 
     Earlier releases accepted idle settings, so those are not refused. A sizing number can select its method again.
+    Nor are the logins in URLs that they accepted, which are hidden.
     """
+    stored = with_hidden_logins(stored)
     with suppress(msgspec.ValidationError):  # `parse_book` reports it
         book = msgspec.convert(stored, Book)
         sizing = ("sizing", *SIZING_NUMBERS)
@@ -158,6 +162,8 @@ def check_book(book: Book, running: Book | None = None) -> None:
 
     A setting may stay idle if it is so in the `running` book, which an earlier release may have started.
     """
+    if not has_logins(running):
+        refuse_logins(book)
     _check_values(book)
     inherited = list(idle_settings(running)) if running else []
     refuse_idle(each for each in idle_settings(book) if each not in inherited)
@@ -179,6 +185,7 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
     if a path runs through a plain value or past the end of a list. Names are not validated here. The file's
     own settings that the new values switch off are dropped when the result is parsed.
     """
+    refuse_logins(dict(setting))
     changed: dict[str, Any] = _copied(data)
     for place, value in setting.items():
         *sections, name = place.split(".", 2 if place.startswith("strategy.with.") else -1)

@@ -8,6 +8,7 @@ import numpy as np
 
 from quorum.reports.measures.sweep_outcomes import Setting
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.logins import refuse_logins
 from quorum.schemas.book.parse import Scalar
 from quorum.schemas.errors import BookError
 
@@ -30,6 +31,7 @@ def settings_of(varied: Mapping[str, Sequence[Scalar]]) -> list[Setting]:
 
     Raises BookError if there are too many, or if their runs could not be compared.
     """
+    refuse_logins(dict(varied))  # a combination that fails is still listed with its values
     check_comparable(varied)
     count = int(np.prod([len(values) for values in varied.values()], dtype=np.int64))
     if count > MAX_SETTINGS:

@@ -17,6 +17,7 @@ from quorum.research.experiments.matrix_schema import Matrix, RankBy
 from quorum.research.experiments.plan import BookFile, ExperimentPlan, Window
 from quorum.runs.time_span import parse_span
 from quorum.schemas.book.idle import before_varying
+from quorum.schemas.book.logins import refuse_logins
 from quorum.schemas.errors import BookError
 
 
@@ -27,6 +28,7 @@ def load_plan(path: Path, overrides: list[str] | None = None) -> ExperimentPlan:
     """
     try:
         matrix = msgspec.convert(read_yaml(path), Matrix)
+        refuse_logins(matrix)
         periods = _periods(matrix)
         varied = {
             name: parse_vary(f"{name}={values}")[1] if isinstance(values, str) else values

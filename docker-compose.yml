@@ -132,7 +132,7 @@ services:
     <<: *worker
     command: [ops, worker, executor, --worker, executor-1, --metrics-host, 0.0.0.0, --metrics-port, "9100"]
 
-  # The executor of an account at a venue, which may hold REAL MONEY.
+  # The executor of an account at a venue's testnet. It refuses real money, because the broker has no logins.
   venue:
     extends: executor
     profiles: [venue]

@@ -7,7 +7,7 @@ _USER = re.compile(
     r"(?P<before>(?<=[A-Za-z0-9]{2}):/{1,2})"  # a Path keeps only one of the slashes
     r"(?!\[?USER\b)"  # how help texts write the form of an address
     r"(?:[^\s/?#]*|[^\s/?#:@\[]*:(?!\d+[/?#]|/)\S{0,200})"  # a password may contain /, ? or #
-    r"(?=@)(?<!/)"
+    r"(?=@)"
 )
 _BARE_USER = re.compile(r"^[^\s/:@]+:[^\s/@]+(?=@(localhost|[\w-]+(\.[\w-]+)+)(:\d+)?/)")
 """An address that lacks its scheme. Its host and path tell it from an instrument such as `NASDAQ:AAPL@tv`."""

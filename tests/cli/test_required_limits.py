@@ -15,7 +15,7 @@ from tests.support.cli.commands import quorum
 from tests.support.streams.accounts import LIMITS
 
 PAPER: dict[str, Any] = {"name": "b", "instruments": [{"id": "A/USD@x"}]}
-REAL = PAPER | {"accounts": {"x": {"kind": "own", **LIMITS}}}
+REAL = PAPER | {"cash": 1000, "accounts": {"x": {"kind": "own", **LIMITS}}}
 
 
 @pytest.mark.parametrize("command", ["live", "books apply"])
@@ -24,7 +24,10 @@ def test_the_refusal_prints_a_block_that_keeps_what_is_stated_and_is_accepted(co
     path.write_text(yaml.safe_dump(REAL | {"risk": {"order_pct": 80, "max_orders_per_day": None}}))
     refused = quorum(*command.split(), path)
     assert refused.code
-    assert "must state risk.max_position_pct, risk.max_exposure_pct, breakers.max_drawdown_pct" in refused.err
+    assert (
+        "must state strategy.rule, risk.max_position_pct, risk.max_exposure_pct, breakers.max_drawdown_pct"
+        in refused.err
+    )
     path.write_text(yaml.safe_dump(REAL) + refused.out)
     risk = load_live_book(path, ()).risk
     assert (risk.order_pct, risk.max_position_pct, risk.max_exposure_pct, risk.max_orders_per_day) == (80, 80, 80, None)
@@ -34,7 +37,7 @@ def test_the_refusal_prints_a_block_that_keeps_what_is_stated_and_is_accepted(co
 def test_play_money_only_warns(accounts: object, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (path := tmp_path / "b.yaml").write_text(yaml.safe_dump(PAPER | {"accounts": accounts}))
     load_live_book(path, ())
-    assert "does not state risk.order_pct" in capsys.readouterr().err
+    assert "does not state strategy.rule, cash, risk.order_pct" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("full", [False, True])

@@ -2,6 +2,7 @@
 
 import json
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -9,17 +10,23 @@ import pytest
 import yaml
 
 from quorum.books.files import load_book
+from quorum.cli.live import real_executor
+from quorum.cli.live.real_executor import AccountOptions
 from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
 from quorum.connectors.feeds.settings import RssFeed, load_feeds
 from quorum.connectors.keys import DEFAULT_VARIABLES, MODEL_SERVICES
 from quorum.connectors.sources.edgar import IDENTITY
 from quorum.runtime.bundled import FOLDERS
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.errors import QuorumError
 from quorum.streams.hosting.worker_process import ROLES
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.metrics import REGISTRY
 from quorum.streams.supervisor.monitoring.pages import NAMES_ENV
 from tests.support.architecture.tree import linked
 from tests.support.compose import resolved_services
 from tests.support.infra.commands import parse, worker_roles
+from tests.support.streams.accounts import KEYS, REAL_BOOK
 
 ROOT = Path(__file__).parents[2]
 WORKERS = frozenset(ROLES) | {"feed", "archiver", "alerts", "bars", "sentiment", "venue"}
@@ -63,6 +70,30 @@ def test_the_example_settings_name_files_that_exist(services: dict[str, Any]) ->
     feeds = load_feeds(ROOT / "examples/news-feeds.yaml")
     assert not unfed(book, implied_feeds(book, feeds))
     assert all(isinstance(each, RssFeed) for each in feeds.values())  # a free key's articles at NewsAPI come too late
+
+
+def services_with_real_money(services, composition, monkeypatch) -> set[str]:
+    """Return the services of all profiles whose executor would accept a new book with real money."""
+    profiles = {name for each in composition["services"].values() for name in each.get("profiles", ())}
+    assert profiles == {name for each in services.values() for name in each.get("profiles", ())}
+    monkeypatch.setattr(KafkaLog, "executions", lambda *_: ([], []))
+    accepting = set()
+    for name, service in services.items():
+        if parse(service["command"]).get("venue") or service["command"][0] == "live":
+            for variable, value in (service["environment"] | KEYS).items():
+                monkeypatch.setenv(variable, value)
+            with suppress(QuorumError):
+                real_executor.confirmed_keys(
+                    parse_book(REAL_BOOK), AccountOptions("test", "", "real", cannot_withdraw=True)
+                )
+                accepting.add(name)
+    return accepting
+
+
+def test_no_profile_puts_real_money_on_the_broker_without_logins(services, composition, monkeypatch) -> None:
+    assert not services_with_real_money(services, composition, monkeypatch)
+    monkeypatch.setattr(real_executor, "require_logins", lambda *_: None)  # a planted bug
+    assert services_with_real_money(services, composition, monkeypatch) == {"venue"}
 
 
 def test_every_service_has_a_health_check_restart_policy_and_pinned_image(composition: dict[str, Any]) -> None:

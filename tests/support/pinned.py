@@ -41,4 +41,6 @@ def pinned(settings: Mapping[str, Any]) -> dict[str, Any]:
         book[name] = dict.fromkeys(OFF.get(name, ())) | values | book.get(name, {})
     book["instruments"] = [{"min_notional": 10} | each for each in book["instruments"]]
     book["models"] = {name: {"latency_ms": 200} | each for name, each in book.get("models", {}).items()}
+    if book.get("accounts"):
+        book = {"cash": 100_000} | book | {"strategy": {"rule": "ema_cross"} | book["strategy"]}
     return book

@@ -58,6 +58,7 @@ feeds: {}
 
 # Accounts that trade REAL MONEY: `- {book: real, venue: binance, envSecret: binance-keys}`. The book's file is
 # BOOK.yaml. Add `keyCannotWithdraw: true` once you have checked that, at a venue that does not say.
+# Their executors refuse to begin with `security: plaintext`, because anyone could then write their orders.
 # Interactive Brokers and MetaTrader also need a QUORUM_VENUE_*_SECRET of your own making (docs/venues.md).
 realAccounts: []
 

@@ -14,8 +14,6 @@ from quorum.cli.printing import say
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
 
-SUFFIX = "-paper"
-
 
 def paper(
     ctx: typer.Context,
@@ -69,13 +67,14 @@ def _simulated(book: Book) -> Book:
     """
     import msgspec
 
+    from quorum.cli.live.real_money import PAPER_SUFFIX
     from quorum.schemas.book.parse import parse_book, with_values
     from quorum.schemas.errors import BookError
     from quorum.streams.hosting.book_conflicts import is_taken_by_live_book
 
     if not (book.accounts or is_taken_by_live_book(book.name)):
         return book
-    name = book.name + SUFFIX
+    name = book.name + PAPER_SUFFIX
     if is_taken_by_live_book(name):
         raise BookError(f"{name} is a book of `quorum live`; give the simulated one another name with --set name=NAME")
     return parse_book(with_values(msgspec.to_builtins(book), {"name": name, "accounts": {}}))

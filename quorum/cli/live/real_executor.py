@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import typer
 
+from quorum.cli.live.kafka_logins import require_logins
+from quorum.cli.log_search import is_kafka_chosen
 from quorum.cli.venue.options import chosen
 from quorum.schemas.errors import QuorumError
 
@@ -54,10 +56,14 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
 def confirmed_keys(book: Book, options: AccountOptions) -> Credentials:
     """Return a venue account's API keys, once the user has confirmed real-money trading by typing the book's name.
 
-    A testnet needs no confirmation. Raises QuorumError if the name is missing or wrong.
+    A testnet needs no confirmation. Raises QuorumError if the name is missing or wrong, or if Kafka has no logins.
     """
+    from quorum.cli.live.real_money import strategy_summary
     from quorum.connectors.venues.credentials import credentials_of
+    from quorum.streams.transports.kafka.settings import kafka_from
 
+    if is_kafka_chosen():
+        require_logins(kafka_from(), book)
     typed = options.confirm
     account = book.accounts[options.venue]
     keys = credentials_of(account)
@@ -66,6 +72,7 @@ def confirmed_keys(book: Book, options: AccountOptions) -> Credentials:
     if not typed and sys.stdin.isatty():
         typer.echo(
             f"{book.name} will trade REAL MONEY in the account {account.name}{options.url and f' at {options.url}'}.\n"
+            f"Its {strategy_summary(book)}.\n"
             f"Limits in {book.currency}: {account.max_order_notional:,f} per order, {account.max_position_notional:,f}"
             f" per position, {account.max_daily_loss:,f} loss per day; {account.max_orders_per_day:,} entries per day.",
             err=True,

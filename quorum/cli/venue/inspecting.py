@@ -4,6 +4,7 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, cast
 
@@ -62,7 +63,8 @@ def check(
 
     Example: quorum venue check --reconcile real.yaml
     """
-    from quorum.books.files import inspect_book
+    from quorum.books.files import parse_settings, read_settings
+    from quorum.cli.live.real_money import book_findings
     from quorum.connectors.venues.adapter_choice import open_venue
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.streams.workers.executor.account_checks import check_account
@@ -78,11 +80,13 @@ def check(
         _reconcile(ctx, which, venue, url, overrides)
         return
     refuse_options(ctx, "a check without --reconcile or --missed-trades", "log")
-    book = inspect_book(Path(which), overrides)
+    settings = read_settings(Path(which), overrides)
+    book = parse_settings(settings, Path(which))
     name = chosen(book, venue)
     verdicts = set()
     with closing(open_venue(book, name, credentials_of(book.accounts[name]), url)) as opened:
-        for subject, verdict, text in check_account(book, name, opened, cannot_withdraw=cannot_withdraw):
+        findings = check_account(book, name, opened, cannot_withdraw=cannot_withdraw)
+        for subject, verdict, text in chain(book_findings(settings, book), findings):
             say(f"{verdict:8}{subject}: {text}")
             verdicts.add(verdict)
     if verdicts & {"failed", "unsafe"}:

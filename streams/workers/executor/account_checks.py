@@ -11,6 +11,7 @@ from quorum.agents.executor.core import restore
 from quorum.agents.executor.reconcile import unprotected
 from quorum.agents.executor.state import covered, sealed
 from quorum.agents.policy.setting_changes import sharing_refusal
+from quorum.archive.venue_calendars import with_venue_calendars
 from quorum.connectors.venues.adapter_choice import instruments_at
 from quorum.connectors.venues.protocol import Venue
 from quorum.ledger.money import total
@@ -170,7 +171,7 @@ def disagreement(file: Book, name: str, registry: Registry) -> str:
         return f"no book {file.name} is running; start it with `quorum live` or `quorum books apply`"
     if not running.accounts:
         return f"the running book {file.name} trades on paper; give the book with the account a new name"
-    if _terms(running, name) != _terms(file, name):
+    if _terms(running, name) != _terms(with_venue_calendars(file, running), name):
         return (
             f"the file and the running book {file.name} differ in the account or instruments at {name}; see"
             " `quorum books apply --dry-run`, apply the file, and start the executor with it"

@@ -24,6 +24,7 @@ from quorum.agents.executor.protection import blocked_by
 from quorum.agents.executor.reconcile import unfinished
 from quorum.agents.executor.state import RECONCILE_NS
 from quorum.agents.policy.authority import MAX_AGE_NS, Authority
+from quorum.archive.venue_calendars import with_venue_calendars
 from quorum.connectors.venues.protocol import Venue
 from quorum.display.output import printable
 from quorum.market.calendar import Calendar, calendars
@@ -319,7 +320,7 @@ class Executing(WorkerPart):
         driver.state.account = own.tightened(self._running_book().accounts.get(self._name, own))
 
         # If the file and the running book differ on trading hours, the executor watches prices around the clock.
-        in_file = _calendars_by_id(self._book)
+        in_file = _calendars_by_id(with_venue_calendars(self._book, self._running_book()))
         running = _calendars_by_id(self._running_book())
         for key, instrument in driver.state.instruments.items():
             instrument.calendar = running.get(key) if running.get(key) is in_file.get(key) else None

@@ -11,6 +11,8 @@ from quorum.archive.importers.column_types import times
 from quorum.schemas.base import NS_PER_DAY, market_id
 from quorum.schemas.events.corporate_actions import ActionKind, CorporateActionTaken
 
+SAME_ACTION_NS = 4 * NS_PER_DAY
+"""Two sources may date one action this far apart: LEAN names the last day before it, and holidays may follow."""
 CLEAR_SPLIT = 1.15
 """Smallest ratio that prices alone can confirm or rule out: it takes a move of 7 % overnight to mislead."""
 

@@ -121,7 +121,7 @@ def write(root: Path | Store, kind: str, table: pa.Table, source: str) -> list[s
 
     Rows may be in any order and must have the columns of `SCHEMAS[kind]`, without nulls. There is one file per day (for
     ticks per hour; for a week or more of bars, rates or few texts per month). Existing files of the source with the
-    same keys are replaced, and others are kept; see `discard`. A folder gets all files or, on an error or interrupt,
+    same keys are replaced, and others are kept; see `merging`. A folder gets all files or, on an error or interrupt,
     none; in a bucket each file is atomic. Raises ArchiveError and, for a bucket, StoreError.
     """
     store = FolderStore(root) if isinstance(root, Path) else root
@@ -134,14 +134,6 @@ def write(root: Path | Store, kind: str, table: pa.Table, source: str) -> list[s
 def encoded_rows(kind: str, table: pa.Table) -> bytes:
     """Encode rows as a single Parquet file, to be stored directly in its topic's folder and not split by date."""
     return encoded(_sorted(kind, _conform(kind, table)))
-
-
-def discard(root: Path, kind: str, source: str, keep: Sequence[str]) -> None:
-    """Delete the archive's files of one type, such as `bars`, that came from `source`, except the keys in `keep`."""
-    store = FolderStore(root)
-    name = f"/{kind}-{source_digest(source)}.parquet"
-    for key in {each.key for each in store.list(f"{TOPIC_FOLDERS[kind]}/") if each.key.endswith(name)} - set(keep):
-        store.delete(key)
 
 
 def by_value(table: pa.Table, name: str) -> Iterator[tuple[Any, pa.Table]]:

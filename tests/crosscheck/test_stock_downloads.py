@@ -85,7 +85,7 @@ def test_yahoos_faulty_dividends_are_not_paid_as_stated(
         "indicators": {"quote": [quote], "adjclose": [{"adjclose": [199.0] * 5}]},
     }
     serve_yahoo(monkeypatch, tmp_path, {"chart": {"result": [result], "error": None}})
-    assert fetch_stock("yahoo", "ACME", *YEARS).actions[0][::2] == (DAYS[2], paid)
+    assert fetch_stock("yahoo", "ACME", *YEARS, NO_ARCHIVE).actions[0][::2] == (DAYS[2], paid)
 
 
 def test_an_unknown_symbol_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -121,6 +121,7 @@ def test_alpaca_also_tells_a_delisting(tmp_path: Path, monkeypatch: pytest.Monke
 
 # Answers that others have recorded
 
+NO_ARCHIVE = Path(__file__).with_name("no-archive")
 YEARS = datetime(2019, 1, 1, tzinfo=UTC), datetime(2025, 1, 1, tzinfo=UTC)
 
 
@@ -130,7 +131,7 @@ def yahoo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], St
         response = json.loads(recorded("gadicc/node-yahoo-finance2", f"tests/fixtures/http/{name}.json"))["response"]
         answer = response.get("bodyJson") or json.loads(response["body"])
         serve_yahoo(monkeypatch, tmp_path, answer)
-        return fetch_stock("yahoo", answer["chart"]["result"][0]["meta"]["symbol"], *YEARS)
+        return fetch_stock("yahoo", answer["chart"]["result"][0]["meta"]["symbol"], *YEARS, NO_ARCHIVE)
 
     return fetched
 
@@ -187,5 +188,5 @@ def test_the_answers_in_alpacas_own_tests(monkeypatch: pytest.MonkeyPatch, symbo
     monkeypatch.setattr("requests.Session.request", Mock(side_effect=[Mock(json=page.copy) for page in pages]))
     for name in ALPACA_KEYS:
         monkeypatch.setenv(name, "key")
-    stock = fetch_stock("alpaca", symbol, *YEARS)
+    stock = fetch_stock("alpaca", symbol, *YEARS, NO_ARCHIVE)
     assert (stock.bars[0], stock.actions) == (("2022-02-01", 174, 174.84, 172.31, 174.61, 85_998_033), actions)

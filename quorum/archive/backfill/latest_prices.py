@@ -59,7 +59,7 @@ def _of_stock(ticker: Ticker, since: int, now: int, into: Path) -> tuple[Downloa
         until = session.day + NS_PER_DAY
 
     with _fetching:
-        stock = fetch_stock(ticker.venue, ticker.base, time_at(since), time_at(until))
+        stock = fetch_stock(ticker.venue, ticker.base, time_at(since), time_at(until), into)
         priced = sorted(bar for bar in stock.bars if "nan" not in bar)
         finished = [bar for bar in priced if bar[0] < _day(finished_until)]
         unfinished = priced[len(finished) :]

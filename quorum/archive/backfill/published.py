@@ -19,7 +19,8 @@ from msgspec.structs import asdict, replace
 
 from quorum.archive.backfill.progress import BackfillRequest, CompletedSpans, Span
 from quorum.archive.instruments.catalog import changing_catalog
-from quorum.archive.layout import MONTH, SCHEMAS, folder_of, write
+from quorum.archive.layout import MONTH, SCHEMAS, folder_of
+from quorum.archive.merging import add_rows
 from quorum.archive.reader.files import SourceFile, read_columns
 from quorum.archive.reader.locate import ArchiveRoot, folder_files
 from quorum.connectors.sources import fred
@@ -248,16 +249,16 @@ class _Download:
         request = self._request
         schema = SCHEMAS[self._request.kind]
         files = self._files(f"{request.kind}/{month}")
-        stored = {row["id"]: row for file in files for row in read_columns(file, schema.names).to_pylist()}
+        stored = {id_ for file in files for id_ in read_columns(file, ["id"])["id"].to_pylist()}
 
         # One article may be about several companies, and a book takes each id only once.
         key = request.instrument
         keyed = (each if each.key else replace(each, key=key, id=f"{each.id}/{key}") for each in events)
-        rows = {each.id: asdict(each) for each in keyed} | stored
-        keys = write(self._store, request.kind, pa.Table.from_pylist(list(rows.values()), schema), request.source)
-        for outdated in sorted({file.name for file in files}.difference(keys)):
-            self._store.delete(outdated)
-        return len(rows) - len(stored)
+        rows = {each.id: asdict(each) for each in keyed if each.id not in stored}
+        if rows:
+            table = pa.Table.from_pylist(list(rows.values()), schema)
+            add_rows(self._store, request.kind, request.source, table, [file.name for file in files])
+        return len(rows)
 
     def _files(self, folder: str) -> list[SourceFile]:
         name = f"{self._request.kind}-{self._request.digest}.parquet"

@@ -27,7 +27,8 @@ from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.instruments.catalog import changing_catalog
 from quorum.archive.instruments.definition import Facts, InstrumentDefinition
 from quorum.archive.instruments.evidence import Clues, ImportEvidence
-from quorum.archive.layout import HOUR, MONTH, SCHEMAS, TOPIC_FOLDERS, folder_of, write
+from quorum.archive.layout import HOUR, MONTH, SCHEMAS, TOPIC_FOLDERS, folder_of
+from quorum.archive.merging import add_rows
 from quorum.archive.reader.files import SourceFile, read_columns
 from quorum.archive.reader.locate import ArchiveRoot, folder_files
 from quorum.connectors.feeds.ccxt_exchange import Candle, together
@@ -260,9 +261,7 @@ class _Job:
         settings = ImportSettings(kind="bars" if request.kind == "bars" else "ticks", is_own_file=False)
         rows = examine(ImportBatch(settings, report, with_positions(table)))
         if rows.num_rows:
-            keys = write(self.store, request.kind, rows, request.source)
-            for outdated in sorted({file.name for file in files}.difference(keys)):
-                self.store.delete(outdated)
+            keys = add_rows(self.store, request.kind, request.source, rows, [file.name for file in files])
             outcome.files += len(keys)
         self.completed.add(portion)
         outcome.fetched.append(portion)

@@ -1,6 +1,6 @@
 """Downloads a stock's bars as they were traded, and its corporate actions, into two files that are then imported.
 
-The whole period is fetched each time: it takes a request or two, and both sources revise the past.
+The whole requested period is fetched each time: it takes a request or two, and both sources revise the past.
 """
 
 import warnings
@@ -11,12 +11,15 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from quorum.archive.importers.corporate_actions import distributions, is_unreal, per_new_share, simplest
+from quorum.archive.importers.previous_imports import PreviousImports
+from quorum.archive.importers.settings import ImportSettings
 from quorum.connectors.external_data import printable
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.connectors.sources.spelling import exchange_symbol, yahoo_symbol
 from quorum.display.csv_writer import write_rows
 from quorum.files.atomic_writes import atomic_write
 from quorum.runtime.environment import VARIABLES
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.currencies import SUBUNITS
 from quorum.schemas.errors import ArchiveError
 
@@ -24,6 +27,7 @@ DOWNLOADS = "_downloads"
 """Folder of the archive with the downloaded files. Readers skip it."""
 LAST_MINUTES = timedelta(minutes=30)
 """Intraday prices that end earlier before the close say too little about it."""
+type Period = tuple[datetime, datetime]
 
 
 class Stock(NamedTuple):
@@ -114,11 +118,25 @@ def _alpaca_action(kind: str, row: dict[str, Any], *, trades_on: bool) -> tuple[
     return kind.replace("_", " ").removesuffix("s"), None
 
 
-def fetch_stock(source: str, symbol: str, since: datetime, until: datetime) -> Stock:
+def _adjoining(into: Path, source: str, symbol: str, name: str, span: Period) -> Period:
+    """Widen a period until it meets a stock's earlier downloads. A split or a dividend between them would be missed."""
+    since, until = span
+    for report in PreviousImports(into).of_bars():
+        key = report.keys[0]
+        is_same = key == name if name else key.startswith((f"{symbol}/", f"{symbol}@")) and key.endswith(f"@{source}")
+        if is_same and report.path.startswith(f"{DOWNLOADS}/"):
+            since = min(since, datetime.fromisoformat(report.last))
+            until = max(until, datetime.fromisoformat(report.first) + timedelta(days=1))
+    return since, until
+
+
+def fetch_stock(source: str, symbol: str, since: datetime, until: datetime, into: Path, instrument: str = "") -> Stock:
     """Download a stock's daily bars and corporate actions from `since` to before `until`.
 
-    `source` is `yahoo` or `alpaca`. Raises ArchiveError if the download fails or has no bars.
+    `source` is `yahoo` or `alpaca`. Any days between that period and the stock's bars in the archive `into` are
+    included. Raises ArchiveError if the download fails or has no bars.
     """
+    since, until = _adjoining(into, source, symbol, instrument, (since, until))
     try:
         if source == "yahoo":
             stock = _from_yahoo(yahoo_symbol(symbol), since)
@@ -168,10 +186,22 @@ def fetch_next_earnings(symbol: str, today: date) -> date | None:
         return None
 
 
+def download_settings(instrument: str, define: dict[str, str]) -> ImportSettings:
+    """Return how the files of `write_stock` are imported. Faulty rows are counted, since nobody can correct them."""
+    return ImportSettings(
+        instrument=instrument,
+        define=define,
+        interval_ns=NS_PER_DAY,
+        max_lost_pct=100,
+        is_own_file=False,
+        is_download=True,
+    )
+
+
 def write_stock(stock: Stock, root: Path, instrument: str) -> list[Path]:
     """Write a stock's bars and corporate actions as CSV files below `root`, and return the paths to import.
 
-    The names depend only on the instrument, so a new download replaces the last one.
+    The names depend only on the instrument, so all downloads of a stock are versions of one source.
     """
     (root / DOWNLOADS).mkdir(parents=True, exist_ok=True)
     paths = [root / DOWNLOADS / f"{quote(instrument, '@')}_{what}.csv" for what in ("unadjusted", "actions")]

@@ -11,10 +11,9 @@ import msgspec
 
 from quorum.archive import calendars
 from quorum.archive.backfill.progress import BackfillRequest, Span
-from quorum.archive.backfill.stocks import Stock, fetch_stock, write_stock
+from quorum.archive.backfill.stocks import Stock, download_settings, fetch_stock, write_stock
 from quorum.archive.importers.report import findings_in_words
 from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.instruments.definition import value_of
 from quorum.archive.instruments.evidence import ImportEvidence
 from quorum.archive.instruments.names import listing
@@ -194,7 +193,8 @@ def download_prices(ticker: Ticker, span: Span, into: Path) -> DownloadedPrices:
     """
     if ticker.is_coin:
         return asyncio.run(download_coin(ticker, span, into))[0]
-    stock = fetch_stock(ticker.venue, ticker.base, *(datetime.fromtimestamp(at / NS_PER_S, UTC) for at in span))
+    since, until = (datetime.fromtimestamp(at / NS_PER_S, UTC) for at in span)
+    stock = fetch_stock(ticker.venue, ticker.base, since, until, into)
     return store_stock(ticker, stock, into)
 
 
@@ -206,10 +206,7 @@ def store_stock(ticker: Ticker, stock: Stock, into: Path) -> DownloadedPrices:
     else:
         instrument = f"{ticker.base}/{stock.currency}@{ticker.venue}"
         facts = {"kind": "stock"} | ({"exchange": "US"} if ticker.is_us_stock else {})
-    settings = ImportSettings(
-        kind="auto", instrument=instrument, define=facts, interval_ns=NS_PER_DAY, max_lost_pct=100, is_own_file=False
-    )
-    reports = list(import_files(write_stock(stock, into, instrument), into, settings))
+    reports = list(import_files(write_stock(stock, into, instrument), into, download_settings(instrument, facts)))
     warnings = [text for each in reports for text in findings_in_words(each.kind, each.dropped, each.widened)]
     warnings += (f"the {action} of {day} is left out" for day, action, value in stock.actions if value is None)
     return DownloadedPrices(instrument, stock.name, warnings)

@@ -160,6 +160,15 @@ def actions_of(batch: ImportBatch) -> pa.Table:
     return table.select(_STORED.names)
 
 
+def opening_dividends(batch: ImportBatch) -> pa.Table:
+    """Return the dividends beside each instrument's first bar, which `actions_of` leaves out."""
+    if batch.kind != "bars" or batch.report.prices == "adjusted" or "dividend" not in batch.table.column_names:
+        return NO_ROWS
+    firsts = (bars.slice(0, 1).to_pylist()[0] for _, bars in by_value(batch.table, "key") if len(bars))
+    paying = (bar for bar in firsts if 0 < (bar["dividend"] or 0) < bar["close"] / 10)  # see `is_unreal`
+    return _table((Told(bar["key"], bar["number"], "dividend", bar["dividend"]) for bar in paying), batch)
+
+
 def note_actions_known(key: str, batch: ImportBatch) -> None:
     """Note that a source accounts for all dividends and splits of an instrument, so that a replay asks for none."""
     batch.report.unmodeled.setdefault(key, {}).update({"dividends": [], "jumps": []})

@@ -77,8 +77,8 @@ class Vetting:
         for report, keys, own in self._bars:
             for earlier in staying:
                 if _are_comparable(report, earlier) and not keys.isdisjoint(earlier.keys):
-                    for table in self._previous.tables(earlier, _COMPARED):
-                        _check_same(report, own, f"the archive's {earlier.source}", table)
+                    for table in self._previous.tables(earlier):
+                        _check_same(report, own, f"the archive's {earlier.source}", table.select(_COMPARED))
 
     def _check_losses(self, report: ImportReport) -> None:
         losses = report.losses

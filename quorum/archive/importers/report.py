@@ -77,8 +77,12 @@ class ImportReport(msgspec.Struct, kw_only=True):
 
     source: str
     path: str = ""
-    """Relative to the archive. An import from the same path replaces this one."""
+    """Relative to the archive. A later import from the same path is a new version of this source."""
     source_sha256: str = ""
+    stored_as: str = ""
+    """The name that the source has kept from its first version, if it has rows of several imports."""
+    newest: dict[str, tuple[int, int]] = {}
+    """If it has rows of several versions: the periods that came from the newest one; see `merging.periods_of`."""
     format: str = ""
     """What the file was recognized as."""
     kind: str

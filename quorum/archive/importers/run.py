@@ -14,12 +14,12 @@ from quorum.archive.importers.batch import ImportBatch, clock_skew_ms, latencies
 from quorum.archive.importers.binance import is_recording, read_binance
 from quorum.archive.importers.clues import of_file
 from quorum.archive.importers.column_mapping import pick
-from quorum.archive.importers.corporate_actions import actions_of, filled, listed_actions
+from quorum.archive.importers.corporate_actions import actions_of, filled, listed_actions, opening_dividends
 from quorum.archive.importers.file_names import ENDINGS, has_funding_candles, has_reference_prices
 from quorum.archive.importers.import_checks import Vetting
 from quorum.archive.importers.lean import is_lean, is_lean_actions, lean_actions, pick_lean
 from quorum.archive.importers.market import market_batch
-from quorum.archive.importers.previous_imports import PreviousImports, Source
+from quorum.archive.importers.previous_imports import PreviousImports
 from quorum.archive.importers.raw_tables import (
     NO_ROWS,
     ROW,
@@ -36,11 +36,13 @@ from quorum.archive.importers.settings import ImportSettings, check_options
 from quorum.archive.importers.text_columns import has_texts
 from quorum.archive.importers.text_files import read_texts
 from quorum.archive.importers.vendors import vendor_of
+from quorum.archive.importers.versions import Source
 from quorum.archive.importers.workbooks import Sheet
 from quorum.archive.instruments.catalog import changing_catalog, read_catalog
 from quorum.archive.instruments.definition import assumed, read
 from quorum.archive.instruments.evidence import ImportEvidence
 from quorum.archive.layout import MARKET_KINDS, TOPIC_FOLDERS
+from quorum.archive.merging import plain
 from quorum.connectors.external_data import printable
 from quorum.connectors.store.protocol import FolderStore
 from quorum.files.size_limits import check_unpacked
@@ -92,7 +94,7 @@ def import_files(
 
     All files of one call are assumed to come from one recorder, whose clock skew is computed over all of them. An empty
     file gets a report without rows. With `dry`, nothing is written. Raises ArchiveError, before anything is
-    written, if a file is unreadable or `Vetting` refuses it.
+    written, if a file is unreadable, `Vetting` refuses it, or its bars do not continue those of its earlier version.
     """
     check_options(settings)
     for path in paths:
@@ -100,7 +102,7 @@ def import_files(
             what = "is a folder; name the files in it" if path.is_dir() else "there is no such file"
             raise ArchiveError(f"{path}: {what}")
     parsed = _with_skews(paths, root, settings, progress)
-    yield from _import(paths, parsed, root, settings, PreviousImports(root), dry=dry)
+    yield from _import(paths, parsed, root, settings, PreviousImports(root, settings), dry=dry)
 
 
 def import_alone(path: Path, batch: ImportBatch, root: Path) -> ImportReport:
@@ -108,7 +110,8 @@ def import_alone(path: Path, batch: ImportBatch, root: Path) -> ImportReport:
 
     Nothing may be added to it later, because its rows are in a single file, which is faster to write and to open.
     """
-    (report,) = _import([path], [(path, [batch], 0)], root, batch.settings, PreviousImports(root, is_final=True))
+    previous = PreviousImports(root, batch.settings, is_final=True)
+    (report,) = _import([path], [(path, [batch], 0)], root, batch.settings, previous)
     return report
 
 
@@ -133,7 +136,9 @@ def _import(
         for batch in batches:
             _testify(batch, evidence)
             vetting.add(batch)
-        room -= sum(table.get_total_buffer_size() for _, table, _ in found)
+        for source in found:
+            previous.check_fit(source)
+        room -= sum(source.rows.get_total_buffer_size() for source in found)
         if room >= 0 or len(paths) == 1:
             held[path] = found
     vetting.finish()
@@ -144,7 +149,7 @@ def _import(
     def sources() -> Iterator[Source]:
         for path in paths:
             found = held.pop(path) if path in held else _examined(read_batches(path, root, settings), skews_ms[path])
-            yield from found or [(_new_report(path, _content(path), root, settings), NO_ROWS, NO_ROWS)]
+            yield from found or [Source(_new_report(path, _content(path), root, settings), NO_ROWS, NO_ROWS, NO_ROWS)]
 
     for report in (report for report, *_ in sources()) if dry else previous.store(sources(), HELD_BYTES):
         yield replace(report, instruments={key: definitions[key].facts for key in report.keys if key in definitions})
@@ -185,7 +190,13 @@ def _with_skews(
 
 
 def _examined(batches: list[ImportBatch], skew_ms: int) -> list[Source]:
-    return [(batch.report, examine(shifted(batch, skew_ms)), actions_of(batch)) for batch in batches]
+    sources = []
+    for batch in batches:
+        rows = plain(batch.kind, examine(shifted(batch, skew_ms)))
+        told = plain("actions", actions_of(batch))
+        actions = told[:0] if batch.kind == "actions" else told
+        sources.append(Source(batch.report, rows, actions, plain("actions", opening_dividends(batch))))
+    return sources
 
 
 def _content(path: Path) -> bytes:

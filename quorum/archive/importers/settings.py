@@ -75,6 +75,10 @@ class ImportSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Largest share of a source's rows that may be lost; see `Report.losses`."""
     is_own_file: bool = True
     """Whether the user has the rows in a file, so that a message may name a row's place in it."""
+    is_download: bool = False
+    """Whether the rows were downloaded. A day that the source lacks at present then stays in the archive."""
+    force: bool = False
+    """Whether to discard all that earlier imports of the same files have stored."""
     start_ns: int | None = None
     """Import only rows observed at or after this time."""
     end_ns: int | None = None

@@ -18,10 +18,10 @@ import pyarrow.compute as pc
 from quorum.archive import calendars
 from quorum.archive.backfill.progress import FOLDER as BACKFILLS
 from quorum.archive.importers.batch import TIMES, clock_skew_ms
-from quorum.archive.importers.previous_imports import REPORTS
 from quorum.archive.importers.raw_tables import Progress
 from quorum.archive.importers.report import Gaps, Outliers
 from quorum.archive.importers.row_statistics import PRICED, gaps, market_measures, shown_times
+from quorum.archive.importers.stored_reports import REPORTS
 from quorum.archive.instruments.catalog import read_catalog
 from quorum.archive.instruments.definition import value_of
 from quorum.archive.instruments.trading_hours import bars_between

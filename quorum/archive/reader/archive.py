@@ -17,8 +17,8 @@ import numpy as np
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.archive.importers.previous_imports import UNMODELED, unmodeled_reports
 from quorum.archive.importers.report import ImportReport
+from quorum.archive.importers.stored_reports import UNMODELED, unmodeled_reports
 from quorum.archive.instruments import catalog
 from quorum.archive.layout import MARKET_KINDS, TEXT_KINDS
 from quorum.archive.reader.coarse_bars import CoarseBarFilter

@@ -9,7 +9,7 @@ from typing import NamedTuple, cast
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.archive.action_rules import action_id, at_local_midnight, is_clear, order_of, shows_split
+from quorum.archive.action_rules import SAME_ACTION_NS, action_id, at_local_midnight, is_clear, order_of, shows_split
 from quorum.archive.importers.report import ImportReport
 from quorum.archive.layout import MARKET_KINDS
 from quorum.archive.reader.event_reader import read_events
@@ -29,8 +29,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.corporate_actions import DELISTINGS, CorporateActionTaken
 
-SAME_ACTION_NS = 4 * NS_PER_DAY
-"""Two sources may date one action this far apart: LEAN names the last day before it, and holidays may follow."""
 AROUND_NS = 35 * NS_PER_DAY
 """How far from a split the prices are searched that show it."""
 SILENCE_NS = 7 * NS_PER_DAY

@@ -69,9 +69,9 @@ def download(
 ) -> None:
     """Download prices, news, filings or figures into an archive.
 
-    Data that the archive already has is skipped. Progress is saved after each month of bars, page of news or hour of
-    trades, so the same command resumes after Ctrl-C. At the end, the whole period is checked for gaps. An exchange may
-    have no bar for a minute without trades, and Quorum does not invent one.
+    A download adds to what the archive has, and deletes nothing. Progress is saved after each month of bars, page of
+    news or hour of trades, so the same command resumes after Ctrl-C. At the end, the whole period is checked for gaps.
+    An exchange may have no bar for a minute without trades, and Quorum does not invent one.
 
     \b
     A year of one-minute bars, and later the bars since then:
@@ -89,7 +89,7 @@ def download(
       quorum data download funding --exchange binance --symbol BTC/USDT:USDT --since 2025-01-01
 
     \b
-    A stock's daily bars and corporate actions, in place of its last download:
+    A stock's daily bars and corporate actions:
       quorum data download ohlcv --exchange yahoo --symbol AAPL --since 2000-01-01
 
     \b
@@ -234,14 +234,14 @@ def _download_market(request: BackfillRequest, into: str, evidence: ImportEviden
 def _download_stock(
     source: str, symbol: str, span_ns: tuple[int, int], into: Path, instrument: str, define: list[str] | None
 ) -> None:
-    from quorum.archive.backfill.stocks import fetch_stock, write_stock
-    from quorum.cli.data.importing import import_
+    from quorum.archive.backfill.stocks import download_settings, fetch_stock, write_stock
+    from quorum.cli.data.importing import import_and_report
 
-    stock = fetch_stock(source, symbol.upper(), *(datetime.fromtimestamp(at / 1e9, UTC) for at in span_ns))
+    since, until = (datetime.fromtimestamp(at / 1e9, UTC) for at in span_ns)
+    stock = fetch_stock(source, symbol.upper(), since, until, into, instrument)
     name = instrument or f"{symbol.upper()}/{stock.currency}@{source}"
-    import_(
-        write_stock(stock, into, name), into, name, define, interval="1d", max_lost_pct=100
-    )  # the report counts them
+    settings = download_settings(name, stated_values(define))
+    import_and_report(write_stock(stock, into, name), into, settings, dry=False, as_json=False)
     for day, action, _ in (row for row in stock.actions if row[2] is None):
         tell(f"warning: the {action} of {day} is left out; import what holders got as a corporate action")
 

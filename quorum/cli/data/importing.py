@@ -134,6 +134,9 @@ def import_(
         float,
         typer.Option(help="Refuse a file if more than this percentage of its rows would be dropped.", min=0, max=100),
     ] = 1.0,
+    force: Annotated[
+        bool, typer.Option("--force", help="Discard all that earlier imports of these files have stored.")
+    ] = False,
     check: Annotated[bool, typer.Option("--check", help="Print the report, but write nothing.")] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print each report as a line of JSON.")] = False,
 ) -> None:
@@ -146,9 +149,10 @@ def import_(
     A report counts dropped rows, duplicates, gaps, outliers and clock skew. It is printed, and saved as JSON in the
     archive's folder `_reports`.
 
-    Importing a file again replaces its earlier import, and empty files are skipped. All files in one command should
-    come from the same source. Nothing is written if a file is unreadable, would lose too many rows or would mix
-    symbols, or if you give an option that has no effect.
+    A new version of a file replaces only the period that it covers, and earlier rows before and after it stay. Empty
+    files are skipped. All files in one command should come from the same source. Nothing is written if a file is
+    unreadable, would lose too many rows, would mix symbols or scales of prices, or if you give an option that has no
+    effect.
     """
     from quorum.archive.importers.settings import ImportSettings, parse_interval
 
@@ -171,6 +175,7 @@ def import_(
         delay_ms=delay_ms,
         keep_suspicious=keep_suspicious,
         max_lost_pct=max_lost_pct,
+        force=force,
         start_ns=parse_time(start),
         end_ns=parse_time(end),
     )
@@ -182,7 +187,7 @@ def import_(
         return import_documents(paths[1:], into, (known_at, key, source), embeddings, dry=check)
     if known_at or embeddings:
         raise ArchiveError("--known-at and --embeddings are for documents; write `quorum import documents FILE`")
-    return _asking(partial(_import, _files(paths[has_kind:]), into, dry=check, as_json=as_json), settings)
+    return _asking(partial(import_and_report, _files(paths[has_kind:]), into, dry=check, as_json=as_json), settings)
 
 
 def _asking(attempt: Callable[[ImportSettings], None], settings: ImportSettings) -> None:
@@ -203,7 +208,7 @@ def _asking(attempt: Callable[[ImportSettings], None], settings: ImportSettings)
             settings = replace(settings, **{missing.field: value})
 
 
-def _import(files: list[Path], into: Path, settings: ImportSettings, *, dry: bool, as_json: bool) -> None:
+def import_and_report(files: list[Path], into: Path, settings: ImportSettings, *, dry: bool, as_json: bool) -> None:
     """Import the files, and print each report as it is ready."""
     from quorum.archive.importers.report import findings_in_words
     from quorum.archive.importers.run import import_files

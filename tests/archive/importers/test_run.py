@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.archive.importers.previous_imports import REPORTS
 from quorum.archive.importers.report import ImportReport
 from quorum.archive.importers.run import files_below, import_files
 from quorum.archive.importers.settings import ImportSettings
+from quorum.archive.importers.stored_reports import REPORTS
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import (
     BARS,
@@ -68,22 +68,27 @@ def test_importing_a_file_again_changes_nothing(tmp_path_factory: pytest.TempPat
     ]
 
 
-def test_a_new_version_of_a_file_replaces_the_old_one(tmp_path: Path) -> None:
-    path = text_file(tmp_path / "b.csv", bar_lines(0, 1, 3_000))
+def test_a_new_version_of_a_file_replaces_the_period_that_it_covers(tmp_path: Path) -> None:
+    path = text_file(tmp_path / "b.csv", bar_lines(0, 1, 2, 3_000))
     imported(path, BARS)
-    text_file(path, bar_lines(0, 1, 2))
+    text_file(path, bar_lines(0, 2, 3))
     (report,) = imported(path, BARS)
-    assert [row["number"] for row in rows(tmp_path / "archive", "bars")] == [START, START + MINUTE, START + 2 * MINUTE]
-    assert "replaces an earlier import of this file (3 rows)" in report.notes
+    assert [row["number"] for row in rows(tmp_path / "archive", "bars")] == [
+        START + n * MINUTE for n in (0, 2, 3, 3_000)
+    ]
+    assert "replaces 3 rows of an earlier import of this file" in report.notes
     assert len(list((tmp_path / "archive" / REPORTS).iterdir())) == 1
 
 
-def test_importing_a_shorter_span_removes_the_days_outside_it(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("force", "left"), [(False, 3), (True, 2)])
+def test_importing_a_shorter_span_removes_the_days_outside_it_only_by_force(
+    tmp_path: Path, force: bool, left: int
+) -> None:
     path = text_file(tmp_path / "b.csv", bar_lines(0, 1, 3_000))
     settings = msgspec.structs.replace(BARS, interval_ns=MINUTE)
     imported(path, settings)
-    (report,) = imported(path, msgspec.structs.replace(settings, end_ns=START + 10 * MINUTE))
-    assert len(rows(tmp_path / "archive", "bars")) == 2
+    (report,) = imported(path, msgspec.structs.replace(settings, end_ns=START + 10 * MINUTE, force=force))
+    assert len(rows(tmp_path / "archive", "bars")) == left
     assert (report.rows_outside, report.rows_kept, report.rows_dropped) == (1, 2, 0)
 
 

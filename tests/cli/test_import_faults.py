@@ -97,8 +97,8 @@ def test_more_than_one_lost_row_in_a_hundred_must_be_allowed(tmp_path: Path) -> 
     assert "1 of 100" in refused(tmp_path, one, "--max-lost-pct 0")
     assert len(stored(tmp_path, one)) == 99
     assert len(stored(tmp_path, two, "--max-lost-pct 2 --force")) == 98
-    assert len(stored(tmp_path, two, "--from 2017-07-14T02:50")) == 91
-    assert len(stored(tmp_path, bar_lines(0, 1, 1, 1))) == 2
+    assert len(stored(tmp_path, two, "--from 2017-07-14T02:50 --force")) == 91
+    assert len(stored(tmp_path, bar_lines(0, 1, 1, 1), "--force")) == 2
 
 
 @pytest.mark.parametrize(

@@ -46,7 +46,9 @@ def import_text(folder: Path, instrument: str, text: str, *options: str) -> str:
     """Import a file of bars, and return what the command printed."""
     path = folder / f"{instrument.partition('@')[0].replace('/', '-')}.csv"
     path.write_text(text)
-    result = quorum("import", "bars", path, "--instrument", instrument, "--into", folder / "archive", *options)
+    result = quorum(
+        "import", "bars", path, "--instrument", instrument, "--into", folder / "archive", "--force", *options
+    )
     assert result.code == 0, result
     return result.out + result.err
 

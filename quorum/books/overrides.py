@@ -113,12 +113,17 @@ def assignments(texts: Iterable[str]) -> dict[str, Any]:
         path, equals, value = text.partition("=")
         if not equals or not path:
             raise BookError(f"--set {text!r}: write PATH=VALUE, as in risk.order_pct=5")
-        if path in values:
-            raise BookError(f"--set {path} is given twice; keep one")
         try:
-            values[path] = parse_yaml(value) if value.startswith(("[", "{", '"', "'")) else parse_value(value)
+            parsed: Any = parse_yaml(value) if value.startswith(("[", "{", '"', "'")) else parse_value(value)
         except InvalidFileError as error:
             raise BookError(f"--set {path}: {error}") from None
+
+        # As in Python, a section changes only the settings that it names. The book's other limits must stay.
+        is_section = isinstance(parsed, dict) and parsed and any(x.startswith(f"{path}.") for x in setting_paths())
+        stated = {f"{path}.{name}": inner for name, inner in parsed.items()} if is_section else {path: parsed}
+        if twice := sorted(stated.keys() & values.keys()):
+            raise BookError(f"--set {twice[0]} is given twice; keep one")
+        values |= stated
     return values
 
 

@@ -16,7 +16,8 @@ from quorum.reports.measures.metrics import CURVE_METRICS, MIN_RETURNS, measure
 from quorum.reports.measures.trading_days import TradingDays, changes, returns_per_year
 from quorum.reports.pages.results import Results
 from quorum.research.table import Displayed, Metrics, Table
-from quorum.schemas.base import NS_PER_DAY, base_of
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.instrument_names import Names
 from quorum.schemas.errors import BookError
 
 UNDATED = -(2**31)
@@ -103,8 +104,8 @@ class Benchmarked(Displayed):
 
 def instrument_named(name: str, instruments: Sequence[str], symbols: Mapping[str, str]) -> str | None:
     """Return the id of the instrument whose id, symbol or base asset is `name`; None if none or several match."""
-    found = [each for each in instruments if name in (each, symbols.get(each), base_of(each), each.partition("@")[0])]
-    return found[0] if len(found) == 1 else None
+    index = Names(instruments).find({symbol: key for key, symbol in symbols.items()}.get(name, name))
+    return None if index is None else instruments[index]
 
 
 def of_instrument(name: str, results: Results) -> Growth:

@@ -44,14 +44,21 @@ def changed_settings(
         raise BookError(
             'models={} removes nothing, because dicts are merged; use analysts={"models": []} to ask nobody'
         )
+    stated = set(paths_in(changes))
+    if rule is not None and "strategy.rule" in stated:
+        raise BookError("strategy.rule would replace `rule`, `signal` or `weights`; pass only one of them")
+    for place in paths_in({"strategy.with": params}) if isinstance(params, Mapping) else ():
+        if place in stated:
+            raise BookError(f"{place} is also in `params`; keep one")
     if rule is not None:
         data["strategy"] = _with_rule(data.get("strategy", {}), rule, path.parent)
         data = after_change(data, ["strategy.rule"])
     if params is not None:
         data = _merged(data, {"strategy": {"with": plain(params)}})
-    sections = {name: value for name, value in changes.items() if "." not in name}
-    paths = {name: value for name, value in changes.items() if "." in name}
-    data = after_change(_merged(data, plain(sections)), _paths_in(sections))
+    sections = {name: value for name, value in changes.items() if "." not in name and name != "instruments"}
+    listed = {name: value for name, value in changes.items() if name == "instruments"}
+    paths = listed | {name: value for name, value in changes.items() if "." in name}
+    data = after_change(_merged(data, plain(sections)), paths_in(sections))
     return with_archive(with_values(data, plain(paths)), path.parent, archive), path
 
 
@@ -101,11 +108,11 @@ def _merged(old: Any, new: Any) -> Any:
     return new
 
 
-def _paths_in(settings: Mapping[str, object]) -> Iterator[str]:
+def paths_in(settings: Mapping[str, object]) -> Iterator[str]:
     """Yield the dotted path of each value in nested settings."""
     for name, value in settings.items():
         if isinstance(value, Mapping) and value:
-            yield from (f"{name}.{path}" for path in _paths_in(value))
+            yield from (f"{name}.{path}" for path in paths_in(value))
         else:
             yield str(name)
 

@@ -255,7 +255,7 @@ class Run(Displayed):
         """Draw the equity, the drawdown, and the trades in one instrument, at prices adjusted for splits.
 
         Args:
-            instrument: Id of the instrument whose trades are drawn. Default: the run's first instrument.
+            instrument: Id or symbol of the instrument whose trades are drawn. Default: the run's first instrument.
 
         Returns:
             A plotly figure. This needs the extra `research`.
@@ -264,9 +264,10 @@ class Run(Displayed):
             BookError: The run has no such instrument.
         """
         traded = self.summary.instruments
-        if instrument is not None and instrument not in traded:
+        drawn = traded[0] if instrument is None else instrument_named(instrument, traded, self._naming.symbols)
+        if drawn is None:
             raise BookError(f"{instrument} is not an instrument of this run; use one of {', '.join(traded)}")
-        return run_chart(self._results, instrument or traded[0])
+        return run_chart(self._results, drawn)
 
     def save_book(self, folder: Location) -> Path:
         """Save the run as a book for the command line: its settings, its strategy's file and the data of its frames.

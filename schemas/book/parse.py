@@ -22,6 +22,7 @@ from quorum.schemas.book.idle import (
     without_mark,
 )
 from quorum.schemas.book.instrument import implied_by
+from quorum.schemas.book.instrument_names import steps_to, with_entries
 from quorum.schemas.book.logins import has_logins, refuse_logins, with_hidden_logins
 from quorum.schemas.book.risk import SIZING_NUMBERS, RiskSettings
 from quorum.schemas.book.settings import Section, bounded
@@ -184,11 +185,19 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
     `setting` maps dotted paths, such as `risk.order_pct`, to new values. Missing sections are created. Raises BookError
     if a path runs through a plain value or past the end of a list. Names are not validated here. The file's
     own settings that the new values switch off are dropped when the result is parsed.
+
+    A path may name an instrument, as in `instruments.ACME.lot_size`. `with_entries` says what a new list of them does.
     """
     refuse_logins(dict(setting))
     changed: dict[str, Any] = _copied(data)
+    paths = []
     for place, value in setting.items():
-        *sections, name = place.split(".", 2 if place.startswith("strategy.with.") else -1)
+        if place == "instruments":
+            changed[place] = with_entries(changed.get(place), _copied(value))
+            paths.append(place)
+            continue
+        *sections, name = _steps(changed, place)
+        paths.append(".".join((*sections, name)))
         section: Any = changed
         try:
             for step in sections:
@@ -198,7 +207,15 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
             section[int(name) if isinstance(section, list) else name] = value
         except AttributeError, IndexError, TypeError, ValueError:
             raise BookError(f"{place} is not a setting of the book; use a path like risk.order_pct") from None
-    return after_change(changed, setting)
+    return after_change(changed, paths)
+
+
+def _steps(data: dict[str, Any], path: str) -> list[str]:
+    """Split a path at its dots, except those in the name of an instrument or of a rule's parameter."""
+    section, _, rest = path.partition(".")
+    if section == "instruments":
+        return [section, *steps_to(data.get(section), rest)]
+    return path.split(".", 2 if path.startswith("strategy.with.") else -1)
 
 
 def without_values(data: dict[str, Any], paths: Iterable[str]) -> dict[str, Any]:

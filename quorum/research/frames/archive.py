@@ -27,6 +27,7 @@ from quorum.research.frames.tables import bar_table, column_labels, fields_of, i
 from quorum.research.table import Naming
 from quorum.schemas.base import MARKET, NS_PER_DAY, base_of
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.instrument_names import Names
 from quorum.schemas.errors import BookError
 from quorum.strategies.columns.definition import MISSING, PRICES, ColumnsDefinition
 from quorum.strategies.columns.periods import KnownAt, check_known_at
@@ -58,6 +59,10 @@ class FrameArchive:
         self._series: dict[str, list[Published]] = {}
         self._suspects: dict[str, list[Caveat]] = {}
         """The extra columns of the bars that look ahead. That matters only if the strategy reads them."""
+        if book is None:  # a caller's `instruments` may name one that the bars lack
+            names = Names([entry["id"] for entry in self._bars.book["instruments"]])
+            for instrument in self._built.instruments:
+                names.place(instrument.id, "instruments")
 
     @property
     def caveats(self) -> list[Caveat]:

@@ -1,8 +1,6 @@
 """Reads a signal, weights or a series of any shape as numbers, each with its label and its instrument."""
 
-import re
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -11,7 +9,7 @@ import pyarrow as pa
 from quorum.archive.column_checks import Mask
 from quorum.market.frame import EVERY_INSTRUMENT, Floats, Ints
 from quorum.research.frames.tables import Labels, array_of, fields_of, is_pandas, table_of
-from quorum.schemas.base import base_of
+from quorum.schemas.book.instrument_names import Names
 from quorum.schemas.errors import BookError
 from quorum.strategies.columns.periods import ends_by_frequency
 
@@ -38,31 +36,6 @@ class Cells(NamedTuple):
         """Raise BookError with `sentence` if `is_wrong` marks any value. Their earliest timestamp replaces `LABEL`."""
         if is_wrong.any():
             raise BookError(sentence.replace("LABEL", self.labels.at(is_wrong).first()))
-
-
-class Names:
-    """Finds a book's instruments by id, symbol or base. `BTC-USD` also finds `BTC/USD@file`."""
-
-    def __init__(self, ids: Sequence[str]) -> None:
-        self.symbols = [each.partition("@")[0] for each in ids]
-        names = [{key, each, base_of(key), _bare(each)} for key, each in zip(ids, self.symbols, strict=True)]
-        uses = Counter(name for own in names for name in own)
-        self._places = {name: place for place, own in enumerate(names) for name in own if uses[name] == 1}
-
-    def find(self, symbol: object) -> int | None:
-        """Return an instrument's index in the book, given its id, symbol or base."""
-        return self._places.get(str(symbol), self._places.get(_bare(str(symbol))))
-
-    def place(self, symbol: object, name: str) -> int:
-        """Return an instrument's index in the book. Raises BookError, naming the argument, if it is unknown."""
-        if (place := self.find(symbol)) is None:
-            listed = ", ".join(self.symbols[:MAX_NAMED]) + ", ..." * (len(self.symbols) > MAX_NAMED)
-            raise BookError(f"{name}: {symbol!r} is not among the instruments ({listed}); remove it, or add its bars")
-        return place
-
-
-def _bare(symbol: str) -> str:
-    return re.sub(r"[\s/@_.-]", "", symbol)
 
 
 class CellReader(NamedTuple):

@@ -11,7 +11,7 @@ from gymnasium.vector import SyncVectorEnv
 
 from quorum.books.files import build_book
 from quorum.research.backtest import sources_of
-from quorum.research.books import BookLike, Location, changed_settings, without_votes
+from quorum.research.books import VOTING, BookLike, Location, changed_settings, paths_in, without_votes
 from quorum.research.gym.episode import Episode, EpisodeData, Info, Observation, Step, observation_space
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
@@ -148,6 +148,11 @@ def task_of(
         raise TypeError("the environment draws nothing; leave render_mode out")
     if decision_ms < 0:
         raise BookError(f"decision_ms cannot be {decision_ms}; use 0 or more")
+    for setting in paths_in(changes):
+        if setting.partition(".")[0] in VOTING or setting.startswith(
+            ("strategy.rule", "strategy.with", "strategy.mode")
+        ):
+            raise BookError(f"{setting} has no effect, because the policy replaces the rule and the voters; omit it")
     data, path = changed_settings(book, None, None, changes, archive)
     built = build_book(without_votes(data, "external"), path)
     market = EpisodeData(built, sources_of(built, path, archive, start, end, None, None))

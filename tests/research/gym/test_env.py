@@ -240,7 +240,7 @@ def test_the_policy_replaces_the_candidates_of_a_rollout_too() -> None:
         "models": {"old": {"kind": "trend"}, "new": {"kind": "vader"}},
         "analysts": {"models": ["old"]},
     }
-    env = make(**voters, rollout={"candidates": [{"model": "new", "replaces": "old"}]})
+    env = make(book=BOOK | voters | {"rollout": {"candidates": [{"model": "new", "replaces": "old"}]}})
     assert data_equivalence(env.reset(seed=0), make().reset(seed=0))
 
 

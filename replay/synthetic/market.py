@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive import layout as archive
+from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.synthetic import news_schedule
 from quorum.replay.synthetic.random_bars import (
     PRICE_DECIMALS,
@@ -69,8 +70,17 @@ def write_archive(root: Path, scenario: Scenario) -> int:
             written[kind] += archive.write(root, kind, table, source)
             rows += table.num_rows
         for kind, keys in written.items():
-            archive.discard(root, kind, source, keys)
+            _discard(root, kind, source, keys)
     return rows
+
+
+def _discard(root: Path, kind: str, source: str, keep: list[str]) -> None:
+    """Delete the files of an earlier scenario, which must not be mixed with this one."""
+    store = FolderStore(root)
+    name = f"/{kind}-{archive.source_digest(source)}.parquet"
+    listed = store.list(f"{archive.TOPIC_FOLDERS[kind]}/")
+    for key in {each.key for each in listed if each.key.endswith(name)} - set(keep):
+        store.delete(key)
 
 
 def _by_file(scenario: Scenario, index: int) -> Iterator[tuple[str, pa.Table]]:

@@ -22,7 +22,7 @@ def bars(folder: Path, prices: Sequence[float], name: str = STOCK, **more: Seque
 
 def actions(folder: Path, *rows: tuple[int, str], file: str = "actions.csv") -> None:
     (folder / file).write_text("date,symbol,action,value\n" + "".join(f"{DAYS[day]},{row}\n" for day, row in rows))
-    result = quorum("import", folder / file, "--instrument", "{symbol}/USD@us", "--into", folder / "archive")
+    result = quorum("import", folder / file, "--instrument", "{symbol}/USD@us", "--into", folder / "archive", "--force")
     assert result.code == 0, result
 
 

@@ -176,7 +176,7 @@ services:
   # Starts or changes the book, and exits.
   book:
     <<: *worker
-    command: [books, apply, "/books/${QUORUM_BOOK:-live.yaml}", --edits, --yes, --reason, docker compose up, --wait, "120"]
+    command: [books, apply, "/books/${QUORUM_BOOK:-live.yaml}", --edits, --accept-edits, --reason, docker compose up, --wait, "120"]
     restart: "no"
     healthcheck: {disable: true}
     depends_on: &started # a worker creates the topics

@@ -80,7 +80,7 @@ def replayed(row: dict[str, str], server: Server) -> tuple[Answer, Json]:
     server.plays([made(with_vote(row["provider"], body) if status == 200 else body, status)])  # noqa: PLR2004
 
     settings = settings_of(WIRES.get(row["provider"], ChatWire()), server)
-    budget = CappedBudget(BudgetSettings(per_day_usd=None))
+    budget = CappedBudget(BudgetSettings(per_day_usd=None), agreed=["m"])
     client = ModelClient("m", settings, provider_of(settings, WITHIN_S), budget, lambda _: None, lambda: AT)
     return client.answer(question(), WITHIN_S), body
 

@@ -38,6 +38,7 @@ feeds:
     kind: x # the token is in X_BEARER_TOKEN
     keys: {BTC: [bitcoin, btc], ETH: [ethereum, eth]}
     query: "-is:retweet lang:en"
+    per_day_usd: 1 # X bills $0.005 a post, so this reads 200 a day
 
   articles:
     kind: newsapi # the key is in NEWSAPI_KEY

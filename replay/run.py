@@ -148,16 +148,7 @@ class RunningReplay:
             from quorum.replay.cassette.find_questions import ArchiveSpan, record_span, unanswered  # noqa: PLC0415 - imports clients
 
             span = ArchiveSpan(self.settings.archive, self.settings.start_ns, self.settings.end_ns)
-            self._asked = record_span(
-                book,
-                span,
-                cassette,
-                self._recorded,
-                on_progress,
-                on_asked,
-                self._stopped,
-                confirmed_usd=self.settings.confirmed_usd,
-            )
+            self._asked = record_span(book, span, cassette, self._recorded, on_progress, on_asked, self._stopped)
             self.unanswered = tuple(unanswered(self._asked))
             self._source = self._opened()
 

@@ -35,8 +35,6 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
     """Recorded verdicts: a run's folder, a cassette or an archive. None means that voters are asked."""
     cassette: Path | None = None
     """Folder with recorded model answers. If `on_unrecorded` is `ask`, missing answers are requested and added."""
-    confirmed_usd: Decimal | None = None
-    """The most that the user has agreed to pay for missing answers. With None, only the book's budget limits it."""
     passages: Path | None = None
     """A run whose passages are used. The library is then not opened: a stranger's book may name any file."""
 

@@ -17,6 +17,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from quorum.runtime.allowance import COMMAND
 from quorum.runtime.environment import VARIABLES, WITHHELD, keys_in
 from tests.support.realdata import MISSING_DATA, REAL_DATA
 from tests.support.s3 import new_lake
@@ -91,6 +92,13 @@ def _folders_of_the_session(tmp_path_factory: pytest.TempPathFactory) -> None:
 def _no_keys_of_earlier_modules() -> None:
     for name in keys_in(os.environ):
         del os.environ[name]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup() -> None:
+    """Give each test, with the fixtures that it sets up, the allowance of one command."""
+    COMMAND.reset()
+    COMMAND.open()
 
 
 @pytest.fixture(autouse=True)

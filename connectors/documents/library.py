@@ -19,8 +19,11 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.connectors.documents import embeddings
+from quorum.runtime.allowance import COMMAND, NEEDS_CONSENT, NoConsentError
 from quorum.schemas.base import MARKET, NS_PER_DAY, base_of
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.texts import DEFAULT_SEARCHES_USD
+from quorum.schemas.book.voters import TITAN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.parts import Passage
@@ -98,12 +101,18 @@ class Library:
         vector = embeddings.embedder(self.model)(text)
         return bytes(np.rint(UNIT * vector / np.linalg.norm(vector)).astype("<i2").tobytes())
 
+    def _bought(self, text: str) -> bytes:
+        """Embed a passage, which no budget covers. Raises NoConsentError if the command's allowance is used up."""
+        if not COMMAND.take(embeddings.worst_cost(self.model, text)):
+            raise NoConsentError(f"{NEEDS_CONSENT}: confirm it in a terminal, or add --yes")
+        return self._embedded(text)
+
     def add(self, document: Document) -> None:
         """Add a document, or replace the one with its id. Only new passages are embedded."""
         id, *shared, passages = document
         with self._using(), self._db:
             known = dict(self._db.execute("select text, vector from passages where document = ?", (id,)))
-            rows = [(id, n, *shared, text, known.get(text) or self._embedded(text)) for n, text in passages.items()]
+            rows = [(id, n, *shared, text, known.get(text) or self._bought(text)) for n, text in passages.items()]
             self._db.execute("delete from passages where document = ?", (id,))
             self._db.executemany("insert into passages values (?, ?, ?, ?, ?, ?, ?, ?)", rows)
             self._filed.clear()
@@ -186,6 +195,16 @@ def library_of(book: Book) -> Library | None:
             " their --source if the book has text.sources"
         )
     return library
+
+
+def unbudgeted_searches(book: Book) -> set[str]:
+    """Return the name of the embedding model if a book pays for searches without a budget that the user wrote."""
+    if not (book.retrieves and book.documents) or book.documents.per_day_usd != DEFAULT_SEARCHES_USD:
+        return set()
+    with suppress(ArchiveError):  # a library that cannot be searched costs nothing
+        if not book.budget.covers("") and (library := library_of(book)):
+            return {library.model} & {TITAN}
+    return set()
 
 
 @lru_cache(8)

@@ -5,8 +5,8 @@ collects metrics. A feed stores no cursor: `since` contains the newest event of 
 make duplicates recognizable.
 """
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Literal, NamedTuple, Protocol
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
@@ -24,6 +24,8 @@ EVENT_TYPES: dict[str, Any] = {
     "tweets": TweetPosted,
 }
 """The events that may come from outside, by their names in a feed's `publish`."""
+ALL_BOOKS = ""
+"""The key of an alert that concerns no single instrument."""
 Stream = tuple[type[Event], str]
 """An event type and key that a feed publishes, such as (TradeTicked, "BTC/USDT@binance")."""
 
@@ -107,6 +109,14 @@ class Feed(Protocol):
         Raises FeedError if the source fails temporarily. The host then waits, at least as long as the error says, and
         calls again with an updated `since`. On cancellation, the feed must close its connections.
         """
+
+
+@runtime_checkable
+class ChargingFeed(Protocol):
+    """A feed whose source bills what it sends."""
+
+    def count_published(self, events: Iterable[Event], now: int) -> None:
+        """Count today's events in its topics toward its cap, in case they were paid for on another machine."""
 
 
 class RecentIds:

@@ -5,6 +5,7 @@ The file contains no secrets. Settings that end in `_env` name the environment v
 """
 
 from collections.abc import Mapping
+from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -95,6 +96,9 @@ class TextFeed(FeedSettings, frozen=True, kw_only=True):
     """Words or phrases by event key. A text belongs to a key if it contains at least one of them."""
 
 
+X_USD_PER_POST = Decimal("0.005")
+
+
 class XFeed(TextFeed, frozen=True, kw_only=True, tag="x"):
     """Posts from X's API v2: filtered stream, and recent search for missed posts."""
 
@@ -105,7 +109,14 @@ class XFeed(TextFeed, frozen=True, kw_only=True, tag="x"):
     """Added to the words in each rule, in X's query language."""
     repair_pages: Annotated[int, Meta(ge=1, le=100)] = 20
     """Maximum number of pages of 100 posts requested per key to repair a gap."""
+    per_day_usd: Decimal | None = None
+    """Maximum spending per UTC day, in USD. X bills each post. Without this, the feed needs a yes, for $10 a day."""
     url: Name = "https://api.x.com"
+
+    def __post_init__(self) -> None:
+        """Refuse a cap that is no amount."""
+        if self.per_day_usd is not None and not (self.per_day_usd.is_finite() and 0 <= self.per_day_usd <= 10**9):
+            raise ValueError("per_day_usd must be an amount from 0 to 1e9")
 
 
 class NewsApiFeed(TextFeed, frozen=True, kw_only=True, tag="newsapi"):

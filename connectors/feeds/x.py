@@ -2,23 +2,28 @@
 
 The stream is opened before the search for missed posts begins, so that nothing is lost in between. Reconnects wait as X
 documents: https://docs.x.com/x-api/fundamentals/handling-disconnections
+
+X bills every post that it sends. At the day's cap the stream is closed, and without a cap it is never opened.
 """
 
 import html
 from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
+from decimal import Decimal
 
 import aiohttp
 
 from quorum.connectors.external_data import try_decode
 from quorum.connectors.feeds import x_responses as wire
 from quorum.connectors.feeds.http import REFUSED_S, Failure, HttpFeed
-from quorum.connectors.feeds.protocol import Since, Sink
-from quorum.connectors.feeds.settings import XFeed
+from quorum.connectors.feeds.protocol import ALL_BOOKS, Since, Sink
+from quorum.connectors.feeds.settings import X_USD_PER_POST, XFeed
+from quorum.connectors.feeds.spending import FeedSpending
 from quorum.connectors.feeds.texts import TextPublisher, any_of, iso, iso_ns, text_event
 from quorum.connectors.keys import key_for
+from quorum.display.output import dollars
 from quorum.schemas.backoff import backoff_s
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import TweetPosted
 
@@ -33,6 +38,10 @@ _FIELDS = {
 _MAX_RULE_CHARS = 1_024
 _MAX_SEARCH_CHARS = 512
 """Longest query of recent search below the Enterprise plan."""
+_PAGE_POSTS = 100
+_MIN_PAGE_POSTS = 10
+"""The largest and the smallest page of recent search."""
+_POST_URL = "https://x.com/"
 _MAX_LINE_BYTES = 1_000_000
 _SEARCHABLE_NS = (7 * 86_400 - 120) * NS_PER_S
 """How far back recent search may reach. It covers seven days and rejects older start times."""
@@ -59,6 +68,32 @@ class X(HttpFeed):
         self._settings = settings
         self._failures = Counter[str]()
         self._rules = {key: _rule(name, key, words, settings.query) for key, words in settings.keys.items()}
+        self._spending = FeedSpending(name, settings)
+        self._alerted_day = -1
+
+    def count_published(self, events: Iterable[Event], now: int) -> None:
+        """Count today's posts in the log toward the cap, as far as this machine does not know of them."""
+        posts = {each.url for each in events if isinstance(each, TweetPosted) and each.url.startswith(_POST_URL)}
+        if (unknown := len(posts) * X_USD_PER_POST - self._spending.spent(now)) > 0:
+            self._spending.charge(unknown, now)
+
+    def _affordable_posts(self, now: int) -> int:
+        return int(((self._settings.per_day_usd or Decimal(0)) - self._spending.spent(now)) / X_USD_PER_POST)
+
+    def _check_budget(self, sink: Sink) -> None:
+        """Raise FeedError, which closes the stream until the next UTC day, unless another post may be paid for."""
+        now = sink.now()
+        if self._affordable_posts(now) > 0:
+            return
+        cap = self._settings.per_day_usd
+        if cap is None:
+            text = f"the budget of feed {self.name} is not stated, so it reads nothing; give it a per_day_usd"
+        else:
+            text = f"the budget of feed {self.name} per day ({dollars(cap)}) is used up; it waits for 00:00 UTC"
+        if self._alerted_day != now // NS_PER_DAY:
+            self._alerted_day = now // NS_PER_DAY
+            sink.alert(ALL_BOOKS, "critical", text)
+        raise FeedError(text, (NS_PER_DAY - now % NS_PER_DAY) / NS_PER_S)
 
     def wait_s(self, failure: Failure) -> float:
         """Count a failure, and return the wait that X documents for so many in a row."""
@@ -71,6 +106,7 @@ class X(HttpFeed):
     async def poll(self, sink: Sink, since: Since) -> None:
         """Publish the posts missed since the last published one, then new ones until the stream fails."""
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=10.0, sock_read=self._settings.stale_s)
+        self._check_budget(sink)
         await self._sync_rules(sink)
         async with self.request(sink, _STREAM, params=_FIELDS, timeout=timeout) as response:
             sink.heartbeat()
@@ -96,25 +132,31 @@ class X(HttpFeed):
     async def _repair(self, sink: Sink, since: Since) -> None:
         """Publish what was posted since the newest post of each key, oldest first. Keys without a post are skipped."""
         found: dict[int, tuple[wire.Tweet, wire.Includes]] = {}
+        # The gap may be a whole day on which the cap was reached. Half of the money stays for new posts.
+        kept_posts = self._affordable_posts(sink.now()) // 2
         for key, words in self._settings.keys.items():
             newest = since.get((TweetPosted, key))
             if newest is None:
                 continue
             for query in _searches(words, self._settings.query):
-                async for page in self._search(sink, query, newest.occurred_at):
+                async for page in self._search(sink, query, newest.occurred_at, kept_posts):
                     found |= {int(post.id): (post, page.includes) for post in page.data if wire.is_id(post.id)}
         for _, (post, includes) in sorted(found.items()):
             self._publish(sink, post, includes)
 
-    async def _search(self, sink: Sink, query: str, last_ns: int) -> AsyncIterator[wire.SearchPage]:
+    async def _search(self, sink: Sink, query: str, last_ns: int, kept_posts: int) -> AsyncIterator[wire.SearchPage]:
         oldest = sink.now() - _SEARCHABLE_NS
-        params = {"query": query, "max_results": "100", "sort_order": "recency", **_FIELDS}
+        params = {"query": query, "sort_order": "recency", **_FIELDS}
         if last_ns - _OVERLAP_NS > oldest:
             params["since_id"] = str(wire.id_at(last_ns - _OVERLAP_NS))
         else:
             params["start_time"] = iso(oldest)
         for _ in range(self._settings.repair_pages):
-            page = await self.json(sink, wire.SearchPage, _RECENT, params=params)
+            size = min(self._affordable_posts(sink.now()) - kept_posts, _PAGE_POSTS)
+            if size < _MIN_PAGE_POSTS:
+                sink.refuse("a gap has more posts than per_day_usd pays for; its oldest posts are missing")
+                return
+            page = await self._page(sink, params, size)
             sink.heartbeat()
             yield page
             if not page.meta.next_token:
@@ -124,13 +166,22 @@ class X(HttpFeed):
             f"a gap has more than {self._settings.repair_pages} pages (repair_pages); its oldest posts are missing"
         )
 
+    async def _page(self, sink: Sink, params: dict[str, str], size: int) -> wire.SearchPage:
+        page = await self.json(sink, wire.SearchPage, _RECENT, params=params | {"max_results": str(size)})
+        self._spending.charge(len(page.data) * X_USD_PER_POST, sink.now())
+        return page
+
     async def _read(self, response: aiohttp.ClientResponse, sink: Sink) -> None:
         """Publish the stream's posts until it ends. The next run searches for a post that was cut off."""
         rest = b""
         async for part in response.content.iter_any():
             *lines, rest = (rest + part).split(b"\n")
+            # Every line but a keep-alive counts, also one that cannot be read.
+            if posts := sum(bool(line.strip()) for line in lines):
+                self._spending.charge(posts * X_USD_PER_POST, sink.now())
             for line in lines:
                 self._process_line(sink, line.strip())
+            self._check_budget(sink)
             if len(rest) > _MAX_LINE_BYTES:
                 raise self.error(f"X sent a line of more than {_MAX_LINE_BYTES:,} bytes", "network")
         raise self.error("X closed the stream", "network")
@@ -162,7 +213,7 @@ class X(HttpFeed):
             id=post.id,
             author=user.username or user.id,
             text=html.unescape(text),
-            url=f"https://x.com/{user.username or 'i'}/status/{post.id}",
+            url=f"{_POST_URL}{user.username or 'i'}/status/{post.id}",
             followers=user.public_metrics.followers_count,
             retweets=post.public_metrics.retweet_count,
             is_retweet=any(each.type == "retweeted" for each in post.referenced_tweets),

@@ -1,18 +1,19 @@
 """Spending caps for model calls. The worst-case cost of a call is reserved before it is made, so no cap is ever
-exceeded.
+exceeded. A call that no budget of the user's covers must also fit into the command's allowance.
 
 Amounts are exact. The actual cost replaces the worst case once it is known; a call whose outcome is unknown costs its
 worst case. A call counts toward the UTC hour and day in which it began.
 """
 
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from itertools import product
 from typing import Literal, NamedTuple, Protocol
 
 from quorum.display.output import dollars
+from quorum.runtime.allowance import COMMAND, NEEDS_CONSENT, THREE_WAYS, Allowance
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import QuorumError
@@ -25,7 +26,6 @@ ALL = ""
 """Used instead of a model's name for all models together."""
 PAST_WINDOWS = 2
 """Number of past hours, and of past days, that are retained so that open calls can still be settled."""
-OVER_CONFIRMED = "the next call could exceed the confirmed maximum"
 Span = Literal["call", "hour", "day", "run"]
 
 
@@ -67,10 +67,14 @@ class CapAlert(NamedTuple):
     reached: bool
     """True if calls are refused because of the cap; False if 80 % of it is spent."""
     at: int
+    lacks_consent: bool = False
+    """True if the model is refused because the user has neither written a cap for it nor said yes."""
 
     @property
     def text(self) -> str:
         """The alert in one sentence."""
+        if self.lacks_consent:
+            return f"the budget of model {self.model!r} is not stated, so it is not asked; to pay for it, {THREE_WAYS}"
         what = f"the budget of {_cap_name(self.model, self.span)} ({dollars(self.cap_usd)})"
         if self.span == "call":
             return f"{what} stopped a call"
@@ -127,13 +131,24 @@ class _Account:
 class CappedBudget:
     """Budget that enforces the caps of a book. Thread-safe."""
 
-    def __init__(self, budget: BudgetSettings, alert: Callable[[CapAlert], None] = lambda _: None) -> None:
+    def __init__(
+        self,
+        budget: BudgetSettings,
+        alert: Callable[[CapAlert], None] = lambda _: None,
+        allowance: Allowance = COMMAND,
+        agreed: Collection[str] = (),
+    ) -> None:
         """`alert` is called once per cap and span when 80 % is spent, and once when the cap is reached.
 
-        It runs in the thread that caused the alert, without a lock held.
+        It runs in the thread that caused the alert, without a lock held. `allowance` pays for the models that no cap of
+        the user's covers, unless they are among the `agreed`.
         """
         self._budget = budget
         self._alert = alert
+        self._allowance = allowance
+        self._agreed = agreed
+        self._on_allowance: set[Hold] = set()
+        self._refused_on_day: dict[str, int] = {}
         self._lock = threading.Lock()
         self._accounts: dict[tuple[str, Span, int], _Account] = {}
         self._open: dict[Hold, tuple[list[_Account], bool]] = {}
@@ -141,14 +156,9 @@ class CappedBudget:
         self._number = 0
         self._logged_calls: dict[str, Hold | None] = {}
         self._spent: dict[str, Decimal] = {}
-        self._ceiling = Decimal("Infinity")
         self._parameters: dict[str, str] = {}
         """Digest of the parameters of each logged call that is still open."""
         self._overruns: dict[str, list[ModelCallEnded]] = {}
-
-    def confirm(self, most_usd: Decimal) -> None:
-        """Limit all further spending to the `most_usd` that the user has confirmed, even if the caps allow more."""
-        self._ceiling = self.spent() + most_usd
 
     def overruns(self, parameters_sha256: str) -> Sequence[ModelCallEnded]:
         """Return the calls passed to `apply` that had this digest of model settings and cost more than was reserved."""
@@ -164,9 +174,14 @@ class CappedBudget:
                     alerts = list(account.alerts(at, refused=True))
                     break
             else:
-                if worst_usd and sum(self._spent.values(), worst_usd) > self._ceiling:
-                    raise OverBudgetError(OVER_CONFIRMED)
-                return self._add_hold(model, worst_usd, at, in_run=True)
+                has_consent = model in self._agreed or self._budget.covers(model)
+                if has_consent or self._allowance.take(worst_usd):
+                    hold = self._add_hold(model, worst_usd, at, in_run=True)
+                    if not has_consent:
+                        self._on_allowance.add(hold)
+                    return hold
+                reason = f"{NEEDS_CONSENT}: {THREE_WAYS}"
+                alerts = list(self._consent_alerts(model, at))
         self._send_alerts(alerts)
         raise OverBudgetError(reason)
 
@@ -176,6 +191,12 @@ class CappedBudget:
         with self._lock:
             alerts = self._settle(hold, actual_usd)
         self._send_alerts(alerts)
+
+    def attach(self, hold: Hold, started: ModelCallStarted) -> None:
+        """Keep a call's reservation until `apply` gets the end of the call, as for one of an earlier process."""
+        with self._lock:
+            self._parameters[started.id] = started.parameters_sha256
+            self._logged_calls[started.id] = hold
 
     def apply(self, event: ModelCallStarted | ModelCallEnded, *, in_run: bool = False) -> None:
         """Add the spending of an earlier process, event by event in log order. Duplicates are ignored.
@@ -223,6 +244,12 @@ class CappedBudget:
                 if account.model == model and account.span != "call"
             ]
 
+    def _consent_alerts(self, model: str, at: int) -> Iterator[CapAlert]:
+        """Yield an alert for the first call of a model in a day that lacks consent."""
+        if self._refused_on_day.get(model) != at // NS_PER_DAY:
+            self._refused_on_day[model] = at // NS_PER_DAY
+            yield CapAlert(model, "day", NOTHING, NOTHING, reached=True, at=at, lacks_consent=True)
+
     def _add_hold(self, model: str, worst: Decimal, at: int, *, in_run: bool) -> Hold:
         self._number += 1
         hold = Hold(self._number, model, worst, at)
@@ -238,6 +265,9 @@ class CappedBudget:
         if hold not in self._open:
             raise ValueError(f"hold {hold.number} of model {hold.model!r} was settled before, or is of another budget")
         accounts, in_run = self._open.pop(hold)
+        if hold in self._on_allowance:
+            self._on_allowance.remove(hold)
+            self._allowance.settle(hold.worst_usd, actual)
         if in_run:
             self._spent[hold.model] += actual - hold.worst_usd
         for account in accounts:

@@ -24,7 +24,7 @@ from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.dialect import MAX_LESSONS
 from quorum.connectors.models.mask import scaled_back
 from quorum.connectors.models.pause import Pause
-from quorum.connectors.models.prices import Price, likely_reply_tokens, price_of, worst_cost
+from quorum.connectors.models.prices import Price, first_reply_limit, price_of, worst_cost
 from quorum.connectors.models.prompts import Rendered, render, sent_bytes, sent_sha256
 from quorum.connectors.models.provider import (
     FREE,
@@ -55,8 +55,6 @@ WAIT_S = 0.5
 """Pause before a retry, in seconds, if the provider does not suggest one."""
 CHAT_TOKENS = 4096
 """Limit of a reply in a conversation, if neither the request nor the book sets one."""
-ROOM_FACTOR = 4
-"""A model's first limit is this many times its likely reply, so that few calls are paid for and cut off."""
 MIN_CONTEXT_TOKENS = 1024
 """Smallest reported prompt size that can indicate a truncated prompt.
 
@@ -99,7 +97,7 @@ class _Room:
 
     def __init__(self, settings: ModelSettings) -> None:
         self._most = settings.most_reply_tokens
-        self._first = min(max(settings.first_reply_tokens, ROOM_FACTOR * likely_reply_tokens(settings)), self._most)
+        self._first = first_reply_limit(settings)
         self._least = settings.first_reply_tokens
         self.tokens = self._first
         self.most_billed = 0

@@ -31,6 +31,8 @@ _TERMS = {"service_tier": "service_tier", "serviceTier": "service_tier", "speed"
 ANSWER_TOKENS = 250
 THINKING_TOKENS = {"none": 0, "minimal": 100, "low": 500, "medium": 1_500, "high": 4_000, "xhigh": 8_000, "max": 12_000}
 """Guesses of how long a model thinks about one question, by its effort. They are not measured."""
+ROOM_FACTOR = 4
+"""A model's first limit is this many times its likely reply, so that few calls are paid for and cut off."""
 _THINKS_UNASKED = re.compile(
     r"\b(o[1-9]|r1|qwq|qwen3|gpt-([5-9]|oss)|gemini-(2\.5|[3-9])|grok-[4-9]|magistral|reason(er|ing)|thinking"
     r"|deepseek-v[4-9]|claude-[a-z]+-[5-9])\b"
@@ -148,6 +150,13 @@ def likely_reply_tokens(settings: ModelSettings) -> int:
     thinks = is_asked or _THINKS_UNASKED.search(settings.model_id.lower())
     effort = settings.reasoning_effort or ("medium" if thinks else "none")
     return min(ANSWER_TOKENS + THINKING_TOKENS[effort], settings.most_reply_tokens)
+
+
+def first_reply_limit(settings: ModelSettings) -> int:
+    """Return the number of tokens that a model's replies may have, until it shows that it needs more."""
+    return min(
+        max(settings.first_reply_tokens, ROOM_FACTOR * likely_reply_tokens(settings)), settings.most_reply_tokens
+    )
 
 
 def worst_tokens(rendered_bytes: int) -> int:

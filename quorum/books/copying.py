@@ -19,6 +19,7 @@ from quorum.schemas.book.code import Code, with_code_as
 from quorum.schemas.book.idle import without_idle, without_mark
 from quorum.schemas.book.parse import with_values, without_values
 from quorum.schemas.book.settings import Section
+from quorum.schemas.book.voters import EVERY_MODEL
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
 from quorum.user_code.code import read_code
@@ -61,7 +62,8 @@ def _seen_from(folder: Path, written: str, run: Path) -> str:
 
 def settings_of(book: Book, folder: Path) -> dict[str, Any]:
     """Return the fewest settings that give a book, without its operators and accounts. Its code must be in `folder`."""
-    book = without_idle(replace(book, operators={}, accounts={}))
+    written = tuple(id for id in book.budget.agreed if id == EVERY_MODEL)  # a yes was for the book that ran
+    book = without_idle(replace(book, operators={}, accounts={}, budget=replace(book.budget, agreed=written)))
     short, full = (
         msgspec.json.decode(msgspec.json.encode(with_code_as(each, lambda code: _file_of(code, folder))))
         for each in (_without_defaults(book), msgspec.to_builtins(book))

@@ -19,13 +19,14 @@ from quorum.books.prompt_file import prompt_of
 from quorum.books.read_errors import reading
 from quorum.books.universe import with_archive, with_universe, without_places
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
-from quorum.files.strict_yaml import read_yaml
+from quorum.files.strict_yaml import parse_yaml, read_text, read_yaml
 from quorum.runs.time_span import parse_time
 from quorum.runtime.environment import JOB, is_job
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.migration import migrated, without_retired
 from quorum.schemas.book.parse import parse_book, with_values
+from quorum.schemas.book.voters import with_written_budget
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
 from quorum.user_code.code import read_code
@@ -38,6 +39,12 @@ BUILT_IN = "ema_cross", "none", "portfolio_vote", "external"
 DATA_FILES = (".csv", ".parquet", ".feather", ".xlsx", ".xls", ".ods")
 MAX_FOLDER_CHARS = 120
 ReadCode = Callable[[Path], Code]
+
+_GENERATED_BUDGET = re.compile(
+    r"(?m)^(budget: \{per_day_usd: 10\} +# for all models, per real day, also in a backtest"
+    r"|  per_day_usd: 10 +# Maximum spending per UTC day, in USD\.)$"
+)
+"""The default as `quorum new` and `quorum ask` wrote it up to 0.5.0. Untouched, it is no budget of the user's."""
 
 
 def load_book(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> Book:
@@ -90,7 +97,7 @@ def inspect_book(path: Path, overrides: Sequence[str] | None = None, archive: st
 
 def parse_settings(settings: dict[str, Any], path: Path, read: ReadCode = read_code) -> Book:
     """Build a book like `build_book`, without running any of its Python files."""
-    data = _load_files(deepcopy(settings), path, read)
+    data = _load_files(with_written_budget(deepcopy(settings)), path, read)
     try:
         listed = with_definitions(with_universe(data, path.parent), path.parent)
         return without_places(parse_book(with_calendars(listed)), data)
@@ -104,8 +111,14 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: s
     `archive` is that of `--archive`. Raises BookError if the file is unreadable or empty, or a path names no setting.
     """
     data = written_settings(path)
-    data = migrated(data) if _is_stored(path) else with_instruments(overridden(without_retired(data), path), path)
+    data = _stored(data) if _is_stored(path) else with_instruments(overridden(without_retired(data), path), path)
     return with_archive(with_values(data, assignments(overrides)) if overrides else data, path.parent, archive)
+
+
+def _stored(data: dict[str, Any]) -> dict[str, Any]:
+    """Return the settings of a run's book. It spells out every default, so its daily limit is not the user's word."""
+    budget = data.get("budget")
+    return migrated(data) | ({"budget": {"agreed": []} | budget} if isinstance(budget, dict) else {})
 
 
 def written_settings(path: Path) -> dict[str, Any]:
@@ -122,11 +135,19 @@ def written_settings(path: Path) -> dict[str, Any]:
         advice = f"for a ticker, `quorum new BOOK.yaml --ticker {path.name}` fetches its data and creates a book"
     absence = "no such file" if path.suffix or other.is_file() else f"no such file or folder in {Path.cwd()}"
     with reading(path, f"{absence}; {advice}"):
-        data = read_yaml(path)
+        data = parse_written(read_text(path))
     if data is None:
         raise BookError(f"{path}: is empty; `quorum new BOOK.yaml` creates a book")
     if not isinstance(data, dict):
         raise BookError(f"{path}: contains no book settings; `quorum new BOOK.yaml` creates a book")
+    return data
+
+
+def parse_written(text: str) -> Any:  # noqa: ANN401 - any value
+    """Parse the text of a book's file, without a budget that Quorum has generated. Raises InvalidFileError."""
+    data = parse_yaml(text)
+    if _GENERATED_BUDGET.search(text) and isinstance(data, dict) and isinstance(data.get("budget"), dict):
+        data["budget"].pop("per_day_usd", None)
     return data
 
 

@@ -13,6 +13,7 @@ import typer
 from quorum.cli.command_suggestions import OPTION_GUESSES
 from quorum.cli.commands import RootGroup
 from quorum.display.output import guard_output
+from quorum.runtime.allowance import COMMAND
 from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
 from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.errors import KafkaError, QuorumError
@@ -69,6 +70,8 @@ def run() -> None:
     guard_output()
     atexit.register(freeze)
     watch_threads()
+    COMMAND.reset()
+    COMMAND.open()
     try:
         _dispatch()
     except SystemExit as ending:

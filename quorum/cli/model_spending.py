@@ -1,21 +1,23 @@
-"""What commands that call models share: the estimate and the spending caps."""
+"""What commands that call models share: the estimate, the spending caps, and the question whether to pay."""
 
 import sys
 from collections.abc import Sequence
 from contextlib import redirect_stdout
-from decimal import Decimal
-from math import ceil
+from decimal import ROUND_CEILING, Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from quorum.cli.printing import confirm, interruptible, print_table, say, tell
+import typer
+
+from quorum.cli.printing import interruptible, print_table, say, tell
 from quorum.display.output import dollars
-from quorum.schemas.errors import ArchiveError
+from quorum.runtime.allowance import COMMAND, THREE_WAYS
+from quorum.schemas.errors import ArchiveError, QuorumError
 
 if TYPE_CHECKING:
     from quorum.replay.cassette.find_questions import Estimate
     from quorum.replay.settings import Sources
-    from quorum.schemas.book.book import Book, ModelSettings
+    from quorum.schemas.book.book import Book
 
 
 def caps_of(budget: object) -> str:
@@ -55,19 +57,47 @@ def _models_named(options: Sequence[str], folder: Path) -> dict[str, Any]:
     return {f"{each}-{n}" if names.count(each) > 1 else each: model for n, (each, model) in enumerate(named, 1)}
 
 
-def needs_consent(book: Book) -> bool:
-    """Return whether a book would pay for answers without a cap of the user's. The one per day has a default."""
-    return book.budget.per_run_usd is None and not all(_is_free(book.models[name]) for name in book.asked)
+def ask_consent(price: str, ways: str = THREE_WAYS, *, yes: bool) -> None:
+    """Ask whether to spend money, unless --yes was given. Raises QuorumError without a terminal; exits if declined.
+
+    `ways` says how to consent.
+    """
+    if yes:
+        tell(f"spending {price}")
+    elif sys.stdin.isatty():
+        typer.confirm(f"Spend {price}?", abort=True, err=True)
+    else:
+        raise QuorumError(f"spending {price} needs your consent: {ways}")
 
 
-def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *, yes: bool) -> Decimal | None:
-    """Show on standard error what the answers that a cassette lacks will cost, and ask before any is paid for.
+def confirm_spending(likely_usd: Decimal, most_usd: Decimal, *, yes: bool) -> None:
+    """Get the user's consent if calls outside of their budgets could exceed the command's allowance, and raise that.
+
+    Raises as `ask_consent` does.
+    """
+    likely, most = (usd.quantize(Decimal("0.01"), ROUND_CEILING) for usd in (likely_usd, most_usd))
+    if most_usd > COMMAND.left:
+        ask_consent(f"about ${likely:,} (at most ${most:,})", yes=yes)
+        COMMAND.confirm(most)
+
+
+def confirm_estimates(books: Sequence[Book], found: Sequence[Estimate], *, yes: bool) -> None:
+    """Call `confirm_spending` for the estimates, except those that a budget of the user's covers in all books."""
+    costs = [each for each in found if not all(book.budget.covers(each.model) for book in books)]
+    likely = sum((each.likely_usd for each in costs), Decimal(0))
+    confirm_spending(likely, sum((each.worst_retried_usd for each in costs), Decimal(0)), yes=yes)
+
+
+def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *, yes: bool) -> None:
+    """Show on standard error what the answers that a cassette lacks will cost, and get any consent that this needs.
 
     The books are those of one replay or sweep, so they share their market data and texts.
-    Returns the confirmed maximum in USD, or None if there is nothing to pay.
     Raises QuorumError if a key is missing, or if the book follows news and the period has none. Exits if declined.
     """
+    from msgspec.structs import replace
+
     from quorum.archive.reader.archive import open_archive
+    from quorum.connectors.models.running_costs import paid_voters
     from quorum.replay.cassette.find_questions import ArchiveSpan, estimate
     from quorum.replay.progress import replay_progress
     from quorum.reports.measures.caveats.voters import of_cutoffs
@@ -78,7 +108,7 @@ def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *
     with interruptible(), replay_progress() as on_progress:
         found = [cost for each in books for cost in estimate(each, span, cassette, on_progress, archive)]
     if not (questions := sum(each.questions for each in found)):
-        return None
+        return
     if book.follow and next(archive.texts(), None) is None:
         raise ArchiveError(
             f"{span.archive}: has no news in this period; choose another, or ask without news: --set follow=[]"
@@ -86,10 +116,10 @@ def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *
     for each in books:
         require_callable(each)
     # Not the estimate's own figure: a free model's answer may lead to a question to one that costs money.
-    if all(_is_free(each.models[name]) for each in books for name in each.asked):
+    if not any(map(paid_voters, books)):
         tell(f"asking {questions:,} questions, which cost nothing; the answers are kept in {cassette}")
         _warn_of_lacks(book, found)
-        return None
+        return
     with redirect_stdout(sys.stderr):
         print_estimate(book, found)
     usd = sum(each.likely_usd for each in found)
@@ -97,10 +127,14 @@ def confirm_recording(books: Sequence[Book], sources: Sources, cassette: Path, *
         if (cap := getattr(book.budget, f"per_{period}_usd")) is not None and cap < usd:
             tell(f"warning: budget.per_{period}_usd will likely leave questions unanswered; raise it, or replay less")
     tell(*(f"warning: {each}" for each in of_cutoffs(book, book.asked, archive.span[0])))
-    most = Decimal(ceil(100 * sum(each.worst_retried_usd for each in found))) / 100
-    price = f"about ${ceil(100 * usd) / 100:,.2f} (at most ${most:,.2f})"
-    confirm(f"Ask {questions:,} questions for {price}?", f"spending {price}", yes=yes)
-    return most
+
+    # A screen hides the questions that follow it. At worst, it lets all of them through.
+    with interruptible():
+        for screened in (each for each in books if each.analysts.screen):
+            unscreened = replace(screened, analysts=replace(screened.analysts, screen=""))
+            hidden = estimate(unscreened, span, cassette, lambda _: None, archive)
+            found += [replace(each, likely_usd=Decimal(0)) for each in hidden]
+    confirm_estimates(books, found, yes=yes)
 
 
 def _warn_of_lacks(book: Book, found: list[Estimate]) -> None:
@@ -108,12 +142,6 @@ def _warn_of_lacks(book: Book, found: list[Estimate]) -> None:
 
     for each in (each for each in found if each.model in book.models):
         tell(*(f"warning: {lack}" for lack in lacks_in_words(book, each.model, each.lacking, each.questions)))
-
-
-def _is_free(model: ModelSettings) -> bool:
-    if model.is_hosted:
-        return model.usd_per_million_prompt_tokens == model.usd_per_million_reply_tokens == 0
-    return model.kind != "comprehend" and not model.uses
 
 
 def print_estimate(book: Book, found: list[Estimate]) -> None:

@@ -39,9 +39,7 @@ Verdicts = Annotated[
 ]
 Cassette = Annotated[
     Path | None,
-    typer.Option(
-        help="Folder of recorded answers. Missing ones are added if you confirm their price or set budget.per_run_usd."
-    ),
+    typer.Option(help="Folder of recorded answers. Missing ones are bought and added."),
 ]
 Allow = Annotated[
     list[str] | None,

@@ -4,7 +4,6 @@ import warnings
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import closing
 from datetime import date
-from decimal import Decimal
 from functools import partial
 from hashlib import sha256
 from os import fspath
@@ -31,6 +30,7 @@ from quorum.runs.atomic_folder import move_result
 from quorum.runs.rundir import RUN_FILES, newest_run
 from quorum.runs.study import STUDY, STUDY_FILES, newest_study
 from quorum.runs.time_span import parse_span
+from quorum.runtime.allowance import COMMAND
 from quorum.runtime.environment import keys_restored
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
@@ -100,7 +100,7 @@ def backtest(
         verdicts: An earlier run or an archive. The models' answers that it recorded are reused before any model is
             asked.
         cassette: Folder that caches model calls. A missing answer is requested from the model, and saved there. If
-            that costs money, the book needs a cap for the run, as in `budget={"per_run_usd": 5}`.
+            such calls cost more than $1 in this process, the book needs a budget, as in `budget={"per_run_usd": 5}`.
         out: Folder in which to keep the results, such as `runs/first`. Without it, they are in a temporary folder that
             is deleted when Python exits.
         log: `"decisions"` leaves the voters' questions and answers out of the log. That is faster, but the run cannot
@@ -337,9 +337,8 @@ def sources_of(
     if cassette is None:
         return Sources.of(book, path, place, span, recorded)
 
-    # Nobody is there to confirm a price, so only a cap of the user's own allows a paid call.
-    confirmed_usd = Decimal(0) if book.budget.per_run_usd is None else None
-    return Sources.of(book, path, place, span, recorded, cassette=Path(cassette), confirmed_usd=confirmed_usd)
+    COMMAND.open()
+    return Sources.of(book, path, place, span, recorded, cassette=Path(cassette))
 
 
 def _folder(name: str, *inputs: object) -> Path:

@@ -32,7 +32,7 @@ from msgspec.structs import replace
 from quorum.connectors.models import ModelClient, close_clients, own_book_clients
 from quorum.connectors.models.agent.session import Replies
 from quorum.connectors.models.agent.tools import Lookup
-from quorum.connectors.models.budget import OVER_CONFIRMED, CappedBudget
+from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.models.http_errors import DAY_USED_UP, is_about_account
 from quorum.connectors.models.prices import price_of, worst_calls, worst_cost
 from quorum.connectors.models.prompts import render, sent_bytes
@@ -44,6 +44,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, is_answer
 from quorum.replay.settings import Reached
 from quorum.reports.measures.answer_coverage import in_words
 from quorum.runs.cassette import CassetteWriter, RunMark, read_entries
+from quorum.runtime.allowance import NEEDS_CONSENT, THREE_WAYS, NoConsentError
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.checks import check
@@ -220,12 +221,6 @@ class FailingModelError(QuorumError):
     exit_code = 1
 
 
-class OverConfirmedError(QuorumError):
-    """The remaining questions could cost more than the user has confirmed. Recorded answers are kept."""
-
-    exit_code = 1
-
-
 def recorded_run(book: Book, archive: object, start_ns: int | None, end_ns: int | None) -> str:
     """Return the id of a book's recording over a time span. If interrupted, it resumes with the rest of its budget."""
     return sha256(repr((book.name, str(archive), start_ns, end_ns)).encode()).hexdigest()[:32]
@@ -320,21 +315,16 @@ class Recording:
         """Ask all models in parallel, each within its limits, until every question is answered or exceeds the budget.
 
         Once `stopping` is set, calls in progress are completed and no new ones are made. Raises QuorumError if a model
-        keeps failing, the confirmed maximum is reached, or the cassette cannot be written. Recorded answers are kept.
+        keeps failing, the allowance is used up, or the cassette cannot be written. Recorded answers are kept.
         """
         left = self._ask_in_batches(list(requests), show, stopping)
         while left and not stopping.is_set():
             refused = self._ask_once(left, show, stopping)
             left = refused if len(refused) < len(left) else []  # calls to other models may have held the budget
-            if refused and not left and any(OVER_CONFIRMED in each.detail for each in self.asked.failed.values()):
-                if not self.paid():
-                    raise OverConfirmedError(
-                        f"{self._root} lacks answers that cost money, and nothing was paid: `quorum models record"
-                        " --estimate` shows their price; set budget.per_run_usd to the most that you will spend"
-                    )
-                raise OverConfirmedError(
-                    f"{OVER_CONFIRMED}, so the recording has stopped after {dollars(self.paid())}; all answers are"
-                    " kept: run the command again to see the price of the rest"
+            if refused and not left and any(NEEDS_CONSENT in each.detail for each in self.asked.failed.values()):
+                raise NoConsentError(
+                    f"the next call could cost more than you have agreed to, so the recording has stopped after"
+                    f" {dollars(self.paid())}; all answers are kept: for the rest, {THREE_WAYS}"
                 )
 
     def _ask_in_batches(

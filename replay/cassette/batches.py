@@ -25,7 +25,7 @@ from quorum.files.atomic_writes import atomic_write
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, FileAccess, QuorumError
-from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted, VerdictRequested
+from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictRequested
 
 if TYPE_CHECKING:  # it needs the extra `models`
     from quorum.connectors.models.http import HttpProvider
@@ -94,7 +94,6 @@ class Batches:
         }
         bodies = defaultdict[str, dict[str, object]](dict)
         sizes = defaultdict[str, int](int)
-        holds = []
         for request in requests:
             client = self._clients[request.model]
             batch = batches[request.model]
@@ -104,14 +103,13 @@ class Batches:
             key = f"{batch.name}-{len(batch.calls)}"
             started = client.start_event(request, rendered, 1, client.reply_limit, in_batch=True)
             try:
-                holds.append(self._ledger.budget.reserve(batch.model, started.worst_cost_usd, started.observed_at))
+                hold = self._ledger.budget.reserve(batch.model, started.worst_cost_usd, started.observed_at)
             except OverBudgetError:
                 continue
+            self._ledger.budget.attach(hold, started)
             batch.calls[key] = request, started
             bodies[batch.model][key] = self._provider(batch).body(rendered, client.reply_limit)
             sizes[batch.model] += len(msgspec.json.encode(bodies[batch.model][key]))
-        for hold in holds:  # from here on, the calls' events hold the money, as they do after a restart
-            self._ledger.budget.settle(hold, NOTHING)
         for model, each in bodies.items():
             self._submit(batches[model], each)
         return bool(bodies)

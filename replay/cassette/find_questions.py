@@ -24,22 +24,24 @@ from quorum.connectors.models import comprehend
 from quorum.connectors.models.answers import ANSWER_SCHEMA
 from quorum.connectors.models.prices import likely_reply_tokens, price_of, worst_calls, worst_cost, worst_tokens
 from quorum.connectors.models.prompts import likely_tokens, render, sent_bytes, tokens_by_part
+from quorum.connectors.models.running_costs import LIKELY_CALLS, unbudgeted
 from quorum.connectors.voters import computed, offline_voters
 from quorum.connectors.voters.protocol import abstention
+from quorum.display.output import dollars
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.ask_models import Recording, recorded_run
+from quorum.replay.cassette.batches import submitted
 from quorum.replay.cassette.gateway import Asked, NotRecordedError, ReplayGateway, answered, failed, load_asked
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict
 from quorum.replay.point_in_time import Known
 from quorum.replay.settings import Progress, Reached
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.answer_coverage import lack_of
+from quorum.runtime.allowance import COMMAND, THREE_WAYS, NoConsentError
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, REASON_CHARS, SECOND_ROUND, OpinionPart, VerdictRequested
 
-LIKELY_CALLS = 12
-"""Estimated number of calls of a voter that takes steps, until some of its answers are recorded."""
 MOSTLY = 0.5
 """Share of unusable answers above which a comparison of runs says nothing about their model."""
 Ask = Callable[[VerdictRequested], bool]
@@ -159,30 +161,36 @@ def record_span(
     run: str = "",
     ends: bool = True,
     opened: Archive | None = None,
-    confirmed_usd: Decimal | None = None,
 ) -> Asked:
     """Ask the models every question of a replay that has no recorded answer, and save the answers in the cassette.
 
     Answers in `recorded` or in the cassette count as recorded. Calls with the same `run` id share one `per_run_usd`
-    budget, until a call with `ends` gets all its answers. A model call that could take this recording's spending above
-    `confirmed_usd` raises OverConfirmedError instead.
+    budget, until a call with `ends` gets all its answers. Raises NoConsentError if the models that no budget of the
+    user's covers need more than the command's allowance.
 
     Raises QuorumError if a model keeps failing, ArchiveError if the cassette cannot be used, BookError if a price or an
     API key is missing, and InterruptedRecordingError if `stopping` is set meanwhile. Answers are kept in every case.
     """
     known = Known.archived(book, *span[:3]) if book.has_tools else None
     with Recording(book, cassette, run or recorded_run(book, *span[:3]), known.lookup if known else None) as recording:
-        if confirmed_usd is not None:
-            recording.budget.confirm(confirmed_usd)
         ask = _one_by_one(recording, on_asked, stopping) if book.questions_depend_on_trades else None
         while requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask, known, opened):
             opened = None  # asking may take a day, in which the files of a lake are merged
+            _check_affordable(book, requests, recording.asked.recorded, cassette)
             recording.ask(requests, on_asked, stopping)
             if stopping.is_set():
                 break
             if book.questions_follow_rule and any(each.model != book.analysts.screen for each in requests):
                 ask = _one_by_one(recording, on_asked, stopping)  # the answers may have changed the rule's side
         return recording.finish(stopping, ends=ends)
+
+
+def _check_affordable(book: Book, requests: list[VerdictRequested], recorded: RecordedVerdicts, cassette: Path) -> None:
+    """Raise NoConsentError before anything is paid, if the allowance would likely run out on the way."""
+    by_model = {name: [each for each in requests if each.model == name] for name in unbudgeted(book)}
+    usd = sum((estimate_of(book, name, left, recorded).likely_usd for name, left in by_model.items()), NOTHING)
+    if usd > max(COMMAND.left, NOTHING) and not submitted(cassette):  # those of a batch are paid already
+        raise NoConsentError(f"the answers that {cassette} lacks will likely cost {dollars(usd)}; {THREE_WAYS}")
 
 
 def _one_by_one(recording: Recording, on_asked: Callable[[Reached], None], stopping: threading.Event) -> Ask:

@@ -29,8 +29,8 @@ class ReplaySettings(Section, frozen=True, kw_only=True):
     empty, the backtest runs to the end of the archive."""
     cassette: _FolderBelow = ""
     """Folder in which the models' answers are recorded, so that each is paid for only once. It must be inside the
-    folder of the book's file, as `cassettes/my` is. `quorum replay` asks for missing answers after you confirm their
-    price."""
+    folder of the book's file, as `cassettes/my` is. `quorum replay` shows the price of missing answers, and buys
+    them."""
     allow: Names = ()
     """Codes of the refusals that you have checked and want to override, such as `[split]` for a fall that is a real
     crash. The backtest then runs, and its result says what you confirmed."""

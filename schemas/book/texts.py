@@ -83,6 +83,9 @@ class TextSettings(Section, frozen=True, kw_only=True):
         return self.window_min if self.review_min is None else self.review_min
 
 
+DEFAULT_SEARCHES_USD = Decimal("0.1")
+
+
 class DocumentSettings(Section, frozen=True, kw_only=True):
     """A library of filings, reports or playbooks. Relevant passages are quoted in the questions to models."""
 
@@ -90,6 +93,6 @@ class DocumentSettings(Section, frozen=True, kw_only=True):
     """The file that `quorum import documents` wrote, relative to the book's file."""
     passages: Annotated[int, within(0, 20)] = 3
     """Number of passages that a question quotes for each instrument."""
-    per_day_usd: Amount = Decimal("0.1")
+    per_day_usd: Amount = DEFAULT_SEARCHES_USD
     """Maximum spending on searches of the library per UTC day, in USD. It matters only if the library uses Amazon Titan
     embeddings, which charge for each query. All searches of the same library count toward the cap."""

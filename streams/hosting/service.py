@@ -10,8 +10,8 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
+from quorum.connectors.feeds.settings import Kind, secrets_of
 from quorum.connectors.store.opening import open_store
-from quorum.display.choices import one_of
 from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError, ReplacedError, StoreError
@@ -238,17 +238,11 @@ class Service(Process):
         self.parts[role] = lambda: ProcessingPart(self.kafka, role, worker=self.worker, start=start, windows=windows)
 
 
-def feed_service(name: str, path: Path, worker: str, port: int, host: str) -> Service:
-    """Build the `Service` that runs only the feed `name` from the feeds file at `path`.
-
-    `host` and `port` are for its health pages. Raises QuorumError unless the file defines that feed.
-    """
-    from quorum.connectors.feeds.settings import load_feeds, secrets_of
+def feed_service(name: str, settings: Kind, worker: str, port: int, host: str) -> Service:
+    """Build the `Service` that runs only the feed `name`. `host` and `port` are for its health pages."""
     from quorum.streams.workers.feeds.feed_host import FeedHost
     from quorum.streams.workers.feeds.feed_kinds import open_feed
 
-    feeds = load_feeds(path)
-    settings = feeds[one_of(sorted(feeds), name, "feed")]
     feed = open_feed(name, settings)
     service = Service(worker, f"feed-{name}", port, host, secrets_of(settings))
     service.acts_as += feed_roles(TOPIC_OF[kind] for kind, _ in feed.streams)

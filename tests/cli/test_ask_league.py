@@ -1,6 +1,7 @@
 """The league of a folder of `quorum ask`: one record everywhere, mended by late data, and open to newcomers."""
 
 import json
+import re
 from datetime import datetime
 from decimal import Decimal
 from pathlib import Path
@@ -80,7 +81,7 @@ def test_a_newcomer_answers_the_stored_questions_once_and_never_counts_as_live(u
         before = user.ask(at, "NVDA", *user.option)["league"]
     with scripted() as new:
         words = "arena", FOLDER, *option(new, "new"), "--cutoff", "new=2026-02-02"
-        assert "--budget-usd" in quorum(*words).err
+        assert "will likely cost" in quorum(*words, "--estimate").out
         assert (printed("arena", FOLDER), new.requests) == (before, [])
 
         rows = rows_of(printed(*words, "--budget-usd", "1"))
@@ -138,6 +139,6 @@ def test_the_days_budget_counts_every_visit_of_an_old_folder(user):
     for at in (MONDAY, TUESDAY, LATER):
         cost = Decimal(user.ask(at, "NVDA", *user.option)["bill_usd"])
     book = FOLDER / "book.yaml"
-    book.write_text(book.read_text().replace("per_day_usd: 10", f"per_day_usd: {cost * 12:.4f}"))
+    book.write_text(re.sub(r"(?m)^(# )?budget:.*", f"budget: {{per_day_usd: {cost * 12:.4f}}}", book.read_text()))
     codes = [user.run(f"2026-02-12T13:{minute}", "--again").code for minute in range(10, 24)]
     assert (codes[0], codes[-1], len(user.model.requests) < 3 + 12) == (0, 1, True)

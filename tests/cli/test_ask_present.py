@@ -174,11 +174,13 @@ def test_a_casual_question_leaves_the_job_alone_and_is_still_scored(user: Mornin
         assert json.loads(saved.out)["records"]["dear"]["calls"] == 1
 
 
-def test_a_script_needs_yes_for_a_dear_question_beyond_the_job(user: Mornings) -> None:
+def test_a_dear_job_needs_a_yes_or_a_budget(user: Mornings) -> None:
     words = "NVDA", "--model", f"openai:reader@{user.model.settings['endpoint']}=300/300"
     refused = user.run(MORNING, *words)
     assert (refused.code, "add --yes" in refused.err, user.model.requests, BOOK.exists()) == (2, True, [], False)
     user.ask(MORNING, *words, "--yes")
+    assert user.run(NEXT_MORNING).code == 2
+    BOOK.write_text(re.sub(r"(?m)^(# )?budget:.*", "budget: {per_day_usd: 10}", BOOK.read_text()))
     user.ask(NEXT_MORNING)
 
 

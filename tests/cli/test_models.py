@@ -99,13 +99,6 @@ def test_free_models_are_tested_without_confirmation(path: Path, monkeypatch: py
     assert (result.code, result.err) == (0, "")
 
 
-def test_models_test_spends_nothing_without_yes_or_a_terminal(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = answering(monkeypatch, big=HOLD)
-    result = quorum("models", "test", path, "--model", "big")
-    assert (result.code, result.out, asked["big"].asked) == (2, "", [])
-    assert result.err.endswith("this test costs money and needs confirmation; without a terminal, add --yes\n")
-
-
 def test_rejects_an_unknown_or_unpriced_model_in_one_sentence(path: Path, tmp_path: Path) -> None:
     assert (
         refusal("models", "test", path, "--model", "huge")

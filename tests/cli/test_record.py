@@ -12,10 +12,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum import backtest, sweep
+from quorum import backtest
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.runs.cassette import read_cassette
-from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import VerdictGiven
 from tests.support.cli.commands import ROOT, quorum, refusal
 from tests.support.connectors.models.stubmodel import StubModel, stub_model
@@ -48,29 +47,14 @@ def write_book(folder: Path, stub: StubModel, **changes: object) -> Path:
     return path
 
 
-@pytest.mark.parametrize("command", ["replay", "models record", "sweep --vary risk.order_pct=5,10 --workers 1"])
-def test_nothing_is_paid_without_consent_or_a_cap(
-    tmp_path: Path, stub: StubModel, command: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.chdir(tmp_path)
-    words = *command.split(), write_book(tmp_path, stub, budget={}), "--cassette", "c"
-    refused = quorum(*words)
-    assert (refused.code, "add --yes" in refused.err, stub.calls) == (2, True, 0)
-    assert (quorum(*words, "--yes").code, stub.calls) == (0, QUESTIONS)
-    assert (quorum(*words).code, stub.calls) == (0, QUESTIONS)  # nothing is left to pay
-
-
 @pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
-def test_python_pays_only_with_a_cap(tmp_path: Path, stub: StubModel) -> None:
+def test_less_than_a_dollar_needs_no_consent_and_is_paid_once(tmp_path: Path, stub: StubModel) -> None:
     book = write_book(tmp_path, stub, budget={})
-    with pytest.raises(QuorumError, match="per_run_usd"):
-        backtest(book, cassette=tmp_path / "c")
-    with pytest.raises(QuorumError, match="per_run_usd"):
-        sweep(book, {"risk.order_pct": [5, 10]}, cassette=tmp_path / "c", workers=1)
-    assert stub.calls == 0
-    backtest(book, cassette=tmp_path / "c", budget={"per_run_usd": 1})
+    assert quorum("models", "record", book, "--cassette", tmp_path / "c").code == 0
     backtest(book, cassette=tmp_path / "c")
     assert stub.calls == QUESTIONS
+    backtest(book, cassette=tmp_path / "d")
+    assert stub.calls == 2 * QUESTIONS
 
 
 def test_estimate_prints_the_cost_without_calling_a_model(tmp_path: Path, stub: StubModel) -> None:

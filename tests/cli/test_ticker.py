@@ -71,12 +71,9 @@ def test_two_commands_give_a_verdict_that_is_paid_once(services: Services, model
     said = succeed(*NEW, *voter(model, "openai:gpt-4o-mini"), *voter(model))
     assert "2 from gdelt" in said
     assert "2024-03-06 to 2024-03-08" in said
-    unconfirmed = quorum("replay", "nvda.yaml")
-    assert (unconfirmed.code, model.requests) == (2, [])
-    assert "likely USD" in unconfirmed.err
-
     services.requests.clear()
-    succeed("replay", "nvda.yaml", "--yes")
+    cheap = quorum("replay", "nvda.yaml")  # under $1, so it does not ask
+    assert (cheap.code, "likely USD" in cheap.err) == (0, True)
     asked = questions(model)
     assert len(model.requests) == 2 * len(asked) == 8  # before the opens of Tuesday to Friday
     assert ["carmaker" in each for each in asked] == [True, False, False, False]
@@ -171,7 +168,7 @@ def test_spending_stops_at_the_confirmed_maximum_and_a_rerun_knows_the_price(mod
     assert "at most $1.4" in quorum(*replay).err
     stopped = quorum(*replay, "--yes")
     assert (stopped.code, len(model.requests)) == (1, 2)
-    assert "confirmed maximum, so the recording has stopped after $1.2" in stopped.err
+    assert "you have agreed to, so the recording has stopped after $1.2" in stopped.err
     assert re.search(r"about \$1\.2\d \(at most \$2\.5\d\)", quorum(*replay).err)
     assert "over budget" in succeed(*replay, "--yes", "--set", "budget.per_run_usd=1.5")
     assert len(model.requests) == 2

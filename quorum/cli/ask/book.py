@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from quorum.archive.backfill.latest_news import PATIENCE_S
 from quorum.archive.backfill.ticker import WARM_UP_NS, DownloadedPrices, Ticker, dollar_rate, parse_ticker
 from quorum.archive.backfill.watchlist import book_entry, news_sources
-from quorum.books.files import build_book, parse_settings, read_settings, written_settings
+from quorum.books.files import build_book, parse_settings, parse_written, read_settings, written_settings
 from quorum.books.fitting import fitted_to
 from quorum.books.prompt_file import prompt_of
 from quorum.books.starter import ticker_yaml, with_sections, write_book
@@ -25,7 +25,6 @@ from quorum.cli.model_spending import callable_models, require_callable
 from quorum.connectors.sources.edgar import IDENTITY, Edgar
 from quorum.connectors.sources.service import hurried, time_at
 from quorum.connectors.voters import VOTERS
-from quorum.files.strict_yaml import parse_yaml
 from quorum.runs.time_span import parse_time
 from quorum.runtime.environment import VARIABLES
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
@@ -190,7 +189,7 @@ class AskFolder:
 
     def book(self) -> Book:
         """Return the settings for this command: the file's, with the symbols, models and holdings that it names."""
-        settings: Any = parse_yaml(self._new_text()) if self.is_new else read_settings(self.file) | self._sections
+        settings: Any = parse_written(self._new_text()) if self.is_new else read_settings(self.file) | self._sections
 
         # What the user holds counts towards the limits, so it needs prices, but it is no part of the daily job.
         entries = dict(self._instruments)
@@ -207,7 +206,7 @@ class AskFolder:
         changed = {name: value for name, value in self._all_sections().items() if value != self._written.get(name)}
         if changed:
             text = self._new_text() if self.is_new else with_sections(self.file.read_text("utf-8"), changed)
-            parse_settings(parse_yaml(text), self.file)
+            parse_settings(parse_written(text), self.file)
             write_book({self.file: text}, force=True)
 
     def _all_sections(self) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from quorum.cli.ask.inputs import ArchiveInputs
 from quorum.cli.ask.newcomers import Newcomers
 from quorum.cli.ask.session import AskSession, ask_session
 from quorum.cli.ask.stored_questions import journal_answers, open_requests
-from quorum.cli.model_spending import print_estimate
+from quorum.cli.model_spending import confirm_estimates, print_estimate
 from quorum.cli.options import pairs
 from quorum.cli.printing import interruptible, print_json, say, tell
 from quorum.display.choices import one_of
@@ -27,12 +27,12 @@ from quorum.replay.progress import asking_progress
 from quorum.reports.league.calls import Calls
 from quorum.reports.league.entrants import entrants_of
 from quorum.reports.league.table import League
-from quorum.research.experiments.model_answers import left_to_ask
+from quorum.research.experiments.model_answers import capped, left_to_ask
 from quorum.runs.rundir import RunDir
 from quorum.runs.time_span import parse_time
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, QuorumError
-from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
+from quorum.schemas.events.verdicts import VerdictRequested
 
 
 def catch_up_in(path: Path, newcomers: Newcomers, *, as_json: bool) -> tuple[League | None, list[str]]:
@@ -59,8 +59,7 @@ def catch_up_in(path: Path, newcomers: Newcomers, *, as_json: bool) -> tuple[Lea
         if newcomers.only_estimates:
             print_json(costs) if as_json else say(likely)
             return None, []
-        if newcomers.cap is None and any(each.worst_usd for each in costs):
-            raise BookError(f"{likely}; add --budget-usd with the most that you will spend")
+        confirm_estimates([asking], costs, yes=newcomers.yes)
         if not requests:
             tell("no stored question is left to ask; one is stored once its horizon has ended")
 
@@ -84,7 +83,7 @@ def _newcomers_book(folder: AskFolder, present: Book, newcomers: Newcomers) -> B
         present,
         models=models,
         analysts=replace(present.analysts, models=tuple(names), screen=""),
-        budget=replace(chosen.budget, per_run_usd=newcomers.cap or NOTHING),
+        budget=capped(chosen, newcomers.cap).budget,
     )
 
 

@@ -13,3 +13,4 @@ class Newcomers(NamedTuple):
     cutoffs: Sequence[str]
     cap: Decimal | None
     only_estimates: bool
+    yes: bool

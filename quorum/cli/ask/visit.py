@@ -1,7 +1,6 @@
 """One run of `quorum ask`, from the downloads to the printed result."""
 
 import shlex
-import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import date, datetime
@@ -24,8 +23,9 @@ from quorum.cli.ask.session import AskSession, ask_session
 from quorum.cli.ask.standing import Standing, asked_since, still_standing
 from quorum.cli.ask.votes import Panel
 from quorum.cli.league_tables import print_league
-from quorum.cli.printing import FAILED, confirm, emphasize, fail, print_json, say, tell
-from quorum.connectors.models.prices import likely_reply_tokens, price_of, worst_calls
+from quorum.cli.model_spending import confirm_spending
+from quorum.cli.printing import FAILED, emphasize, fail, print_json, say, tell
+from quorum.connectors.models.running_costs import likely_vote_usd, paid_voters, unbudgeted, worst_call_usd
 from quorum.connectors.sources.service import ns_on
 from quorum.display.console import staged_progress
 from quorum.display.output import dollars, printable
@@ -35,10 +35,8 @@ from quorum.reports.pages.opinions import Opinions, SymbolOpinion, symbol_lines
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 
-QUESTION_TOKENS = 4_000
-"""About what a question with news and statements has."""
-UNCONFIRMED_USD = 1
-"""The most that a script's question beyond the daily job may be expected to cost without `--yes`."""
+COST_MARGIN = 2
+"""How many times its likely cost a morning may take. The questions' size is unknown before the downloads."""
 
 
 class AskOptions(NamedTuple):
@@ -71,10 +69,11 @@ def visit(path: Path, options: AskOptions) -> None:
     if not chosen:
         fail(*folder.failures)
     book = folder.book()
-    _settle_job(folder, book, chosen, options)
-
     if not (options.symbols or options.again):
         chosen = _with_session(folder, chosen, now)
+    _confirm_votes(book, len(chosen), yes=options.yes)
+    _settle_job(folder, book, chosen, options)
+
     with ask_session(path, book.name) as session:
         found = _Visit(session, folder, book, now).opinions(chosen, again=options.again)
 
@@ -90,29 +89,33 @@ def visit(path: Path, options: AskOptions) -> None:
         raise typer.Exit(FAILED)
 
 
+def _confirm_votes(book: Book, symbols: int, *, yes: bool) -> None:
+    """Get any consent that votes on so many symbols need. All models are asked at once, each at its worst case."""
+    if symbols:
+        voters = unbudgeted(book)
+        likely = symbols * _likely_usd(book, voters)
+        confirm_spending(likely, COST_MARGIN * likely + sum(worst_call_usd(book, name) for name in voters), yes=yes)
+
+
 def _settle_job(folder: AskFolder, book: Book, chosen: Sequence[str], options: AskOptions) -> None:
-    """Have the user confirm what goes beyond the daily job, save it if they want, and say what becomes of the job."""
+    """Save what goes beyond the daily job if the user wants that, and say what becomes of the job."""
     instruments, models = folder.job
     is_beyond = not ({*chosen} <= {*instruments} and {*book.analysts.models} <= {*models})
-    usd = len(chosen) * _likely_usd(book)
-    if is_beyond and usd and (sys.stdin.isatty() or usd > UNCONFIRMED_USD):
-        price = f"about {dollars(usd)}"
-        confirm(f"Ask {len(chosen) * len(book.asked):,} questions for {price}?", f"spending {price}", yes=options.yes)
+    usd = _likely_usd(book, paid_voters(book))
 
     if options.save or folder.is_new:
         folder.save()
         saved = [*dict.fromkeys([*instruments, *chosen])]
         before = "" if folder.is_new else f"; before, it asked {_job_in_words(instruments, models)}"
-        price = f", for about {dollars(len(saved) * _likely_usd(book))} a day" if usd else ""
+        price = f", for about {dollars(len(saved) * usd)} a day" if usd else ""
         tell(f"the daily job in {folder.file} asks {_job_in_words(saved, book.analysts.models)}{price}{before}")
     elif is_beyond or options.held or options.cash:
         tell(f"this holds only for now; add --save to change the daily job in {folder.file}")
 
 
-def _likely_usd(book: Book) -> Decimal:
-    """Return a guess of what one vote of all models costs."""
-    dearest = (worst_calls(book, name, 0)[2] for name in book.asked)
-    return sum((price_of(each).cost(QUESTION_TOKENS, likely_reply_tokens(each)) for each in dearest), Decimal(0))
+def _likely_usd(book: Book, voters: Sequence[str]) -> Decimal:
+    """Return a guess of what these voters cost for one symbol."""
+    return sum((likely_vote_usd(book, name) for name in voters), Decimal(0))
 
 
 def _job_in_words(instruments: Sequence[str], models: Sequence[str]) -> str:

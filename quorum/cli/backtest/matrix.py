@@ -5,11 +5,13 @@ from pathlib import Path
 
 from loky import cpu_count
 
+from quorum.cli.model_spending import confirm_estimates
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept
+from quorum.connectors.models.running_costs import unbudgeted
 from quorum.display.formats import measured, short_labels
 from quorum.replay.process_pool import LocalPool, Pool
 from quorum.reports.measures.sweep_outcomes import HOW_PROVED
-from quorum.research.experiments.experiment import check_periods, count_rows, preview_of, price_sentence
+from quorum.research.experiments.experiment import check_periods, count_rows, estimate_costs, preview_of, price_sentence
 from quorum.research.experiments.folds import Folds, folds_of
 from quorum.research.experiments.matrix_file import load_plan
 from quorum.research.experiments.outputs import PAGE, run_into
@@ -17,13 +19,19 @@ from quorum.research.experiments.page import shown_metrics
 from quorum.research.experiments.plan import ExperimentPlan
 from quorum.research.experiments.summary import HOW_RANKED, ExperimentSummary
 from quorum.runs.study import newest_study
-from quorum.schemas.errors import BookError
 
 SHOWN = 10
 
 
 def run_matrix(
-    matrix: Path, overrides: list[str] | None, out: Path | None, workers: int | None, ray: str | None, estimate: bool
+    matrix: Path,
+    overrides: list[str] | None,
+    out: Path | None,
+    workers: int | None,
+    ray: str | None,
+    estimate: bool,
+    *,
+    yes: bool,
 ) -> None:
     """Run the experiment in a matrix file and print its ranking, or with `estimate` only its size and cost.
 
@@ -39,9 +47,8 @@ def run_matrix(
         return
     if plan.matrix.budget_usd is None:
         preview = preview_of(plan)
-        if any(book.models[name].costs_money for book in preview.asking.values() for name in book.asked):
-            price = price_sentence(plan, preview, folds, cassette)
-            raise BookError(f"{matrix}: {price}; set budget_usd to the most that you will spend")
+        if asking := [*filter(unbudgeted, preview.asking.values())]:
+            confirm_estimates(asking, estimate_costs(plan, preview, folds, cassette), yes=yes)
     left = f"{folder} keeps the finished rows, so repeat the command to resume"
     with interruptible(left), closing(pool_of(ray, workers)) as pool:
         summary, replayed = run_into(folder, plan, folds, pool, cassette)

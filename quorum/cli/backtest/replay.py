@@ -135,8 +135,6 @@ def replay(
     refuse_options(ctx, "the file of a book", "name")
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
     with gc_paused(is_lasting=True):
-        from msgspec.structs import replace
-
         from quorum.books.files import build_book, cassette_of, read_settings, run_folder
         from quorum.cli.backtest.replay_summary import run_replay
         from quorum.replay.settings import BacktestOptions
@@ -153,10 +151,11 @@ def replay(
     if out and not force:
         settings.check_replaceable(read)
     if settings.cassette and read.on_unrecorded == "ask":
-        from quorum.cli.model_spending import confirm_recording, needs_consent
+        from quorum.cli.model_spending import confirm_recording
+        from quorum.connectors.models.running_costs import unbudgeted
 
-        if own or (needs_consent(read) and not yes):
-            settings = replace(settings, confirmed_usd=confirm_recording([read], settings, settings.cassette, yes=yes))
+        if own or unbudgeted(read):
+            confirm_recording([read], settings, settings.cassette, yes=yes)
     {"local": run_replay, "kafka": _rehearse}[engine](read, settings, as_json)
 
 

@@ -77,10 +77,8 @@ def sweep(
     Example: quorum sweep matrix.yaml
     """
     with gc_paused(is_lasting=True):
-        from msgspec.structs import replace
-
         from quorum.books.files import build_book, read_settings, written_settings
-        from quorum.cli.model_spending import confirm_recording, needs_consent
+        from quorum.cli.model_spending import confirm_recording
         from quorum.replay.settings import Sources
         from quorum.reports.measures.caveat import with_allowed
         from quorum.research.experiments.combinations import settings_of
@@ -95,7 +93,7 @@ def sweep(
 
         refuse_options(ctx, "a matrix, whose file sets it", "vary", "archive", "start", "end", "verdicts", "cassette")
         refuse_options(ctx, "a matrix; set replay.allow in its books", "allow")
-        run_matrix(file, overrides, out, workers, ray, estimate)
+        run_matrix(file, overrides, out, workers, ray, estimate, yes=yes)
         return
     refuse_options(ctx, "a book, only to a matrix", "estimate")
     data = with_allowed(read_settings(file, overrides, archive), allow)
@@ -112,9 +110,11 @@ def sweep(
         sources = sources.resolved()  # workers run in another folder
     build = partial(build_book, path=file)
     sweeper = Sweeper(data, settings, sources, build)
-    if cassette and not yes and any(map(needs_consent, asking := asking_books(sweeper.books))):
-        confirmed_usd = confirm_recording(asking, sources, cassette, yes=False)
-        sweeper = Sweeper(data, settings, replace(sources, confirmed_usd=confirmed_usd), build)
+    if cassette:
+        from quorum.connectors.models.running_costs import unbudgeted
+
+        if asking := [*filter(unbudgeted, asking_books(sweeper.books))]:
+            confirm_recording(asking, sources, cassette, yes=yes)
     pool = pool_of(ray, None) if ray else local_pool(workers)
     with interruptible(f"nothing was written to {folder}"), closing(pool):
         outcomes, significance, is_interrupted, _ = sweeper.run_into(folder, pool, _print_screened)

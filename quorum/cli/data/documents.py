@@ -1,8 +1,10 @@
 """`quorum import documents`: adds filings, reports and playbooks to a library."""
 
+from decimal import Decimal
 from pathlib import Path
 
 from quorum.cli.data.document_screening import screened
+from quorum.cli.model_spending import confirm_spending
 from quorum.cli.printing import interruptible, say, tell
 from quorum.connectors.documents.embeddings import worst_cost
 from quorum.connectors.documents.files import DocumentFields, read_documents
@@ -12,9 +14,13 @@ from quorum.display.formats import moment
 from quorum.schemas.errors import ArchiveError
 
 LIBRARY = "documents.sqlite"
+BYTES_PER_TOKEN = 4
+"""In usual texts. The worst case counts a token for each byte."""
 
 
-def import_documents(paths: list[Path], into: Path, stated: tuple[str, ...], model: str | None, *, dry: bool) -> None:
+def import_documents(
+    paths: list[Path], into: Path, stated: tuple[str, ...], model: str | None, *, dry: bool, yes: bool
+) -> None:
     """Import documents, such as filings, into the searchable library in the folder `into`. Raises QuorumError.
 
     `stated` has the default publication time, subject key and source, for documents that state none. `model` is the
@@ -30,10 +36,11 @@ def import_documents(paths: list[Path], into: Path, stated: tuple[str, ...], mod
     span = " to ".join(dict.fromkeys(map(moment, (times[0], times[-1]))))
     say(f"documents: {len(documents):,}, passages: {passages:,}, known from {span} UTC")
     used = model or (Library(into / LIBRARY).model if (into / LIBRARY).is_file() else "")
-    if usd := sum(worst_cost(used, text) for each in documents for text in each.passages.values()):
+    if usd := sum((worst_cost(used, text) for each in documents for text in each.passages.values()), Decimal(0)):
         say(f"their embeddings cost at most ${usd:,.4f}")
     if dry:
         return
+    confirm_spending(usd / BYTES_PER_TOKEN, usd, yes=yes)
     into.mkdir(parents=True, exist_ok=True)
     library = Library(into / LIBRARY, create_with=model or "minilm")
     if model not in (None, library.model):

@@ -14,7 +14,7 @@ import typer
 
 from quorum.cli.data.check import describe_gaps, describe_spikes, mixed_lengths
 from quorum.cli.data.definitions import Define, print_definitions, stated_values
-from quorum.cli.options import pairs
+from quorum.cli.options import Yes, pairs
 from quorum.cli.printing import interruptible, print_table, say, tell
 from quorum.display import formats
 from quorum.runs.time_span import parse_time
@@ -139,6 +139,7 @@ def import_(
     ] = False,
     check: Annotated[bool, typer.Option("--check", help="Print the report, but write nothing.")] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print each report as a line of JSON.")] = False,
+    yes: Yes = False,
 ) -> None:
     """Import market data or texts, and report faults in them.
 
@@ -184,7 +185,7 @@ def import_(
 
         if as_json or settings != ImportSettings(kind=settings.kind, key=key, source=source):
             raise ArchiveError("documents take only --into, --key, --source, --known-at, --embeddings and --check")
-        return import_documents(paths[1:], into, (known_at, key, source), embeddings, dry=check)
+        return import_documents(paths[1:], into, (known_at, key, source), embeddings, dry=check, yes=yes)
     if known_at or embeddings:
         raise ArchiveError("--known-at and --embeddings are for documents; write `quorum import documents FILE`")
     return _asking(partial(import_and_report, _files(paths[has_kind:]), into, dry=check, as_json=as_json), settings)

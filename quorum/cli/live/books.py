@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.agents import valuation
+from quorum.cli.live.options import AcceptEdits
 from quorum.cli.live_connection import command_of, log_of, running_book, running_desk, send
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
 from quorum.cli.printing import confirm, say, tell
@@ -45,6 +46,7 @@ def apply(
     reason: Reason = "",
     operator: Operator = "",
     yes: Yes = False,
+    accept_edits: AcceptEdits = False,
     wait_s: Wait = 10.0,
 ) -> None:
     """Start books, or change running ones without a restart.
@@ -59,6 +61,7 @@ def apply(
     """
     from quorum.books.files import trust_books
     from quorum.cli.live.book_files import load_live_book
+    from quorum.cli.live.spending import agreed_book, agreed_start
     from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.hosting.recovery import lost_books, starts_of
     from quorum.streams.ops.change_preview import changed_limits
@@ -66,7 +69,7 @@ def apply(
     from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, loaded_registry
 
     if dry_run:
-        refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "wait_s")
+        refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "accept_edits", "wait_s")
     books = [load_live_book(file, overrides) for file in files]
     event_log, *others = {each.where: each for each in (log_of(book.name) for book in books)}.values()
     if others:
@@ -75,13 +78,19 @@ def apply(
     if not edits and (lost := lost_books(event_log, registry, books)):
         raise BookError(f"{lost[0]} cannot be changed yet: {LOST_SETTINGS}")
     event_log.admit(registry.unknown(books))
-    starts = starts_of(event_log, registry, books) if edits else []
+
+    # A dry run shows the cost, and the changes as they would be after a yes.
+    agrees = yes or dry_run
+    starts = [agreed_start(each, yes=agrees) for each in starts_of(event_log, registry, books)] if edits else []
+    if not edits:
+        running = {book.name: book for book in registry.books}
+        books = [agreed_book(book, book, running.get(book.name), yes=agrees) for book in books]
     changed = edits_of(event_log, registry, starts) if edits else changes_of(event_log, registry, books)
     if dry_run:
         return
     if not reason.strip() and (limit := next(changed_limits(registry, changed), "")):
         raise QuorumError(f"{limit} would change; say why with --reason")
-    confirm_changes(changed, yes=yes)
+    confirm_changes(changed, yes=yes or accept_edits)
     trust_books(books)
     remember_kafka(event_log, books)
     if edits:
@@ -324,7 +333,7 @@ def edits_of(event_log: EventLog, registry: Registry, starts: Sequence[Start]) -
     lost = {start.book.name for start in starts if start.is_recovered}
     changed = changes_of(event_log, registry, [start.book for start in starts], lost)
     for book, file, *_ in starts:
-        if kept := ", ".join(path for path, _, _ in differences(file, book)):
+        if kept := ", ".join(path for path, _, _ in differences(file, book) if path != "budget.agreed"):
             say(f"{book.name} keeps what was changed while it ran: {kept}; `quorum books apply` returns to the file")
     return changed
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import typer
 
-CONSENT = "yes", "confirm"
+CONSENT = "yes", "accept_edits", "confirm"
 """Options that answer a question. Whoever continues the book must answer it again."""
 _CREDENTIALS = re.compile(r"(?<=://)[^/\s]*(?=@)")
 _QUERY = re.compile(r"(://[^?\s]*\?)\S+")

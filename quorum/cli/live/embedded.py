@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from quorum.streams.transports.embedded.log import EmbeddedLog
 
 STOPPED = "its positions stay open, and the same command continues it"
-UNCHANGED = "the file is not applied, and the book continues as it was"
 START_S = 15.0
 """How long the start waits for the book to take its settings. They apply later if it is still recovering."""
 
@@ -39,6 +38,7 @@ class EmbeddedOptions(NamedTuple):
     url: str
     confirm: str = ""
     cannot_withdraw: bool = False
+    accept_edits: bool = False
 
 
 def run_embedded(
@@ -53,6 +53,7 @@ def run_embedded(
     from quorum.books.files import trust_books
     from quorum.cli.live.optional_parts import add_feeds, add_page
     from quorum.cli.live.paper_dashboard import Terminal
+    from quorum.cli.live.spending import changes_more_than_consent
     from quorum.streams.hosting.embedded import EmbeddedProcess, capped_by_file
     from quorum.streams.ops.status_board import StatusBoard
     from quorum.streams.supervisor.restart_loop import tune_interpreter
@@ -63,16 +64,16 @@ def run_embedded(
         decided = process.resume()
 
         def add_feeds_of(running: Book) -> None:
-            add_feeds(process, [running], options.feeds, options.url, priced_like)
+            add_feeds(process, [running], options.feeds, options.url, priced_like, yes=options.yes)
 
-        start = _settings(process, event_log, book, add_feeds_of)
+        start = _settings(process, event_log, book, add_feeds_of, yes=options.yes)
         process.add_archiver(options.lake)
         if options.warm_up:
             process.add_warm_up(options.warm_up, [start.book])
         if options.alerts:
             process.add_alerts(options.alerts)
 
-        confirm_changes([book] if start.running not in (None, start.book) else [], yes=options.yes)
+        confirm_changes([book] if changes_more_than_consent(start) else [], yes=options.yes or options.accept_edits)
         trust_books([book] if start.file is book else [])
         for venue in (venue for venue, account in start.book.accounts.items() if account.kind != "own"):
             capped = capped_by_file(start.book, book)
@@ -86,8 +87,11 @@ def run_embedded(
         say(f"{book.name} has been retired" if process.registry.retired else f"{book.name} is stopped; {STOPPED}")
 
 
-def _settings(process: Process, event_log: EmbeddedLog, file: Book, add_feeds: Callable[[Book], object]) -> Start:
+def _settings(
+    process: Process, event_log: EmbeddedLog, file: Book, add_feeds: Callable[[Book], object], *, yes: bool
+) -> Start:
     """Show and return the settings to start with, and add their feeds. Only a new book can fail for its file."""
+    from quorum.cli.live.spending import UNCHANGED, agreed_start
     from quorum.strategies.runtime import check_live_code
     from quorum.streams.hosting.process import keys_of
     from quorum.streams.ops.changes import Start, start_of
@@ -95,9 +99,10 @@ def _settings(process: Process, event_log: EmbeddedLog, file: Book, add_feeds: C
     running = next(iter(process.registry.books), None)
     try:
         start = start_of(process.registry, file)
+        process.hide(keys_of([start.book]))
+        start = agreed_start(start, yes=yes)
         if edits_of(event_log, process.registry, [start]):
             check_live_code(start.book)
-        process.hide(keys_of([start.book]))
         add_feeds(start.book)
     except QuorumError as error:
         if running is None:
@@ -112,6 +117,7 @@ def _settings(process: Process, event_log: EmbeddedLog, file: Book, add_feeds: C
 
 def _start(event_log: EmbeddedLog, start: Start) -> None:
     """Send the book its settings if they have changed. Raises QuorumError if a new book refuses them."""
+    from quorum.cli.live.spending import UNCHANGED
     from quorum.streams.ops.commands import command
 
     try:

@@ -12,6 +12,7 @@ import typer
 from quorum.cli.live.continuing import continuing_command
 from quorum.cli.live.embedded import EmbeddedOptions, run_embedded
 from quorum.cli.live.options import (
+    AcceptEdits,
     Alerts,
     Every,
     History,
@@ -73,6 +74,7 @@ def live(
     alerts: Alerts = None,
     lake: Lake = "",
     yes: Yes = False,
+    accept_edits: AcceptEdits = False,
     port: Port = None,
     metrics_port: MetricsPort = 0,
     url: VenueUrl = "",
@@ -92,7 +94,7 @@ def live(
     published, for your executor. A book without accounts gets simulated fills, and `quorum paper` simulates any book.
 
     The book runs until Ctrl-C, and the same command continues it later, also after a crash. If you have edited its
-    file, you see the changes and confirm them first.
+    file, you see the changes and confirm them first. Paid models and feeds need your yes, or a budget that you wrote.
 
     By default, one process runs the book with its feeds and web UI, and keeps its log in
     ~/.local/state/quorum/paper/NAME, or in QUORUM_PAPER_DIR. With --kafka or QUORUM_KAFKA_BOOTSTRAP, the log is on
@@ -124,11 +126,12 @@ def live(
     feeds_file = Path(feeds) if feeds and feeds != "implied" else None
     if not is_kafka_chosen():
         options = feeds_file, warm_up, alerts, lake, yes, port, metrics_port, url, confirm, cannot_withdraw
-        run_embedded(files[0], EmbeddedOptions(*options), continuing_command(ctx))
+        run_embedded(files[0], EmbeddedOptions(*options, accept_edits), continuing_command(ctx))
         return
 
     require_installed("kafka", models_of_books(files))
     from quorum.cli.live.optional_parts import add_feeds, add_page
+    from quorum.cli.live.spending import agreed_restart
     from quorum.streams.hosting.process import keys_of
     from quorum.streams.hosting.service import Service
     from quorum.streams.hosting.worker_process import ROLES
@@ -140,16 +143,17 @@ def live(
         service.add_alerts(alerts)
     if lake:
         service.add_archiver(lake, every_s)
-    starts = [each._replace(own_executor=executor == "none") for each in service.starts(files, lake)]
+    starts = [agreed_restart(each, yes=yes) for each in service.starts(files, lake)]
+    starts = [each._replace(own_executor=executor == "none") for each in starts]
     running = [each.book for each in starts]
     if warm_up:
         service.add_warm_up(warm_up, running)
     if feeds:
-        add_feeds(service, running, feeds_file, url)
+        add_feeds(service, running, feeds_file, url, yes=yes)
     if executor == "all":
         _add_executors(service, starts, AccountOptions("", url, confirm, cannot_withdraw))
 
-    steps: list[Callable[[], None]] = [partial(_apply, service, starts, yes=yes)]
+    steps: list[Callable[[], None]] = [partial(_apply, service, starts, yes=yes or accept_edits)]
     if port is not None:
         steps.append(add_page(service, port))
     service.acts_as.append("operator")
@@ -185,14 +189,15 @@ def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> N
     """Show what the files change, ask for confirmation, and send the changes to the books' journals."""
     from quorum.books.files import trust_books
     from quorum.cli.live.books import confirm_changes, edits_of
+    from quorum.cli.live.spending import changes_more_than_consent
     from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.ops.command_signing import signed
 
     event_log = service.event_log
     registry = service.registry
     running = {book.name for book in registry.books}
-    changed = edits_of(event_log, registry, starts)
-    confirm_changes([book for book in changed if book.name in running], yes=yes)
+    edits_of(event_log, registry, starts)
+    confirm_changes([each.book for each in starts if changes_more_than_consent(each)], yes=yes)
     trust_books([each.file for each in starts])
     remember_kafka(event_log, [each.book for each in starts])
     if requests := [signed(request, event_log) for each in starts for request in each.requests(getuser())]:

@@ -21,14 +21,19 @@ def add_feeds(
     file: Path | None,
     url: str = "",
     priced_like: Mapping[str, AccountSettings] | None = None,
+    *,
+    yes: bool,
 ) -> None:
     """Add the feeds of a file and those that the books imply; see `FeedPlan`. Raises FeedError if one cannot start."""
+    from quorum.cli.live.spending import agreed_feeds
     from quorum.connectors.feeds.from_instruments import TEST_VENUE, unfed
     from quorum.connectors.feeds.settings import load_feeds, secrets_of
     from quorum.streams.workers.feeds.book_feeds import FeedPlan
 
     given = load_feeds(file) if file else {}
     process.hide(secret for settings in given.values() for secret in secrets_of(settings))
+    is_running = bool({book.name for book in books} & {book.name for book in process.registry.books})
+    given = agreed_feeds(given, yes=yes, is_required=not is_running)
     if ids := {id for book in books for id in unfed(book, given) if id.endswith(f"@{TEST_VENUE}")}:
         from quorum.testkit.venue.show import continued_market
 

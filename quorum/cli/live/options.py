@@ -11,6 +11,9 @@ Name = Annotated[
         "--worker", help="Unique name of this worker, with which it keeps its Kafka partitions across a restart."
     ),
 ]
+AcceptEdits = Annotated[
+    bool, typer.Option("--accept-edits", help="Apply changes without asking. Unlike --yes, this agrees to no costs.")
+]
 Port = Annotated[
     int | None,
     typer.Option(

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from msgspec.structs import replace
 
-from quorum.cli.model_spending import print_estimate
-from quorum.cli.options import MODEL_FORMS, Archive, AsJson, End, Overrides, Start, amount, pairs
+from quorum.cli.model_spending import confirm_estimates, print_estimate
+from quorum.cli.options import MODEL_FORMS, Archive, AsJson, End, Overrides, Start, Yes, amount, pairs
 from quorum.cli.printing import (
     emphasize,
     fail,
@@ -66,14 +66,15 @@ def arena(
     workers: Annotated[
         int | None, typer.Option(min=1, help="Number of processes for the backtests. Default: one per core.")
     ] = None,
+    yes: Yes = False,
     as_json: AsJson = False,
 ) -> None:
     """Compare models, prompts and agents, and write a leaderboard.
 
     The book is backtested once for each voter, with that voter as the only one. The league compares their calls
-    with their vote, a coin toss and always-BUY, after costs and the bill. The cost of the model calls is shown first,
-    and nothing is spent without --budget-usd. Repeat the command to resume. The exit code is 1 if answers or results
-    are missing.
+    with their vote, a coin toss and always-BUY, after costs and the bill. The cost of the model calls is shown first.
+    Beyond $1, it needs your yes or a budget, such as --budget-usd. Repeat the command to resume. The exit code is 1
+    if answers or results are missing.
 
     For a folder, the command prints its league and pays nothing. In a folder of `quorum ask`, a --model or --prompt
     first answers the stored questions of earlier mornings. Those answers never count as live.
@@ -91,7 +92,7 @@ def arena(
 
         if protocol or overrides or archive or start or end or out or cassette:
             raise BookError(f"{book}: a folder takes only --model, --prompt, --cutoff, --budget-usd and --estimate")
-        show_folder(book, Newcomers(model or (), prompt or (), cutoff or (), cap, estimate), as_json=as_json)
+        show_folder(book, Newcomers(model or (), prompt or (), cutoff or (), cap, estimate, yes), as_json=as_json)
         return
 
     from quorum.books.files import cassette_of
@@ -99,6 +100,7 @@ def arena(
     from quorum.reports.pages.arena import PAGE
     from quorum.research.arena.contest import Contest
     from quorum.research.arena.entrants import PROTOCOLS, ArenaOptions, field_of
+    from quorum.research.experiments.model_answers import capped
     from quorum.runs.study import newest_study
 
     protocol = protocol and one_of(PROTOCOLS, protocol, "protocol")
@@ -119,8 +121,7 @@ def arena(
     if estimate:
         print_json(costs) if as_json else say(likely)
         return
-    if cap is None and any(each.worst_usd for each in costs):
-        raise BookError(f"{likely}; add --budget-usd with the most that you will spend")
+    confirm_estimates([capped(field.book, cap)], costs, yes=yes)
     with interruptible("all answers are kept, so repeat the command to resume"):
         board = contest.run(folder, cassette, cap, lambda: pool_of(None, workers))
     print_json(board) if as_json else _print(board, newest_study(folder) / PAGE)

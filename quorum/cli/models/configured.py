@@ -2,15 +2,16 @@
 
 import sys
 import time
+from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.model_spending import caps_of
+from quorum.cli.model_spending import caps_of, confirm_spending
 from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY, print_candidates, print_version, print_versions
-from quorum.cli.options import AsJson, Overrides, refuse_options
-from quorum.cli.printing import confirm, fail, print_columns, say
+from quorum.cli.options import AsJson, Overrides, Yes, refuse_options
+from quorum.cli.printing import fail, print_columns, say
 from quorum.display.choices import one_of
 from quorum.display.output import dollars
 from quorum.schemas.errors import BookError, QuorumError
@@ -110,21 +111,21 @@ def try_each(
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book whose models to test.")],
     overrides: Overrides = None,
     model: Annotated[str, typer.Option("--model", help="Test only this model, by its name in the book.")] = "",
-    yes: Annotated[bool, typer.Option("--yes", help="Don't ask before spending money.")] = False,
+    yes: Yes = False,
     within_s: Annotated[
         float, typer.Option("--within", min=1.0, max=600.0, help="Seconds to wait for each answer.")
     ] = 30.0,
 ) -> None:
     """Send one tiny question to each of a book's models.
 
-    Use this command to check API keys and endpoints. It prints the worst-case cost and asks before it spends money,
-    within the book's spending limits. It then shows each answer with its latency and cost. The exit code is 1 if a
-    model fails.
+    Use this command to check API keys and endpoints. It prints the worst-case cost, and then each answer with its
+    latency and cost. The exit code is 1 if a model fails.
 
     Example: quorum models test btc.yaml
     """
     from quorum.books.files import admit_book, read_settings
     from quorum.connectors.models.probe import question_of, voters_of, worst_of
+    from quorum.connectors.models.running_costs import likely_vote_usd
 
     read = admit_book(read_settings(book, overrides), book)
     if not read.models:
@@ -135,7 +136,10 @@ def try_each(
     voters = voters_of(read, names)
     if worst:
         sys.stderr.write(f"this costs at most {dollars(worst)}, and usually much less\n")
-        confirm("Make these calls?", "this test costs money and", yes=yes)
+    if without_budget := [name for name in names if not read.budget.covers(name)]:
+        likely = sum((likely_vote_usd(read, name) for name in without_budget), Decimal(0))
+        most = worst_of(read, without_budget, question)
+        confirm_spending(min(likely, most), most, yes=yes)
     rows = [_test_model(name, voters[name], question, within_s) for name in names]
     print_columns([("model", "result", "latency", "tokens in/out", "cost", "answered by"), *rows])
     if any(row[1].startswith(_FAILED) for row in rows):

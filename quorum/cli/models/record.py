@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.model_spending import confirm_recording, needs_consent, print_estimate
+from quorum.cli.model_spending import confirm_recording, print_estimate
 from quorum.cli.options import Archive, End, Overrides, Start, Yes
 from quorum.cli.printing import fail, say, tell
 from quorum.runs.time_span import parse_span
@@ -31,8 +31,8 @@ def record(
     """Record the answers of a book's models, so that backtests can reuse them for free.
 
     The command asks every question that a backtest would ask, within the book's budget, and saves the answers in a
-    folder called a cassette. Questions that are already answered there are skipped. You confirm the price first,
-    unless the book sets budget.per_run_usd. Ctrl-C keeps the answers so far, and the same command resumes.
+    folder called a cassette. Questions that are already answered there are skipped. Beyond $1, you confirm the price
+    first, unless you have written a budget. Ctrl-C keeps the answers so far, and the same command resumes.
 
     Questions that timed out, did not reach the model or exceeded the budget are asked again the next time. The
     recording stops if a model fails 20 questions in a row. The exit code is 1 if a question is left without a vote.
@@ -41,6 +41,7 @@ def record(
     """
     from quorum.archive.reader.archive import open_archive
     from quorum.books.files import archive_of, cassette_of, load_book, period_of
+    from quorum.connectors.models.running_costs import unbudgeted
     from quorum.replay.cassette.batches import submitted
     from quorum.replay.cassette.find_questions import ArchiveSpan, asked_outside, record_span, unanswered, unusable
     from quorum.replay.cassette.find_questions import estimate as estimated
@@ -65,23 +66,12 @@ def record(
         if count := submitted(cassette):
             say(f"Questions that wait in a batch: {count:,}. They are priced here, but will not be sent again.")
         return
-    confirmed_usd = None
-    if needs_consent(read) and not yes:
+    if unbudgeted(read):
         sources = Sources(archive=span.archive, start_ns=span.start_ns, end_ns=span.end_ns)
-        confirmed_usd = confirm_recording([read], sources, cassette, yes=False)
+        confirm_recording([read], sources, cassette, yes=yes)
     stopping = threading.Event()
     with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked, gc_paused():
-        asked = record_span(
-            read,
-            span,
-            cassette,
-            RecordedVerdicts(),
-            on_progress,
-            on_asked,
-            stopping,
-            opened=source,
-            confirmed_usd=confirmed_usd,
-        )
+        asked = record_span(read, span, cassette, RecordedVerdicts(), on_progress, on_asked, stopping, opened=source)
     calls = sum(asked.calls.values())
     cost = sum(asked.cost_usd.values())
     failures = len(asked.failed) + asked.unusable

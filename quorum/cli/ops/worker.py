@@ -8,10 +8,11 @@ import typer
 
 from quorum.cli.live.options import Every, Lake, MetricsHost, MetricsPort, Name, Processes, Start
 from quorum.cli.live.real_executor import AccountOptions, execute
-from quorum.cli.options import Overrides, amount, refuse_options
-from quorum.cli.printing import say
+from quorum.cli.options import Overrides, Yes, amount, refuse_options
+from quorum.cli.printing import say, tell
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Url, VenueName
 from quorum.display.choices import one_of
+from quorum.display.output import dollars
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ _ONLY_FOR = {
     **dict.fromkeys(("comprehend", "per_day_usd"), ("sentiment",)),
     **dict.fromkeys(_OF_AN_ACCOUNT, ("executor",)),
     "start": ("sequencer", "bars", "sentiment"),
-    "feeds": ("feed",),
+    **dict.fromkeys(("feeds", "yes"), ("feed",)),
     "processes": ("desk",),
     "overrides": ("sequencer", "desk", "strategy", "gateway", "executor", "feed"),
 }
@@ -63,6 +64,7 @@ def worker(
     feeds: Annotated[Path | None, typer.Option(help="File that defines the feeds.", metavar="FEEDS.yaml")] = None,
     comprehend: WithComprehend = False,
     per_day_usd: PerDayUsd = "",
+    yes: Yes = False,
     venue: VenueName = "",
     confirm: Confirm = "",
     url: Url = "",
@@ -96,13 +98,21 @@ def worker(
 
     check_options(ctx)
     cap = amount("--per-day-usd", per_day_usd) if comprehend else None
+    if cap:
+        tell(f"Amazon Comprehend costs at most {dollars(cap)} a day")
     if venue:
         account = AccountOptions(venue, url, confirm, cannot_withdraw)
         execute(inspect_book(Path(subject), overrides), account, name, metrics_port, metrics_host)
     elif role == "feed" and _is_book(subject):
-        _feed_book(Service(name, role, metrics_port, metrics_host), load_book(Path(subject), overrides), feeds)
+        _feed_book(Service(name, role, metrics_port, metrics_host), load_book(Path(subject), overrides), feeds, yes=yes)
     elif feeds:
-        feed_service(subject, feeds, name, metrics_port, metrics_host).run()
+        from quorum.cli.live.spending import agreed_feeds
+        from quorum.connectors.feeds.settings import load_feeds
+
+        defined = load_feeds(feeds)
+        chosen = {subject: defined[one_of(sorted(defined), subject, "feed")]}
+        settings = agreed_feeds(chosen, yes=yes, is_required=True)[subject]
+        feed_service(subject, settings, name, metrics_port, metrics_host).run()
     elif role == "alerts":
         Service(name, role, metrics_port, metrics_host).run_alerts(Path(subject))
     else:
@@ -116,11 +126,11 @@ def worker(
         _run(service, role, start, processes if role == "desk" else 1)
 
 
-def _feed_book(service: Service, book: Book, feeds: Path | None) -> None:
+def _feed_book(service: Service, book: Book, feeds: Path | None, *, yes: bool) -> None:
     from quorum.cli.live.optional_parts import add_feeds
 
     service.connect()
-    add_feeds(service, [book], feeds)
+    add_feeds(service, [book], feeds, yes=yes)
     service.run()
 
 

@@ -27,7 +27,7 @@ from quorum.runs.cassette import read_entries
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
-from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted, VerdictRequested
+from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictRequested
 
 
 def questions(book: Book, span: ArchiveSpan) -> tuple[object, ...]:
@@ -39,6 +39,12 @@ def left_to_ask(book: Book, requests: Iterable[VerdictRequested], recorded: Reco
     """Return the requests to models for which `recorded` has no answer yet, without duplicates."""
     parameters = parameters_of(book)
     return list({each.id: each for each in requests if recorded.find(each, parameters[each.model]) is None}.values())
+
+
+def capped(book: Book, budget_usd: Decimal | None) -> Book:
+    """Return a book that spends at most `budget_usd` in a run, if that is given and below its own cap."""
+    caps = (usd for usd in (book.budget.per_run_usd, budget_usd) if usd is not None)
+    return replace(book, budget=replace(book.budget, per_run_usd=min(caps, default=None)))
 
 
 class Asker:
@@ -62,7 +68,7 @@ class Asker:
                 " start a new experiment with --out"
             )
         self._run = store.first("recording", uuid4().hex)
-        self._cap = budget_usd or NOTHING
+        self._cap = budget_usd
         self._asked: dict[tuple[object, ...], str] = {}
 
     def ask(self, book: Book, span: ArchiveSpan) -> str:
@@ -87,10 +93,10 @@ class Asker:
 
         Return why answers are missing, or "" if none is. Raises KeyboardInterrupt if interrupted.
         """
-        capped = self._capped(book)
+        book = capped(book, self._cap)
         stopping = threading.Event()
         try:
-            with asking_progress(stopping.set) as show, Recording(capped, self.cassette, self._run) as recording:
+            with asking_progress(stopping.set) as show, Recording(book, self.cassette, self._run) as recording:
                 recording.ask(left_to_ask(book, requests, recording.asked.recorded), show, stopping)
                 return "; ".join(unanswered(recording.finish(stopping, ends=False)))
         except InterruptedRecordingError:
@@ -109,12 +115,8 @@ class Asker:
                 budget.apply(what, in_run=True)
         return budget.spent()
 
-    def _capped(self, book: Book) -> Book:
-        own = book.budget.per_run_usd
-        return replace(book, budget=replace(book.budget, per_run_usd=self._cap if own is None else min(own, self._cap)))
-
     def _record(self, book: Book, span: ArchiveSpan) -> str:
-        book = self._capped(book)
+        book = capped(book, self._cap)
         stopping = threading.Event()
         with asking_progress(stopping.set) as show:
             asked = record_span(

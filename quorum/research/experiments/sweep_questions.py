@@ -52,19 +52,7 @@ def ask_models(
     usd = NOTHING
     for book in distinct:
         ends = book is distinct[-1]
-        left_usd = sources.confirmed_usd and max(sources.confirmed_usd - usd, NOTHING)
-        asked = record_span(
-            book,
-            span,
-            sources.cassette,
-            recorded,
-            on_progress,
-            on_asked,
-            stopping,
-            run=run,
-            ends=ends,
-            confirmed_usd=left_usd,
-        )
+        asked = record_span(book, span, sources.cassette, recorded, on_progress, on_asked, stopping, run=run, ends=ends)
         check_answered(book, asked)
         usd += sum(asked.cost_usd.values())
     paid = f"Models cost ${usd:,.4f} in this sweep; returns are before these costs."

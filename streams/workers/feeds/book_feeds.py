@@ -11,7 +11,7 @@ from logging import INFO, WARNING, getLogger
 from queue import SimpleQueue
 
 from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
-from quorum.connectors.feeds.protocol import Newest, Stream
+from quorum.connectors.feeds.protocol import ALL_BOOKS, Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.schemas.base import derived_event
 from quorum.schemas.book.account import AccountSettings
@@ -80,6 +80,9 @@ def alerts_of(book: Book, alerts: Sequence[FeedAlert], now: int) -> Iterator[Ale
     """
     ids = {each.id for each in book.instruments}
     own = [each for each in alerts if each.key in ids]
+    for general in (each for each in alerts if each.key == ALL_BOOKS):
+        fields = {"severity": general.severity, "text": general.text[:MAX_NOTE_CHARS]}
+        yield derived_event(AlertRaised, book.name, general.text, now, book=book.name, at=now, **fields)
     for severity in dict.fromkeys(each.severity for each in own):
         if texts := [each.text for each in own if each.severity == severity and not each.is_about_hold]:
             text = "; ".join(dict.fromkeys(texts))[:MAX_NOTE_CHARS]

@@ -20,7 +20,7 @@ from quorum.connectors.models.comprehend import MAX_TEXTS, NAME, THRESHOLD, cost
 from quorum.connectors.models.provider import FREE, CallError
 from quorum.lake.processed.sentiment import INTERVAL_NS, Hour, hours_of, measured, measurement_id
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.book.voters import BudgetSettings
+from quorum.schemas.book.voters import EVERY_MODEL, BudgetSettings
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.texts import SentimentMeasured
 from quorum.schemas.events.verdicts import NOTHING
@@ -177,7 +177,7 @@ class Measurer:
         """Return the budget. For the first hour, load earlier results and spending."""
         if self._budget is None:
             self._known = self._published(hour.opened + INTERVAL_NS)
-            budget = CappedBudget(BudgetSettings(per_day_usd=self._cap), _warn)
+            budget = CappedBudget(BudgetSettings(per_day_usd=self._cap, agreed=(EVERY_MODEL,)), _warn)
             before = self._spending.read()
             usd = min(before.usd, self._cap)
             budget.settle(budget.reserve(NAME, usd, before.day * NS_PER_DAY), usd)

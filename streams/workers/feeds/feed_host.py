@@ -7,17 +7,20 @@ import asyncio
 import random
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import closing
+from itertools import chain
 from logging import INFO, WARNING, getLogger
 from typing import Any, NamedTuple
 
 from quorum.connectors.external_data import utc
-from quorum.connectors.feeds.protocol import Feed, Newest, RecentIds, SplitFinding, Stream, price_of
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.connectors.feeds.protocol import ChargingFeed, Feed, Newest, RecentIds, SplitFinding, Stream, price_of
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS, check
 from quorum.schemas.errors import FeedError, LogError, RefusedError
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.notices import Severity
+from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.event_log import EventLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
@@ -188,6 +191,8 @@ class FeedHost(WorkerPart):
     def turns(self) -> Turns:
         """Publish the feed's events. Raises LogError if the log does not accept them."""
         self._sink.resume(*newest_events(self._event_log, self._feed.streams))
+        if isinstance(self._feed, ChargingFeed):
+            self._count_published(self._feed)
         try:
             with asyncio.Runner() as runner, until_stopped():
                 while True:
@@ -195,6 +200,12 @@ class FeedHost(WorkerPart):
         finally:
             self._meter.forget()
         self._publisher.confirm()
+
+    def _count_published(self, feed: ChargingFeed) -> None:
+        now = self._sink.now()
+        for topic in dict.fromkeys(TOPIC_OF[kind] for kind, _ in self._feed.streams):
+            with closing(self._event_log.tail(topic, since=now - now % NS_PER_DAY)) as tail:
+                feed.count_published(chain.from_iterable(tail.catch_up()), now)
 
     def _call_source(self, runner: asyncio.Runner) -> Turns:
         """Run the feed until the machine has slept, or until it fails or falls silent, which is followed by a wait."""

@@ -8,7 +8,9 @@ from queue import SimpleQueue
 from typing import Protocol
 
 from quorum.connectors.models.budget import Budget, CapAlert, CappedBudget
+from quorum.connectors.models.running_costs import agreed_voters
 from quorum.connectors.voters import Voter
+from quorum.runtime.allowance import Allowance
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError
@@ -45,7 +47,8 @@ class BudgetAccount:
         self.log: CallWriter | None = None
         self._alert = alert
         self._clock = clock
-        self.budget = CappedBudget(book.budget, self._on_cap_alert)
+        # A book runs on, so it gets no allowance: its first paid call needs the user's consent.
+        self.budget = CappedBudget(book.budget, self._on_cap_alert, Allowance(), agreed_voters(book))
         self._retries: SimpleQueue[ModelCallStarted] = SimpleQueue()
 
     def record_call(self, event: CallEvent) -> None:
@@ -81,6 +84,7 @@ class BudgetAccount:
         if span_ns and window != now // span_ns:
             return  # a past hour or day, which raised its own alert
         cause = f"{self.book.name}/{alert.model}/{alert.span}/{window}/{'reached' if alert.reached else 'near'}"
+        cause += "/without-consent" * alert.lacks_consent
         self._alert(alert_of(self.book.name, cause, now, "critical" if alert.reached else "warning", alert.text))
 
 

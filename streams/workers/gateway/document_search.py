@@ -4,6 +4,8 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 
 from quorum.connectors.documents import embeddings, library_of, passages_for
+from quorum.connectors.documents.library import unbudgeted_searches
+from quorum.runtime.allowance import NEEDS_CONSENT
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
@@ -32,8 +34,11 @@ class Searching:
     def _answer(self, request: PassagesRequested) -> PassagesRetrieved | None:
         if request.deadline_at <= self._clock():
             return None
+        book = self._books[request.book]
         try:
-            passages = passages_for(self._books[request.book], request)
+            if unbudgeted_searches(book) - {*book.budget.agreed}:
+                return request.answer(self._clock(), failure=as_name(f"{NEEDS_CONSENT}: write documents.per_day_usd"))
+            passages = passages_for(book, request)
         except Exception as error:  # noqa: BLE001 - the votes go on, whatever fails here
             reason = str(error) if isinstance(error, QuorumError) else f"the search failed ({type(error).__name__})"
             return request.answer(self._clock(), failure=as_name(reason))

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import AsyncIterator
+from decimal import Decimal
 from typing import Any, cast
 
 import aiohttp
@@ -24,6 +25,7 @@ from tests.support.connectors.feeds.texts_told import RecordingSink, failure, ru
 from tests.support.patience import PATIENCE_S
 
 KEYS = {"BTC": ("bitcoin", "btc"), "ETH": ("ethereum",)}
+CAP = Decimal(1_000)
 BTC_RULE = '("bitcoin" OR "btc") -is:retweet'
 ETH_RULE = '("ethereum") -is:retweet'
 
@@ -35,7 +37,7 @@ def _token(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def feed(server: XServer, **settings: Any) -> X:
     bind("X_BEARER_TOKEN", server.url)
-    return X("x", XFeed(**dict[str, Any]({"keys": KEYS, "url": server.url} | settings)))
+    return X("x", XFeed(**dict[str, Any]({"keys": KEYS, "url": server.url, "per_day_usd": CAP} | settings)))
 
 
 def item(second: int, text: str) -> RecordedText:
@@ -152,7 +154,7 @@ def test_posts_do_not_depend_on_how_the_stream_is_chunked(steps: list[int]) -> N
         sink = RecordingSink()
         response.content = response
         with pytest.raises(FeedError, match="X closed the stream"):
-            await X("x", XFeed(keys=KEYS))._read(cast("aiohttp.ClientResponse", response), sink)
+            await X("x", XFeed(keys=KEYS, per_day_usd=CAP))._read(cast("aiohttp.ClientResponse", response), sink)
         return sink
 
     with pytest.MonkeyPatch.context() as patch:

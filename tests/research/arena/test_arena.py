@@ -108,7 +108,6 @@ def test_each_sample_and_prompt_is_a_call_that_is_priced_and_paid_for_once() -> 
         args = f"--model=openai:gpt-4o-mini@{stub.url}", "--prompt=numbers", "--samples=2", "--to=2017-07-24"
         costs = json.loads(quorum("arena", "b.yaml", *args, "--estimate", "--json").out)
         assert [each["model"] for each in costs] == ["gpt-4o-mini", "gpt-4o-mini + numbers"]
-        assert "--budget-usd" in refusal("arena", "b.yaml", *args, "--json")
         assert (stub.calls, Path("runs").exists()) == (0, False)
         for _ in range(2):  # a resume does not renew the budget
             short, _ = arena(*args, "--budget-usd=0.003", code=1)

@@ -222,8 +222,6 @@ def test_one_cap_holds_over_all_samples_and_resumes(lab: Lab) -> None:
     with stub_model() as stub:
         asked = {"models": ["one"], "every_min": 60}
         lab.write_book(models={"one": model(stub)}, analysts=asked, consensus={"agree": 1})
-        assert "will likely cost $" in refusal(*lab.command())
-        assert stub.calls == 0
         once = Decimal(lab.summary(budget_usd=5, parameters=SIZES, seeds=2)["spent_usd"])
         calls = stub.calls
         cap = once * 7

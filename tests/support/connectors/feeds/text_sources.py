@@ -8,6 +8,7 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -39,7 +40,7 @@ class XSource(servers.XServer):
 
     def feed(self) -> Feed:
         bind("X_BEARER_TOKEN", self.url)
-        return X("x", XFeed(keys=KEYS, url=self.url))
+        return X("x", XFeed(keys=KEYS, url=self.url, per_day_usd=Decimal(1_000)))
 
     async def publish(self, first: int, end: int) -> None:
         for item in self.items[first:end]:

@@ -1,0 +1,143 @@
+"""Shows what a day of a live book or a feed costs, and gets the user's consent before the first paid call.
+
+A yes is stored in the book's settings, where the gateway finds it, also on another machine. A running book is never
+refused for lack of it, because its positions need their stops. It goes on without the paid calls.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from decimal import Decimal
+
+import typer
+from msgspec.structs import replace
+
+from quorum.cli.model_spending import ask_consent
+from quorum.cli.printing import tell
+from quorum.connectors.documents.library import unbudgeted_searches
+from quorum.connectors.feeds.settings import X_USD_PER_POST, Kind, XFeed
+from quorum.connectors.feeds.spending import FeedSpending
+from quorum.connectors.models.running_costs import DayCost, day_cost, model_ids, most_per_day, paid_voters, unbudgeted
+from quorum.display.output import dollars
+from quorum.runtime.allowance import THREE_WAYS
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.voters import DEFAULT_PER_DAY_USD, EVERY_MODEL
+from quorum.schemas.errors import BookError, QuorumError
+from quorum.streams.ops.changes import Start
+
+UNCHANGED = "the file is not applied, and the book continues as it was"
+FEED_WAYS = "confirm it in a terminal, add --yes, or give the feed a budget in its file, as in per_day_usd: 5"
+
+
+def agreed_book(book: Book, file: Book, running: Book | None, *, yes: bool) -> Book:
+    """Return the settings `book` with the user's consent to their costs, given now or for the `running` ones.
+
+    Raises QuorumError, or exits, if the settings are new or dearer and get no consent.
+    """
+    written = {id for id in book.budget.agreed if id == EVERY_MODEL or id in file.budget.agreed}
+    needed = _needing_consent(book) - written
+    price = _price_of_day(book)
+    if not needed:
+        if price:
+            tell(f"{book.name} spends {price}")
+        return _with_agreed(book, written)
+
+    is_dearer = running is None or _is_dearer(book, running)
+    if running and not is_dearer and needed <= {*running.budget.agreed}:
+        tell(f"{book.name} spends {price}, as you have confirmed")
+    elif not _consents(f"{price} for {book.name}", THREE_WAYS, yes=yes, is_required=is_dearer):
+        return _with_agreed(book, written)
+    return _with_agreed(book, written | needed)
+
+
+def agreed_start(start: Start, *, yes: bool) -> Start:
+    """Return a start whose settings have the user's consent. Raises as `agreed_book` does."""
+    book = agreed_book(start.book, start.file, start.running, yes=yes)
+    return start if book == start.book else start._replace(book=book, is_edited=True)
+
+
+def agreed_restart(start: Start, *, yes: bool) -> Start:
+    """Like `agreed_start`, but a running book whose edits get no consent continues as it was."""
+    try:
+        return agreed_start(start, yes=yes)
+    except QuorumError as error:
+        if start.running is None:
+            raise
+        tell(f"{start.book.name}: {UNCHANGED}: {error}")
+        return Start(start.running, start.running, start.running, is_edited=False)
+
+
+def changes_more_than_consent(start: Start) -> bool:
+    """Return whether a start changes a running book in anything but the record of consent."""
+    return start.running is not None and _with_agreed(start.running, set()) != _with_agreed(start.book, set())
+
+
+def agreed_feeds(feeds: Mapping[str, Kind], *, yes: bool, is_required: bool) -> dict[str, Kind]:
+    """Return the feeds, with the default cap for each that charges, has no cap, and gets the user's consent.
+
+    Without consent it never connects. If consent `is_required`, this raises QuorumError or exits instead.
+    """
+    agreed = dict(feeds)
+    for name, feed in feeds.items():
+        if not isinstance(feed, XFeed):
+            continue
+        cap = DEFAULT_PER_DAY_USD if feed.per_day_usd is None else feed.per_day_usd
+        posts = f"{int(cap / X_USD_PER_POST):,} posts at ${X_USD_PER_POST}"
+        price = f"up to {dollars(cap)} a day ({posts}, which common words will likely reach)"
+        spending = FeedSpending(name, feed)
+        if feed.per_day_usd is not None or spending.is_agreed:
+            tell(f"the feed {name} spends {price}")
+        elif _consents(f"{price} for the feed {name}", FEED_WAYS, yes=yes, is_required=is_required):
+            spending.agree()
+        else:
+            continue
+        agreed[name] = replace(feed, per_day_usd=cap)
+    return agreed
+
+
+def _consents(price: str, ways: str, *, yes: bool, is_required: bool) -> bool:
+    try:
+        ask_consent(price, ways, yes=yes)
+    except QuorumError, typer.Abort:
+        if is_required:
+            raise
+        tell(f"warning: going on without spending {price}; to pay, {ways}")
+        return False
+    return True
+
+
+def _needing_consent(book: Book) -> set[str]:
+    return model_ids(book, unbudgeted(book)) | unbudgeted_searches(book)
+
+
+def _with_agreed(book: Book, ids: set[str]) -> Book:
+    return replace(book, budget=replace(book.budget, agreed=tuple(sorted(ids))))
+
+
+def _is_dearer(book: Book, running: Book) -> bool:
+    """Return whether settings pay for other models than the running ones, or may pay more."""
+    if _needing_consent(book) - _needing_consent(running) or most_per_day(book) > most_per_day(running):
+        return True
+    new, old = (_known_cost(each, unbudgeted(each)) for each in (book, running))
+    if new is None or old is None:
+        sections = "models", "analysts", "consensus", "instruments"
+        return any(getattr(book, name) != getattr(running, name) for name in sections)
+    return new.likely_usd > old.likely_usd or new.busiest_usd > old.busiest_usd
+
+
+def _known_cost(book: Book, voters: list[str]) -> DayCost | None:
+    with suppress(BookError, ModuleNotFoundError):  # only the gateway's machine needs the list of prices
+        return day_cost(book, voters)
+    return None
+
+
+def _price_of_day(book: Book) -> str:
+    """Return the likely and the maximum cost of a day in words; empty if the book pays for nothing."""
+    voters = paid_voters(book)
+    searches = book.documents.per_day_usd if book.documents and unbudgeted_searches(book) else Decimal(0)
+    if not (voters or searches):
+        return ""
+    most = most_per_day(book) + searches
+    limit = f"at most {dollars(most)}" if most.is_finite() else "with no daily limit"
+    cost = _known_cost(book, voters)
+    likely = f"about {dollars(min(cost.likely_usd, most))}" if cost else "an unknown amount"
+    return f"{likely} a day ({limit})"

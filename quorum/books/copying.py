@@ -17,6 +17,7 @@ from quorum.schemas.book.bar_defaults import following_bars, of_bar_length
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code, with_code_as
 from quorum.schemas.book.idle import without_idle, without_mark
+from quorum.schemas.book.logins import with_hidden_logins
 from quorum.schemas.book.parse import with_values, without_values
 from quorum.schemas.book.settings import Section
 from quorum.schemas.book.voters import EVERY_MODEL
@@ -51,7 +52,9 @@ def settings_of_run(run: Path, folder: Path) -> dict[str, Any]:
     if not cassette or cassette.startswith("."):  # a book can only name one below its own folder
         cassette = book.replay.cassette
     replay = replace(book.replay, start=start, end=end, cassette=cassette)
-    return settings_of(replace(book, archive=_seen_from(folder, replayed.archive, run), replay=replay), folder)
+    book = replace(book, archive=_seen_from(folder, replayed.archive, run), replay=replay)
+    settings: dict[str, Any] = with_hidden_logins(settings_of(book, folder))
+    return settings
 
 
 def _seen_from(folder: Path, written: str, run: Path) -> str:

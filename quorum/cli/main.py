@@ -17,6 +17,7 @@ from quorum.runtime.allowance import COMMAND
 from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
 from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.errors import KafkaError, QuorumError
+from quorum.schemas.logins import without_logins
 
 HELP = """Backtest and trade a strategy on which language models vote. Start with `quorum demo`.
 
@@ -169,7 +170,7 @@ def _exit_with_error(sentence: str, exit_code: int) -> NoReturn:
         sys.stdout.flush()
     except OSError:  # the disk is full; the interpreter would flush again at exit, and complain
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
-    sys.stderr.write(f"quorum: {' '.join(sentence.splitlines())}\n")
+    sys.stderr.write(f"quorum: {without_logins(' '.join(sentence.splitlines()))}\n")
     sys.exit(exit_code)
 
 

@@ -141,6 +141,7 @@ def files_with_secret():
         "paper given.yaml",
         "replay b.yaml --set models.m.endpoint={}",
         "replay b.yaml --set {}",
+        "replay b.yaml {}",
         "replay b.yaml --set strategy.mode={}",
         "sweep b.yaml --vary models.m.endpoint=https://models.test,{}",
         "sweep given-matrix.yaml",
@@ -169,7 +170,7 @@ def test_a_run_that_has_a_login_still_opens_and_does_not_hand_it_on():
     assert quorum("replay", "b.yaml", "--out", "given", "--no-report").code == 0
     stored = Path("given/book.json")
     stored.write_text(stored.read_text().replace("https://models.test/v1", WITH_USER))
-    for line in ("explain given", "replay given --set risk.order_pct=5 --out again"):
+    for line in ("explain given", "replay given --set risk.order_pct=5 --out again", "new c.yaml --like given"):
         result = quorum(*line.split())
         assert (result.code, SECRET in result.out + result.err) == (0, False), result
     assert files_with_secret() == [stored]

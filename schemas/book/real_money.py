@@ -32,6 +32,8 @@ def unstated_settings(written: Mapping[str, Any], book: Book, running: Book | No
     """
     before = running if running and running.has_real_money else None
     limits = (Unstated(path, value) for path, value in unstated_limits(written, book).items())
+    if not book.accounts:  # on paper, only a missing limit is worth a warning
+        return list(limits)
     return [*_rule(written, book, before), *_cash(written, book, before), *_calendars(book, before), *limits]
 
 

@@ -37,7 +37,7 @@ def test_the_refusal_prints_a_block_that_keeps_what_is_stated_and_is_accepted(co
 def test_play_money_only_warns(accounts: object, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (path := tmp_path / "b.yaml").write_text(yaml.safe_dump(PAPER | {"accounts": accounts}))
     load_live_book(path, ())
-    assert "does not state strategy.rule, cash, risk.order_pct" in capsys.readouterr().err
+    assert f"does not state {'strategy.rule, cash, ' if accounts else ''}risk.order_pct" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("full", [False, True])

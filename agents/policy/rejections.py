@@ -26,6 +26,8 @@ Reason = Literal[
     "the venue is closed",
     "the trading day is ending",
     "too many open orders",
+    "too many positions",
+    "no room for a whole position",
     "outside the price collar",
     "too little reward for the risk",
     "the stop is too wide",
@@ -51,6 +53,7 @@ Reason = Literal[
 ]
 """Why risk rejects a trade."""
 WAITING_FOR_EXITS: Reason = "waiting for an exit to make room"
+NO_ROOM: Reason = "no room for a whole position"
 DAY_IS_ENDING: Reason = "the trading day is ending"
 EXPIRING = "the contract is about to expire"
 NOT_CURRENT = "not the current contract"
@@ -109,6 +112,8 @@ RECONSIDERED: dict[Reason, When] = {
     "the venue is closed": When.OPEN,
     "the trading day is ending": When.NEXT_BAR,
     "too many open orders": When.NEXT_BAR,
+    "too many positions": When.LATER,
+    "no room for a whole position": When.LATER,
     "outside the price collar": When.NEXT_BAR,
     "too little reward for the risk": When.LATER,
     "the stop is too wide": When.NEXT_BAR,

@@ -6,6 +6,7 @@ Short sales, exits, futures and perpetuals are never cut.
 """
 
 from decimal import Decimal
+from heapq import nlargest
 from math import fsum
 
 from quorum.agents import valuation
@@ -44,7 +45,10 @@ def is_loan_wanted(desk: Desk) -> bool:
     """
     if desk.limits.min_cash_pct is not None:
         return False
-    return fsum(_wanted_share(desk, instrument) for instrument in desk.listed if _is_spot(instrument)) > FULLY_INVESTED
+    shares = [_wanted_share(desk, instrument) for instrument in desk.listed if _is_spot(instrument)]
+    if slots := desk.limits.max_positions:  # signals that wait for a slot are never held together with the others
+        shares = nlargest(slots, shares)
+    return fsum(shares) > FULLY_INVESTED
 
 
 def _wanted_share(desk: Desk, instrument: InstrumentState) -> float:

@@ -13,6 +13,7 @@ from quorum.agents.goals.levels import price_of
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.policy.rejections import Denial, Reason
+from quorum.agents.risk import slots
 from quorum.agents.state.orders import OrderTerms
 from quorum.ledger import margin
 from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure, level_on_tick, moved_by_bps, price_step
@@ -292,6 +293,14 @@ def _open_orders(desk: Desk, _: InstrumentState, __: OrderIntent) -> Reading:
     return count < most, most, count
 
 
+def _positions(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading | None:
+    if not slots.needs_slot(desk, instrument):
+        return None
+    count = len(slots.taken(desk))
+    most = desk.exact["max_positions"]
+    return count < most, most, count
+
+
 CHECKS: tuple[PreTradeCheck, ...] = (
     PreTradeCheck("breaker", "max_daily_loss_pct", partial(_loss, "daily_loss")),
     PreTradeCheck("breaker", "max_drawdown_pct", partial(_loss, "drawdown")),
@@ -313,6 +322,7 @@ CHECKS: tuple[PreTradeCheck, ...] = (
 COUNTS: tuple[PreTradeCheck, ...] = (
     PreTradeCheck("too many orders", "max_orders_per_day", _orders_today),
     PreTradeCheck("too many open orders", "max_open_orders", _open_orders),
+    PreTradeCheck("too many positions", "max_positions", _positions),
 )
 """The checks that count entries. They are applied last, as each is approved."""
 

@@ -13,8 +13,8 @@ from quorum.agents.goals.sizer import is_too_small
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import recall
-from quorum.agents.policy.rejections import WAITING_FOR_EXITS, Denial
-from quorum.agents.risk import approvals, cash, checks, decisions
+from quorum.agents.policy.rejections import NO_ROOM, WAITING_FOR_EXITS, Denial
+from quorum.agents.risk import approvals, cash, checks, decisions, slots
 from quorum.agents.risk.headroom import ApprovedSize, Asks, Bound, Headroom
 from quorum.agents.risk.limits import Exposure, Limit, exposure_of
 from quorum.agents.state.risk import HeldBack
@@ -118,8 +118,70 @@ def _prepare(desk: Desk, entry: OrderIntent, screening: Screening) -> Denial | N
 def approve(desk: Desk, entries: list[OrderIntent], equity: Decimal) -> Iterator[tuple[OrderIntent, TradeApproved]]:
     """Fit checked entries under the limits, and yield those that are approved. Place each before taking the next.
 
-    If they do not all fit, they wait for pending exits, and are then cut in proportion.
+    If they do not all fit, they wait for pending exits, and are then cut in proportion. Under `max_positions`, only as
+    many new positions go ahead as fit whole.
     """
+    # An entry that got a slot may still be rejected. The next round gives its slot to another.
+    while entries:
+        batch, entries = _next_batch(desk, entries, equity) if desk.limits.max_positions else (entries, [])
+        yield from _approve_together(desk, batch, equity)
+
+
+def _next_batch(desk: Desk, entries: list[OrderIntent], equity: Decimal) -> tuple[list[OrderIntent], list[OrderIntent]]:
+    """Return the entries that fit the free slots and the headroom together, and those that must wait for their outcome.
+
+    The largest wish goes first, and of equal ones the first by name. If none fits, all are returned to be rejected.
+    """
+    batch = []
+    candidates: dict[InstrumentState, list[OrderIntent]] = {}
+    for entry in entries:
+        if slots.needs_slot(desk, entry.instrument):
+            candidates.setdefault(entry.instrument, []).append(entry)
+        else:
+            batch.append(entry)
+
+    headroom = Headroom(desk, equity)
+    free_slots = desk.exact["max_positions"] - len(slots.taken(desk))
+    opening: list[OrderIntent] = []  # the first entry of each new position in the batch
+    deferred: list[OrderIntent] = []
+    for ladder in sorted(candidates.values(), key=lambda ladder: -ladder[0].leg.size):
+        if len(opening) < free_slots and _fit_whole(headroom, batch + ladder, [*opening, ladder[0]]):
+            batch += ladder
+            opening.append(ladder[0])
+        else:
+            deferred += ladder
+    return (batch, deferred) if batch else (deferred, [])
+
+
+def _fit_whole(headroom: Headroom, batch: list[OrderIntent], opening: list[OrderIntent]) -> bool:
+    """Return whether each opening entry would be whole if the batch divided the headroom and the cash."""
+    shares = _divide_headroom(headroom, batch)
+    cash.divide(headroom.desk, batch)
+    return not any(_lack_of_room(headroom, entry, shares) for entry in opening)
+
+
+def _lack_of_room(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks]) -> Denial | None:
+    """Return a denial if other positions leave too little of a limit or of the cash for the whole of an entry."""
+    exposure = _exposure(headroom.desk, entry)
+    bounds = list(headroom.bounds(exposure, entry.terms.side))
+
+    # A limit on the instrument itself, such as `max_position_pct`, says what a whole position is.
+    caps = [bound.left for bound in bounds if not bound.limit.is_shared]
+    least = slots.WHOLE * min([entry.quantity * exposure.unit, *caps])
+
+    for bound in bounds:
+        share = shares.get(bound.limit, {}).get((entry.instrument.name, entry.terms.side), bound.left)
+        if min(share, bound.left) < least:
+            return Denial(NO_ROOM, bound.limit.name, bound.limit.text, _measured_text(headroom, bound, least))
+    if entry.max_cost is not None and entry.max_cost < least:
+        return Denial(NO_ROOM)
+    return None
+
+
+def _approve_together(
+    desk: Desk, entries: list[OrderIntent], equity: Decimal
+) -> Iterator[tuple[OrderIntent, TradeApproved]]:
+    """Divide the headroom and the cash among entries, and yield those that are approved."""
     headroom = Headroom(desk, equity)
     shares = _divide_headroom(headroom, entries) if len(desk.listed) > 1 else {}
     reductions = {limit: headroom.oldest_reduction(limit) for limit in shares}
@@ -241,6 +303,8 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, A
     instrument = entry.instrument
     side = entry.terms.side
     if denial := checks.apply(desk.derived(checks.count_checks), desk, instrument, entry, entry.passed):
+        return denial
+    if slots.needs_slot(desk, instrument) and (denial := _lack_of_room(headroom, entry, shares)):
         return denial
 
     exposure = _exposure(desk, entry)

@@ -239,14 +239,15 @@ class Book(Section, frozen=True, kw_only=True):
         """Return the equal weight per symbol, in percent, among the symbols that may be entered at `now`, in ns.
 
         Four symbols give 25. A symbol that is routed across venues counts once, as does a chain of futures. Only the
-        universe's current members count.
+        universe's current members count, and no more of them than `risk.max_positions`.
         """
         leads = {
             listings[0]
             for each, listings in zip(self.instruments, self.listings, strict=True)
             if each.traded and each.is_member(now) and (not each.expiry or self.is_current(each, now))
         }
-        return 100 / max(len(leads), 1)
+        symbols = max(len(leads), 1)
+        return 100 / min(symbols, self.risk.max_positions or symbols)
 
     def basket_s(self, venue: str) -> int:
         """Return the seconds to allow for sending an entry and its stop in every traded instrument of one venue."""

@@ -46,8 +46,8 @@ class RiskSettings(Section, frozen=True, kw_only=True):
 
     order_pct: Percent | None = None
     """Size of a full position, as notional in percent of equity. Null divides equity equally among the traded symbols:
-    25 % each for four symbols. It also caps every `sizing` method. Strategies that return portfolio weights ignore
-    it."""
+    25 % each for four symbols, or for a `max_positions` of 4. It also caps every `sizing` method. Strategies that
+    return portfolio weights ignore it."""
     sizing: Literal["fixed_fraction", "volatility", "risk_per_trade", "kelly"] = "fixed_fraction"
     """How the size of an entry is computed. `fixed_fraction` uses `order_pct`, `volatility` aims at
     `target_volatility_pct`, `risk_per_trade` fixes the loss at the stop, and `kelly` applies the Kelly criterion to the
@@ -73,6 +73,9 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     """Multiply the size of an entry by the vote's confidence, and by the voters' size hint if they give one."""
     max_position_pct: Percent | None = None
     """Maximum notional of the position in one instrument, in percent of equity."""
+    max_positions: Count | None = None
+    """Maximum number of symbols that are held or have a working entry. Under it, a signal gets a whole position or
+    waits, and is never cut to the room that others leave. Without `order_pct`, 4 means positions of 25 % each."""
     max_exposure_pct: Percent | None = None
     """Maximum gross notional of all positions, in percent of equity."""
     max_net_exposure_pct: Percent | None = None

@@ -95,6 +95,7 @@ def test_hostile_markets_find_a_planted_bug(name: str, monkeypatch: pytest.Monke
         ({"max_net_exposure_pct": 0.1}, "beyond the net exposure"),
         ({"groups": {"a": Group(instruments=("A/USD",), max_exposure_pct=0.1)}}, "beyond a group's exposure"),
         ({"max_open_orders": 1}, "too many open orders"),
+        ({"max_positions": 1}, "too many positions"),
         ({"collar_last_bps": 0.1}, "filled outside the collar"),
         ({"hours": {"x": TradingHours(sessions=("00:00-00:01",))}}, "filled while closed or restricted"),
     ],

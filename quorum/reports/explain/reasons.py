@@ -14,6 +14,8 @@ _CLAUSES = {
     "too many orders": "there were too many orders that day",
     "restricted": "the instrument is on the restricted list",
     "too many open orders": "too many orders are open",
+    "too many positions": "too many positions are open",
+    "no room for a whole position": "there is no room for a whole position",
     "outside the price collar": "the order is outside the price collar",
     "too little reward for the risk": "the reward is too small for the risk",
     "too close to liquidation": "the position would be too close to liquidation",

@@ -354,6 +354,8 @@ NEEDS = {
     "price below one tick": "a higher price",
     "too many orders": "fewer entries that day",
     "too many open orders": "fewer open orders",
+    "too many positions": "fewer open positions",
+    "no room for a whole position": "more free cash or exposure",
     "too small": "a size of at least one lot and `min_notional`",
     "risk rule": "your risk check in `risk.code` to allow it",
     "not shortable": "an instrument with `shortable: true`",
@@ -376,7 +378,7 @@ NEEDS = {
     "losing pattern": "a situation that this lesson does not cover",
 }
 """What a refused entry would have needed, other than a looser limit. Every reason for a refusal has an entry."""
-_COUNTED_BEFORE = ("max_orders_per_day", "max_open_orders")
+_COUNTED_BEFORE = ("max_orders_per_day", "max_open_orders", "max_positions")
 """Limits whose logged value leaves out the refused entry."""
 _RECENT_TRIPS = 500
 

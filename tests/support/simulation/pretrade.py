@@ -40,7 +40,23 @@ def with_checks(scenario: Scenario) -> Scenario:
         "restricted": symbols[2:3],
     }
     chosen = {name: value for name, value in settings.items() if random.random() < 0.5}
+    if random.random() < 0.3:
+        chosen["max_positions"] = random.choice((1, 2))
     return scenario._replace(book=replace(book, risk=replace(book.risk, **chosen)))
+
+
+def symbols_in_use(checker: Checker) -> set[str]:
+    """Return the symbols that are held or have a working entry. The venues of one and a future's contracts are one."""
+    entries = (order for order in checker.orders.values() if order.left and order.request.role == "entry")
+    names = {name for name, quantity in checker.accounts.quantity.items() if quantity}
+    return {symbol_of(checker.book, name) for name in names | {order.request.instrument for order in entries}}
+
+
+def symbol_of(book: Book, name: str) -> str:
+    successors = {instrument.id: instrument.roll_to for instrument in book.instruments}
+    while successors.get(name):
+        name = successors[name]
+    return name.partition("@")[0] if book.execution.route else name
 
 
 def is_barred(book: Book, name: str, at: int) -> bool:
@@ -78,6 +94,8 @@ def _of_approval(entry: TradeApproved, checker: Checker) -> Iterator[str]:
     working = [order for order in checker.orders.values() if order.left and order.request.role == "entry"]
     if risk.max_open_orders and len(working) >= risk.max_open_orders:
         yield "too many open orders"
+    if risk.max_positions and len(symbols_in_use(checker) | {symbol_of(checker.book, entry.key)}) > risk.max_positions:
+        yield "too many positions"
     held = {name: side * quantity for name, quantity in accounts.quantity.items()}
     held[entry.key] = max(held[entry.key], Decimal(0)) + entry.quantity
     for order in working:

@@ -14,7 +14,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import BarClosed
 from tests.support.simulation.accounts import ZERO
 from tests.support.simulation.orders import Order
-from tests.support.simulation.pretrade import is_barred
+from tests.support.simulation.pretrade import is_barred, symbols_in_use
 
 if TYPE_CHECKING:
     from tests.support.simulation.checker import Checker
@@ -122,6 +122,11 @@ def _has_too_many_orders(_: TradeRejected, checker: Checker) -> bool:
     return most is not None and len(_working(checker, "entry")) >= most
 
 
+def _has_too_many_positions(_: TradeRejected, checker: Checker) -> bool:
+    most = checker.limits["max_positions"]
+    return most is not None and len(symbols_in_use(checker)) >= most
+
+
 REASONS: dict[str, Callable[[TradeRejected, Checker], object]] = {
     "breaker": _is_halted,
     "paused": _is_halted,
@@ -139,6 +144,8 @@ REASONS: dict[str, Callable[[TradeRejected, Checker], object]] = {
     "too many orders": lambda _, checker: checker.is_locked_out(),
     "no equity is left": lambda _, checker: checker.accounts.equity() <= 0,
     "too many open orders": _has_too_many_orders,
+    "too many positions": _has_too_many_positions,
+    "no room for a whole position": lambda _, checker: checker.limits["max_positions"],
     "waiting for an exit to make room": _is_room_being_made,
     "too small": _is_too_small,
     "outside the price collar": lambda _, checker: checker.limits["collar_last_bps"],

@@ -1,0 +1,30 @@
+"""The limit on the number of positions, `risk.max_positions`. Each symbol that is held or ordered takes one slot.
+
+Under it, a new position is entered whole or not at all. A sliver would take a slot from a signal that could use it.
+"""
+
+from decimal import Decimal
+
+from quorum.agents.desk import Desk
+from quorum.agents.instrument import InstrumentState
+
+WHOLE = Decimal("0.9")
+"""Share of its size from which a position counts as whole. With four slots of 25 %, fees and the gains of the first
+three leave a little less than 25 % for the last, which would otherwise never be used."""
+
+
+def taken(desk: Desk) -> set[str]:
+    """Return the symbols that take a slot, by their lead listings."""
+    # A future keeps its slot between the exit from one contract and the entry into the next.
+    candidates = (desk.instruments[name] for name in (*desk.active, *desk.predecessors))
+    return {instrument.lead.name for instrument in candidates if _takes_slot(instrument)}
+
+
+def needs_slot(desk: Desk, instrument: InstrumentState) -> bool:
+    """Return whether an entry would open a position under the limit. An add, a reversal and a roll have their slot."""
+    return desk.limits.max_positions is not None and not any(map(_takes_slot, instrument.listings))
+
+
+def _takes_slot(instrument: InstrumentState) -> bool:
+    is_rolling_in = instrument.trade is not None and instrument.trade.rolled is not None
+    return bool(instrument.held_or_ordered(1) or instrument.held_or_ordered(-1) or is_rolling_in)

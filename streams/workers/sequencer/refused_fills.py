@@ -1,0 +1,123 @@
+"""Halts the books that a refused fill may belong to, because money may have moved that they know nothing of.
+
+A refused record is often malformed, so its fields are read as far as they can be, and none is trusted to be valid.
+"""
+
+from collections.abc import Collection, Sequence
+from decimal import Decimal
+from typing import Any, get_args
+
+import msgspec
+
+from quorum.ledger.money import plain
+from quorum.ledger.order_states import SIGN
+from quorum.schemas.base import derived_event, venue_of
+from quorum.schemas.book.book import Book
+from quorum.schemas.checks import check
+from quorum.schemas.codec import UNREADABLE, plain_json
+from quorum.schemas.errors import RefusedError
+from quorum.schemas.events.execution import OrderFilled, PositionAdjusted, Side
+from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.fields import MAX_NOTE_CHARS, as_name
+from quorum.schemas.refusals import DUPLICATE, reason_class
+from quorum.schemas.topics import FILLS, PAPER_FILLS, TOPIC_OF
+
+TRADES = OrderFilled.__name__, PositionAdjusted.__name__
+"""The types of the events that change a position."""
+_OTHER_TYPES = tuple(kind.__name__ for kind in TOPIC_OF if kind.__name__ not in TRADES)
+MAX_DIGITS = 40
+"""No decimal of an event has more, before or after its point."""
+ADVICE = "Compare the position with the venue's, and have the executor report what the book lacks under a new id"
+
+
+class FillReport(msgspec.Struct, frozen=True):
+    """What a record says about a trade. A field is null if the record lacks it, or is not a JSON object."""
+
+    type: Any = None
+    id: Any = None
+    key: Any = None
+    book: Any = None
+    order: Any = None
+    side: Any = None
+    quantity: Any = None
+    price: Any = None
+    leaves_quantity: Any = None
+
+    @classmethod
+    def read(cls, value: bytes) -> FillReport:
+        """Read a record's value, whatever it is."""
+        try:
+            return msgspec.json.decode(plain_json(value), type=cls)
+        except (*UNREADABLE, RefusedError):
+            return cls()
+
+    @property
+    def signed_quantity(self) -> Decimal | None:
+        """The change of the position; None if it cannot be read."""
+        try:
+            quantity = msgspec.convert(self.quantity, Decimal)
+        except msgspec.ValidationError:
+            return None
+        if not quantity.is_finite() or abs(quantity.adjusted()) > MAX_DIGITS:
+            return None
+        if self.type == PositionAdjusted.__name__:
+            return plain(quantity)
+        return plain(SIGN[self.side] * quantity) if self.side in get_args(Side) and quantity > 0 else None
+
+    def halt(self, book: Book, reason: str, at: int) -> DifferenceFound:
+        """Build the event that halts a book because this report was refused. `at` is the time in ns."""
+        is_traded = any(instrument.id == self.key for instrument in book.instruments)
+        fields = {
+            "key": self.key if is_traded else book.name,
+            "cause": as_name(self.id) if isinstance(self.id, str) else "",
+            "about": "trades",
+            "text": f"a fill was not booked: {reason}"[:MAX_NOTE_CHARS],
+            "advice": ADVICE,
+        }
+
+        # The id follows from the trade, so that one which is reported again counts once. Without one, each is new.
+        origin = repr(self) if self.id else f"{self!r}/{at}"
+        halt = derived_event(DifferenceFound, origin, f"{book.name}/refused-fill", 0, book=book.name, at=at, **fields)
+        with_quantity = msgspec.structs.replace(halt, unbooked=self.signed_quantity if is_traded else None)
+        try:
+            check(with_quantity)
+        except RefusedError:  # the quantity may be the very reason for the refusal
+            return halt
+        return with_quantity
+
+    def suspects(self, books: Sequence[Book], known: Collection[str]) -> list[Book]:
+        """Return those of `books` that may have made this trade. `known` are the names of all books, also of others."""
+        if self.type in _OTHER_TYPES:
+            return []
+        name = self.book or self.key
+        if any(name == other for other in known):
+            return [book for book in books if book.name == name]
+
+        # It names no book. Quorum's executors always do, so it comes from a user's own.
+        return [
+            book for book in books if any(self.key in (None, instrument) for instrument in traded_by_own_executor(book))
+        ]
+
+
+def traded_by_own_executor(book: Book) -> list[str]:
+    """Return the ids of a book's instruments whose account is of the kind `own`."""
+    venues = {venue for venue, account in book.accounts.items() if account.kind == "own"}
+    return [instrument.id for instrument in book.instruments if venue_of(instrument.id) in venues]
+
+
+def halts_after(
+    letter: RecordRefused, books: Sequence[Book], known: Collection[str], times: dict[str, int]
+) -> list[DifferenceFound]:
+    """Return the journal records with which a dead letter halts any of `books`; none unless it may be a new fill.
+
+    `known` are the names of all books. `times` has the time of each book's last record, which a halt must not advance.
+    """
+    topic, _, _ = letter.position.partition("/")
+    if topic not in (FILLS, PAPER_FILLS) or reason_class(letter.reason) == DUPLICATE:
+        return []
+    report = FillReport.read(letter.payload)
+
+    # Whoever may write `paper-fills` must not be able to halt a real account.
+    readers = [book for book in books if book.name in times and (topic == FILLS or not book.accounts)]
+    return [report.halt(book, letter.reason, times[book.name]) for book in report.suspects(readers, known)]

@@ -99,7 +99,10 @@ def follow_consensus(desk: Desk, vote: ConsensusReached) -> None:
 
 def follow_booking(desk: Desk, event: Booking) -> None:
     """Book a fill, a payment or an adjustment unless it is a duplicate, and update the orders and the goal."""
-    if accounts.is_repeated(desk, event) or not breakers.allows_booking(desk, event):
+    if accounts.is_repeated(desk, event):
+        breakers.on_repeat(desk, event)
+        return
+    if not breakers.allows_booking(desk, event):
         return
     instrument = desk.instruments[event.key]
     before = instrument.position.quantity

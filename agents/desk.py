@@ -85,6 +85,8 @@ class Desk:
     # Written by `orders`
     open_entries: dict[str, None]
     """The ids of the working entries of all instruments."""
+    has_outside_executor: bool
+    """Whether a live book's orders go to an executor other than the simulated exchange. That is never taken back."""
 
     # Written by `commands`
     authority: Authority
@@ -183,6 +185,7 @@ class Desk:
         self.scheduled = {}
         self.approval_counts = ApprovalCounts()
         self.open_entries = {}
+        self.has_outside_executor = False
         self.authority = Authority()
 
         self.signals = {}
@@ -290,6 +293,11 @@ class Desk:
     def is_punctual(self) -> bool:
         """Whether this is a backtest in which every bar so far has arrived exactly at its end."""
         return not (self.began_at or self.live_bar.ended_at)
+
+    @property
+    def is_simulated(self) -> bool:
+        """Whether the simulated exchange executes the book's orders. It fills only when prices come."""
+        return not (self.began_at and (self.has_outside_executor or self.book.accounts))
 
     @property
     def needs_regular_decisions(self) -> bool:

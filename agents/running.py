@@ -15,6 +15,7 @@ from quorum.agents import agenda
 from quorum.agents.commands.agent import is_allowed
 from quorum.agents.commands.positions import is_locked
 from quorum.agents.desk import Desk
+from quorum.agents.orders import agent as orders
 from quorum.agents.policy.setting_changes import (
     Outstanding,
     change_refusal,
@@ -26,7 +27,7 @@ from quorum.agents.risk.limits import withdrawable
 from quorum.agents.settings import continued, started
 from quorum.agents.state.snapshot import NEVER
 from quorum.agents.step import begin, step
-from quorum.ledger.money import CONTEXT, plain
+from quorum.ledger.money import CONTEXT, plain, total
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.errors import BookError, StoppedError
@@ -118,6 +119,7 @@ class RunningBook:
             desk = started(book, request.observed_at)
             begin(desk, request)
             desk.authority.remember(request)
+            orders.note_executor(desk, request)
             agenda.mark_all_dirty(desk)
         elif request.file and settings_of(book) == settings_of(before.book):
             return (changed,)  # only the file is new, so working orders stay
@@ -167,6 +169,14 @@ class RunningBook:
 def positions_in(desk: Desk) -> dict[str, Decimal]:
     """Return the signed quantity of each open position, by instrument."""
     return {each.name: plain(each.position.quantity) for each in desk.listed if each.position.quantity}
+
+
+def unbooked_in(desk: Desk) -> dict[str, Decimal | None]:
+    """Return by how much the venue's positions may exceed the book's, as `JournalProcessed.unbooked` states it."""
+    quantities: dict[str, list[Decimal | None]] = {}
+    for doubt in desk.breakers.doubts.values():
+        quantities.setdefault(doubt.key, []).append(doubt.quantity)
+    return {key: None if None in fills else plain(total(filter(None, fills))) for key, fills in quantities.items()}
 
 
 def locked_in(desk: Desk) -> Iterator[str]:

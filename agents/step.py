@@ -38,6 +38,7 @@ from quorum.market.frame import BAR, Row, row_of
 from quorum.schemas.base import Event
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.execution import Booking
 from quorum.schemas.events.market import MARKET_EVENTS
 
 
@@ -135,6 +136,8 @@ def on_event(desk: Desk, event: Event) -> None:
     begin(desk, event)
     if desk.seen.add(event):
         deliver(desk, event)
+    elif isinstance(event, Booking):
+        breakers.on_repeat(desk, event)
 
     # The input may have set or ended a deadline.
     if not desk.accounts.wants_mark:
@@ -227,6 +230,8 @@ def decide_on(desk: Desk, instrument: InstrumentState) -> list[OrderIntent]:
         try_again_later(desk, instrument)
     elif instrument.trade:
         move_stop(desk, instrument, instrument.trade)
+    if desk.began_at:
+        orders.cancel_stalled(desk, instrument)
     if is_up_to_date or may_exit_early(desk, instrument):
         for terms, quantity in orders.reconcile_exits(desk, instrument).items():
             approval = risk.approve_exit(desk, instrument, terms, quantity)

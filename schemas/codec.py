@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, reduce
 from operator import or_
 from typing import Any
+from zlib import crc32
 
 import msgspec
 
@@ -18,6 +19,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.checks import check, check_read
 from quorum.schemas.dialects import FAUST_FIELD, from_faust, unframed
 from quorum.schemas.errors import RefusedError
+from quorum.schemas.events.execution import ExecutorRecord, OrderAnswer
 from quorum.schemas.fields import PLAIN_DECIMAL
 from quorum.schemas.topics import EVENT_TYPES
 from quorum.schemas.values import record_test, unbounded
@@ -247,3 +249,14 @@ CATALOGUE = Catalogue(EVENT_TYPES, UPCASTERS)
 decode = CATALOGUE.decode
 decode_own = CATALOGUE.decode_own
 plain_json = CATALOGUE.plain_json
+
+
+def checksum_of(event: Event) -> int:
+    """Return a checksum of what a repeat must share with an event. A sender that learns of it again has new times."""
+    if not isinstance(event, ExecutorRecord):
+        return crc32(encode(msgspec.structs.replace(event, observed_at=0)))
+
+    # The journal adds the book and the number.
+    occurred_at = 0 if isinstance(event, OrderAnswer) else event.occurred_at
+    bare = msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=0, book="", seq=0, signature="")
+    return crc32(encode(bare))

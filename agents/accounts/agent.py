@@ -15,12 +15,14 @@ from quorum.agents import agenda, valuation
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.accounts import Balance, Purchase
+from quorum.agents.state.seen import MAX_FILLS
 from quorum.ledger.corporate_actions import book_action
 from quorum.ledger.money import CONTEXT, ZERO, plain
 from quorum.ledger.position import change_position
 from quorum.ledger.rates import converted
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.codec import checksum_of
 from quorum.schemas.events.accounting import Booked, EquityMarked, PositionChanged
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled
@@ -35,6 +37,13 @@ def is_repeated(desk: Desk, event: Booking) -> bool:
     if event.id in seen.booked:
         return True
     seen.add(event)
+
+    # The simulated exchange never gives two fills one id.
+    if not desk.is_simulated:
+        checksums = desk.accounts.checksums
+        checksums[event.id] = checksum_of(event)
+        if len(checksums) > 2 * MAX_FILLS:
+            del checksums[next(iter(checksums))]
     return False
 
 

@@ -10,7 +10,7 @@ A breaker is measured in the function that learns its value. `board` then compar
 from collections.abc import Sequence
 from decimal import Decimal
 
-from quorum.agents.breakers import board, faults, losses, markets, strategy, timetable, venue, voters
+from quorum.agents.breakers import board, doubts, faults, losses, markets, strategy, timetable, venue, voters
 from quorum.agents.breakers.losses import before_time_passes
 from quorum.agents.breakers.strategy import is_answer_awaited, on_silent_strategy
 from quorum.agents.desk import Desk
@@ -24,6 +24,7 @@ from quorum.market.bars import Candle
 from quorum.market.frame import Row
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.codec import checksum_of
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.corporate_actions import CorporateActionApplied, CorporateActionTaken
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
@@ -52,6 +53,7 @@ __all__ = [
     "on_market_data",
     "on_order_end",
     "on_position",
+    "on_repeat",
     "on_round_trip",
     "on_settings",
     "on_silent_strategy",
@@ -106,6 +108,7 @@ def on_event(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one cas
             board.count_rate(desk, "rejected_orders", is_bad=False)
         case DifferenceFound():
             faults.record_difference(desk, event)
+            doubts.record_difference(desk, event)
         case OtherHoldingChanged() if instrument:
             faults.record_owners_trade(desk, instrument, event)
         case CorporateActionApplied() if instrument:
@@ -149,8 +152,17 @@ def allows_booking(desk: Desk, event: Booking) -> bool:
     instrument = desk.instruments.get(event.key)
     problem = faults.unbookable(desk, instrument, event) if instrument else "the book does not trade that"
     if problem:
-        board.halt(desk, event.key, f"{event.id} was not booked, because {problem}")
+        doubts.halt_for_unbooked(desk, event, problem)
+    elif desk.breakers.doubts:
+        doubts.settle(desk, event)
     return not problem
+
+
+def on_repeat(desk: Desk, event: Booking) -> None:
+    """Halt the book if a fill or a payment that is ignored as a repeat differs from the first with its id."""
+    first = desk.accounts.checksums.get(event.id)
+    if first is not None and first != checksum_of(event):
+        doubts.halt_for_unbooked(desk, event, "its id is that of another event taken before")
 
 
 def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> None:

@@ -132,17 +132,18 @@ def impose(desk: Desk, name: str, response: BreakerResponse) -> None:
 
 
 def lift_all(desk: Desk) -> None:
-    """Lift all restrictions of operators and breakers, and forget the failures that were counted towards a breaker."""
+    """Lift all restrictions of operators and breakers, and forget the failures that have tripped one."""
     for instrument in None, *desk.listed:  # None stands for the whole book
         restrictions = (instrument or desk.breakers).restrictions
         for name, restriction in list(restrictions.items()):
             if restriction.source == "breaker":
                 reset(desk, name, instrument, "operator")
+                desk.breakers.samples.pop(name, None)
             elif restriction.source == "operator":
                 del restrictions[name]
                 _await_next_auction(desk, instrument)
 
-    desk.breakers.samples.clear()
+    desk.breakers.doubts.clear()  # an operator resumes only after comparing the book with the venue
     desk.breakers.suspended.clear()
 
 

@@ -150,12 +150,16 @@ def check_equity(desk: Desk) -> None:
     set_floor(desk)
 
 
-def start_afresh(desk: Desk) -> None:
-    """Reset the baselines of drawdown, daily loss and rolling loss to the current equity."""
+def restart_tripped(desk: Desk) -> None:
+    """Measure each tripped loss breaker from the current equity, or it would trip again as soon as it resets."""
+    state = desk.breakers
     _estimate_equity(desk)
-    desk.breakers.peak = desk.breakers.equity
-    desk.breakers.day_start = desk.breakers.equity
-    desk.breakers.recent_peaks.clear()
+    if "drawdown" in state.restrictions:
+        state.peak = state.equity
+    if "daily_loss" in state.restrictions:
+        state.day_start = state.equity
+    if "rolling_loss" in state.restrictions:
+        state.recent_peaks.clear()
 
 
 def set_floor(desk: Desk) -> None:

@@ -30,17 +30,20 @@ def kill(desk: Desk, command: KillSwitchPulled) -> None:
     desk.alert("critical", f"kill switch pulled by {command.operator}: {command.reason}")
     for instrument in desk.listed:
         approvals.end_all(desk, instrument, "kill switch")
+        orders.on_kill(instrument)
 
 
 def resume(desk: Desk, command: BookResumed) -> None:
-    """Carry out an operator's resume: lift pauses and tripped breakers, and measure losses from the current equity."""
-    board.lift_all(desk)
-    losses.start_afresh(desk)
+    """Carry out an operator's resume: lift pauses and tripped breakers.
 
-    # The fast-move breaker starts from the next price, and orders that a venue has refused are tried again.
+    Only a breaker that it closes starts its measurement again. Otherwise a nightly pause would hide any slow loss.
+    """
+    losses.restart_tripped(desk)
     for instrument in desk.listed:
-        markets.forget_moves(instrument)
+        if "fast_move" in instrument.restrictions:
+            markets.forget_moves(instrument)
         orders.on_resume(instrument)
+    board.lift_all(desk)
 
     # A silent strategy gets its full time to answer again, and one that a wrong epoch has locked out is heard again.
     strategy.wait_again(desk)

@@ -10,21 +10,25 @@ Stops and cancels are sent at once. An exit or an entry is first returned to `st
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders import execution_reports
-from quorum.agents.orders.execution_reports import on_fill, on_order_end
+from quorum.agents.orders.execution_reports import note_executor, on_fill, on_order_end
 from quorum.agents.orders.protection import forget_closed_lots, reconcile_protection
 from quorum.agents.orders.reconciliation import is_at_rest, reconcile_entries, reconcile_exits
 from quorum.agents.orders.requests import cancel_entries, place_entry, place_exit
+from quorum.agents.orders.stalls import cancel_stalled
 from quorum.schemas.base import Event
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
 from quorum.schemas.events.execution import OrderAccepted
 
 __all__ = [
     "cancel_entries",
+    "cancel_stalled",
     "forget_closed_lots",
     "is_at_rest",
+    "note_executor",
     "on_adjustment",
     "on_event",
     "on_fill",
+    "on_kill",
     "on_order_end",
     "on_resume",
     "place_entry",
@@ -40,7 +44,7 @@ def on_event(desk: Desk, event: Event) -> None:
     instrument = desk.instruments.get(event.key)
     match event:
         case OrderAccepted() if instrument:
-            execution_reports.record_acceptance(desk, instrument, event.order)
+            execution_reports.record_acceptance(desk, instrument, event)
         case CorporateActionApplied() if instrument:
             if event.action == "split":
                 execution_reports.split_orders(instrument, event)
@@ -50,6 +54,11 @@ def on_event(desk: Desk, event: Event) -> None:
 def on_adjustment(instrument: InstrumentState) -> None:
     """Shrink the lots after a position has shrunk without an order, as by a write-off."""
     execution_reports.empty_lots(instrument)
+
+
+def on_kill(instrument: InstrumentState) -> None:
+    """Give a closing order only the shortest time to fill again, however many have stalled before the kill."""
+    instrument.orders.stalls = 0
 
 
 def on_resume(instrument: InstrumentState) -> None:

@@ -8,13 +8,15 @@ from quorum.agents import agenda
 from quorum.agents.desk import Desk
 from quorum.agents.goals.conversions import split_level
 from quorum.agents.instrument import InstrumentState
+from quorum.agents.orders import stalls
+from quorum.agents.policy.executor_kind import shows_own_executor
 from quorum.agents.state.goals import PriceLevel
 from quorum.agents.state.orders import Backoff, Lot, Order, Refused
 from quorum.ledger.corporate_actions import new_level, new_lots
 from quorum.ledger.money import FINEST_TICK, ZERO, distance_of, plain
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
-from quorum.schemas.events.execution import NO_CASH, OrderFilled
+from quorum.schemas.events.execution import NO_CASH, OrderAccepted, OrderFilled
 
 MAX_ENDED = 32
 """Number of an instrument's ended orders that are remembered. A fill of an older one halts the book."""
@@ -22,12 +24,24 @@ LONGEST_BACKOFF_S = 3_600
 LONGEST_EXIT_BACKOFF_S = 60
 
 
-def record_acceptance(desk: Desk, instrument: InstrumentState, id: str) -> None:
-    """Note that the venue has taken a stop or a take-profit. The one that it replaces can then be canceled."""
-    if order := instrument.orders.protective.get(id):
+def note_executor(desk: Desk, record: Event) -> None:
+    """Note if a live book's first settings, or an acceptance, show that its orders are not simulated."""
+    if desk.began_at and shows_own_executor(record):
+        desk.has_outside_executor = True
+
+
+def record_acceptance(desk: Desk, instrument: InstrumentState, acceptance: OrderAccepted) -> None:
+    """Note that the venue has taken an order. A stop or a take-profit that it replaces can then be canceled."""
+    orders = instrument.orders
+    note_executor(desk, acceptance)
+
+    if order := orders.protective.get(acceptance.order):
         order.is_accepted = True
-        if (lot := instrument.orders.lots.get(order.protects)) and lot.held:
+        if (lot := orders.lots.get(order.protects)) and lot.held:
             agenda.mark_dirty(desk, instrument)
+    elif (order := orders.working.get(acceptance.order)) and stalls.is_watched(desk, instrument, order):
+        order.progressed_at = desk.now
+        agenda.mark_dirty(desk, instrument)  # the next decision sets the timer for its fill
 
 
 def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) -> Order | None:
@@ -55,8 +69,9 @@ def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) 
     if not (is_asked_for or is_priced_again or is_complete) and is_needed(instrument, order):
         _back_off(desk, instrument, order)
 
-    # The orders are reviewed again, unless the book itself has canceled a stop or a take-profit.
-    if not (order.protects and order.is_canceling):
+    # The orders are reviewed again, unless the book itself has canceled a stop or a take-profit. But an exit
+    # waits for the end of a stalled stop.
+    if order.has_stalled or not (order.protects and order.is_canceling):
         agenda.mark_dirty(desk, instrument)
     return order
 
@@ -99,6 +114,9 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
 
     order.open = max(order.open - fill.quantity, ZERO)
     order.has_filled = True
+    if stalls.is_watched(desk, instrument, order):
+        order.progressed_at = desk.now
+    orders.stalls = 0
     orders.backoffs.pop(order.terms.role, None)
     if not order.open:
         orders.working.pop(order.id, None)

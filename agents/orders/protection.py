@@ -22,7 +22,7 @@ def reconcile_protection(desk: Desk, instrument: InstrumentState) -> None:
     orders = instrument.orders
     resting: dict[tuple[str, OrderRole], list[Order]] = {}  # by the entry that they protect, and their role
     for order in orders.protective.values():
-        if not order.is_canceling:
+        if order.is_relied_on:
             resting.setdefault((order.protects, order.terms.role), []).append(order)
 
     forget_closed_lots(desk, instrument)

@@ -74,10 +74,13 @@ def wanted_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms, De
 
 def _being_stopped(instrument: InstrumentState) -> Decimal:
     """Return what is held by the lots whose stop has begun to fill. Such a stop goes on as a market order."""
-    lots = instrument.orders.lots
-    orders = instrument.orders.protective.values()
-    stopped = [x.protects for x in orders if x.has_filled and not x.is_canceling and x.terms.role == "stop"]
-    return sum((lot.held for entry, lot in lots.items() if entry in stopped), ZERO)
+    orders = instrument.orders
+    stopped = [
+        order.protects
+        for order in orders.protective.values()
+        if order.terms.role == "stop" and order.has_filled and order.is_relied_on
+    ]
+    return sum((lot.held for entry, lot in orders.lots.items() if entry in stopped), ZERO)
 
 
 def _exits_ahead_of_fills(instrument: InstrumentState) -> dict[OrderTerms, Decimal]:
@@ -124,7 +127,7 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms,
 
     # Exits that are being canceled may still fill, so only a forced close goes ahead, with what they leave.
     if canceling:
-        if not (closes_all and _must_close(desk, instrument)):
+        if not (closes_all and must_close(desk, instrument)):
             return {}
         missing[at_market] -= canceling
     if orders.backoffs and is_backing_off(desk, instrument, "exit"):
@@ -135,7 +138,7 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms,
     return {terms: left for terms, left in missing.items() if left >= lot_size or (closes_all and left > ZERO)}
 
 
-def _must_close(desk: Desk, instrument: InstrumentState) -> bool:
+def must_close(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether a position is closed by a restriction, such as the kill switch, or because its stop was hit."""
     is_stopped = instrument.trade is not None and instrument.trade.ended_by == "stop"
     return is_stopped or bool(desk.restriction_on(instrument, "close"))

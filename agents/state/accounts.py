@@ -52,6 +52,8 @@ class Accounts(Struct):
     """By instrument, for the foreign positions that were bought with exchanged cash."""
     fills: SeenFills = field(default_factory=SeenFills)
     payments: SeenFills = field(default_factory=SeenFills)
+    checksums: dict[str, int] = {}
+    """By id, the contents of an outside executor's newest fills and payments. The sequencer forgets them sooner."""
     mark_at: int = 0
     """Earliest time of the next equity mark; 0 before the first clock event."""
     wants_mark: bool = True

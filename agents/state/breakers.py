@@ -1,5 +1,6 @@
 """What the circuit breakers have measured, and the restrictions that are in force. Times are in ns."""
 
+from decimal import Decimal
 from typing import Literal, NamedTuple
 
 from msgspec import Struct
@@ -19,6 +20,17 @@ class Restriction(Struct, frozen=True):
     until: int = NEVER
     last_breach: tuple[int, float] = 0, 0.0
     """If a breaker's limit was broken again while it was open: until when that keeps it open, and the value."""
+
+
+class Doubt(Struct, frozen=True):
+    """A reason why the venue may hold another position than the book, such as a fill that was not booked."""
+
+    key: str
+    """The instrument, or the book's name if it may be any."""
+    quantity: Decimal | None = None
+    """The signed quantity that the book lacks; None if it is unknown."""
+    fill: str = ""
+    """The id under which the executor may still send a corrected fill."""
 
 
 class Markup(NamedTuple):
@@ -78,3 +90,4 @@ class Breakers(Struct):
     """Until then, the journal has only what was observed during an outage."""
     suspended: dict[str, dict[str, Restriction]] = {}
     """By instrument that has left the book, the breakers that were open on it. They open again if it returns."""
+    doubts: dict[str, Doubt] = {}

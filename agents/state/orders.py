@@ -51,6 +51,15 @@ class Order(Struct, gc=False):
     held_until: int = 0
     """For an order in an auction: its `place_from`."""
     trails: tuple[Trail, ...] = ()
+    progressed_at: int = 0
+    """When the user's own executor has last accepted it or filled a part of it; 0 with any other executor."""
+    has_stalled: bool = False
+    """Whether it is being canceled because it did not finish closing the position."""
+
+    @property
+    def is_relied_on(self) -> bool:
+        """Whether a stop or a take-profit still stands for its lot. A stalled one does until its cancel is answered."""
+        return self.has_stalled or not self.is_canceling
 
     def expected_price(self) -> float:
         """Return the price at which the order should fill: its trigger, or its limit, or the last price when sent.
@@ -101,6 +110,8 @@ class Orders(Struct):
     ended: dict[str, tuple[Order, Lot | None]] = {}
     """The latest orders that have ended unfilled, in case a fill is reported after that."""
     backoffs: dict[Refused, Backoff] = {}
+    stalls: int = 0
+    """Number of closing orders that have stalled since the last fill."""
 
     def find(self, id: str) -> Order | None:
         """Return the order with this id if it is working or has just ended."""

@@ -6,9 +6,8 @@ from typing import Literal
 
 import msgspec
 
-from quorum.schemas.base import Event, derived_id
 from quorum.schemas.book.account import AccountSettings
-from quorum.schemas.events.control import BookChangeRequested, BookPaused, KillSwitchPulled
+from quorum.schemas.events.control import BookPaused, KillSwitchPulled
 from quorum.schemas.events.decisions import (
     BreakerTripped,
     ConfirmationRequested,
@@ -19,7 +18,7 @@ from quorum.schemas.events.decisions import (
     QuestionScreened,
     TradeRejected,
 )
-from quorum.schemas.events.execution import OrderAccepted, OrderRequested
+from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import BookValue
 
 Status = Literal["running", "halted", "paused", "closing", "killed", "stopped", "retired"]
@@ -162,16 +161,6 @@ def kind_of_money(accounts: Iterable[AccountSettings | AccountKind]) -> Money:
 
     ranked: tuple[Money, ...] = "real", "unknown", "play"
     return next((each for each in ranked if each in found), "paper")
-
-
-def shows_own_executor(record: Event) -> bool:
-    """Return whether a record shows that the simulated exchange is not the book's executor.
-
-    Either the book's first settings say so, or an order was accepted under an id that the exchange would not give.
-    """
-    if type(record) is OrderAccepted:
-        return record.id != derived_id(record.order, "exchange", 0)
-    return type(record) is BookChangeRequested and record.own_executor and record.seq == 1
 
 
 def price_state(value: BookValue | None) -> State:

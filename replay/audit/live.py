@@ -18,9 +18,9 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.policy.executor_kind import shows_own_executor
 from quorum.agents.running import RunningBook
 from quorum.files.size_limits import file_lines
-from quorum.projection.state import shows_own_executor
 from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, EventHead, difference
 from quorum.replay.audit.targets import AllowedCode, CheckingFollower
 from quorum.replay.audit.verdicts import trusted_searches

@@ -50,9 +50,9 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
         Percent | None, BreakerRow("daily_loss", " %", "book", reset="day_end", measures="equity")
     ] = None
     """Loss in one day beyond which the breaker trips, in percent of equity. The day starts at the previous close of the
-    trading calendar, or at midnight UTC without a calendar. Resuming the book restarts the measurement."""
+    trading calendar, or at midnight UTC without a calendar."""
     max_rolling_loss_pct: Annotated[
-        Percent | None, BreakerRow("rolling_loss", " %", "book", response="alert", reset="day_end", measures="equity")
+        Percent | None, BreakerRow("rolling_loss", " %", "book", reset="day_end", measures="equity")
     ] = None
     """Fall of equity from its peak of the last 24 hours beyond which the breaker trips, in percent."""
     max_losing_streak: Annotated[Count | None, BreakerRow("losing_streak", "", "book")] = None
@@ -78,7 +78,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     """Number of questions in a row without a usable answer from the voters that trips the breaker."""
     max_failed_verdicts_pct: Annotated[Rate | None, BreakerRow("failed_verdicts", " %", "book")] = None
     """Share of failed model answers above which the breaker trips, in percent of the last `rate_window` answers."""
-    max_disagreement_pct: Annotated[Rate | None, BreakerRow("disagreement", " %", "book", response="alert")] = None
+    max_disagreement_pct: Annotated[Rate | None, BreakerRow("disagreement", " %", "book")] = None
     """Share of votes that end in disagreement above which the breaker trips, in percent of the last `rate_window`
     votes."""
     cooldown_min: Minutes = 60

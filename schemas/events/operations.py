@@ -127,6 +127,9 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
     `portfolio`, these quantities are the right ones."""
     valuation: BookValue | None = None
     """The book's current value; null until the book has received its settings."""
+    unbooked: dict[Name, Decimal | None] | None = None
+    """By instrument, the signed quantity of the fills that were not booked since the last resume; null if there are
+    none. A quantity is null if it is unknown, and the key is the book's name if the instrument is unknown too."""
 
 
 class ExecutorReported(Event, frozen=True, kw_only=True):

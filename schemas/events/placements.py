@@ -7,7 +7,17 @@ from decimal import Decimal
 from typing import Literal
 
 from quorum.schemas.events.execution import ExecutorRecord, OrderType, TimeInForce
-from quorum.schemas.fields import Blob, DecimalLevel, DecimalSize, DecimalSizeOrZero, Label, Name, Note, Time
+from quorum.schemas.fields import (
+    Blob,
+    DecimalChange,
+    DecimalLevel,
+    DecimalSize,
+    DecimalSizeOrZero,
+    Label,
+    Name,
+    Note,
+    Time,
+)
 
 PlacementStatus = Literal["sent", "open", "canceling", "ending", "missing", "ended", "refused", "lost"]
 DifferenceKind = Literal["position", "balance", "order", "trades", "fee", "stop", "market", "forgery"]
@@ -103,7 +113,7 @@ class AccountReconciled(ExecutorRecord, frozen=True, kw_only=True):
 
 
 class DifferenceFound(ExecutorRecord, frozen=True, kw_only=True):
-    """The executor found a mismatch between the book's records and the venue's. The book raises an alert."""
+    """The book's records and the venue's do not match, or may not. The book raises an alert."""
 
     about: DifferenceKind
     """What does not match."""
@@ -113,3 +123,5 @@ class DifferenceFound(ExecutorRecord, frozen=True, kw_only=True):
     """What the operator can do about it."""
     halts: bool = True
     """Whether the book opens nothing until an operator resumes it."""
+    unbooked: DecimalChange | None = None
+    """For a refused fill, whose id is `cause`: its quantity, negative for a sale; null if that cannot be read."""

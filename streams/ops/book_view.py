@@ -6,10 +6,11 @@ from decimal import Decimal
 
 import msgspec
 
+from quorum.agents.policy.executor_kind import shows_own_executor
 from quorum.ledger.money import add, subtract, total
 from quorum.projection.projection import EquityPoint, Projection
-from quorum.projection.state import AccountKind, Money, State, Status, kind_of_money, price_state, shows_own_executor
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
+from quorum.projection.state import AccountKind, Money, State, Status, kind_of_money, price_state
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, venue_of
 from quorum.schemas.book.settings import MarkMinutes
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.accounting import PositionChanged
@@ -137,6 +138,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """Instruments with an order that should have ended, as the desk reported at record `seq`."""
     halts: dict[str, str] = {}
     """By breaker that halts the whole book, the text of its alert, as the desk reported at record `seq`."""
+    unbooked: dict[str, Decimal | None] = {}
+    """The fills that were not booked, as `JournalProcessed.unbooked` has them at record `seq`."""
     rejected: OrderRejected | None = None
     """The newest rejection by an executor or a venue."""
     latency_ns: int = 0
@@ -246,6 +249,31 @@ class BookView(msgspec.Struct, kw_only=True):
         return {name: quantity for name, quantity in sorted((self.desk_positions | since).items()) if quantity}
 
     @property
+    def doubts(self) -> list[str]:
+        """Return, as text, what the venues hold if the fills that were not booked are true.
+
+        Quorum's executor reads its account itself, and a paper account holds nothing, so only the others are in doubt.
+        """
+        is_reconciled = self.money == "paper" or (self.reporting and self.accounts == self.reporting)
+        if is_reconciled:
+            return []
+
+        doubts = []
+        for key, lacking in self.unbooked.items():
+            if venue_of(key) in self.reporting:
+                continue
+            if lacking is None:
+                where = "" if key == self.book else f" in {key}"
+                doubts.append(f"an unknown position{where}, because fills may not have been booked")
+            else:
+                booked = self.positions.get(key, Decimal(0))
+                doubts.append(
+                    f"{add(booked, lacking):f} {key} at the venue (the book counts {booked:f}, and has not booked fills"
+                    f" of {lacking:+f})"
+                )
+        return doubts
+
+    @property
     def _projected(self) -> dict[str, Decimal]:
         return {name: each.quantity for name, each in sorted(self.projection.positions.items())}
 
@@ -327,7 +355,8 @@ class BookView(msgspec.Struct, kw_only=True):
 
     def _confirmed(self, status: Status) -> State:
         """Return a projection's status, unless the desk still holds something after a kill, or cannot trade."""
-        if status == "killed" and (self.desk_orders or self.desk_positions or not self.knows_positions):
+        is_open = self.desk_orders or self.desk_positions or self.doubts or not self.knows_positions
+        if status == "killed" and is_open:
             return "closing"
         if status != "running":
             return status

@@ -49,6 +49,8 @@ class CommandOutcome(msgspec.Struct, frozen=True):
     """Why the desk processes no entries; empty if it does."""
     left: tuple[str, ...] = ()
     """Positions and orders that the kill switch or a write-off has not yet closed or canceled."""
+    doubts: tuple[str, ...] = ()
+    """What the venue may hold after a kill because of fills that were not booked. No order of the book closes that."""
     others: tuple[str, ...] = ()
     """Holdings and orders in the book's instruments that a kill leaves at the venue, because they are the owner's."""
     decided: str = ""
@@ -95,7 +97,12 @@ class CommandOutcome(msgspec.Struct, frozen=True):
             return "refused"
         if self.is_undecided or not self.is_processed:
             return "journaled" if self.seq else "sent"
-        return "closing" if self.left else "done"
+        return "closing" if self.left or self.doubts else "done"
+
+    @property
+    def is_final(self) -> bool:
+        """Return whether waiting would change nothing."""
+        return self.status in ("done", "refused") or (self.status == "closing" and not self.left)
 
     def sentence(self, event: Command, wait_s: float) -> str:
         """Return what became of a command within `wait_s`, and what to do if it has not taken effect."""
@@ -125,13 +132,22 @@ class CommandOutcome(msgspec.Struct, frozen=True):
                 advice = still_open or ": nothing has changed yet; if it is urgent, act at the venue"
                 return f"{entry}, but its desk {why}{advice}"
             case "closing":
-                found = "; ".join((", ".join(self.left), *self._owners, *self.obstacles))
-                return (
-                    f"{entry} and was processed, but still open {after}: {found}; watch `quorum status`; "
-                    "if that does not change, close what remains at the venue, or see `quorum control write-off --help`"
-                )
+                return f"{entry} and was processed, but {self._still_open(after)}"
             case "done":
                 return f"{entry}, and {self._effect(event)}"
+
+    def _still_open(self, after: str) -> str:
+        unbooked = [f"NOT BOOKED: {doubt}" for doubt in self.doubts]
+        if not self.left:
+            return (
+                f"it closes only what the book knows of; {'; '.join(unbooked)}; close that at the venue, and see"
+                " `quorum ops letters`"
+            )
+        remaining = "; ".join((", ".join(self.left), *unbooked, *self._owners, *self.obstacles))
+        return (
+            f"still open {after}: {remaining}; watch `quorum status`; "
+            "if that does not change, close what remains at the venue, or see `quorum control write-off --help`"
+        )
 
     @property
     def _owners(self) -> list[str]:

@@ -77,7 +77,7 @@ def _follow(event_log: EventLog, event: Command, seq: int, until: float) -> Comm
                 outcome = msgspec.structs.replace(outcome, left=held)
             if outcome.is_processed:
                 outcome = _answered(event_log, event, outcome)
-            if outcome.status in ("done", "refused") or time.monotonic() >= until:
+            if outcome.is_final or time.monotonic() >= until:
                 break
             watcher.follow(POLL_S)
         if outcome.decided and view.reporting:
@@ -177,7 +177,7 @@ def _after_kill(event_log: EventLog, view: BookView, kill: KillSwitchPulled, out
             left.append(f"possibly something at {report.venue}, which has not been read since the kill")
         if report.others:
             others.append(report.others)
-    return msgspec.structs.replace(outcome, left=tuple(left), others=tuple(others))
+    return msgspec.structs.replace(outcome, left=tuple(left), doubts=tuple(view.doubts), others=tuple(others))
 
 
 def _held(event_log: EventLog, view: BookView, instrument: str = "") -> tuple[str, ...]:

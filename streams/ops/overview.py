@@ -175,6 +175,7 @@ class Overview:
         view.stalled = event.stalled
         view.has_other_executor |= event.own_executor
         view.halts = event.halts or {}
+        view.unbooked = event.unbooked or {}
         view.desk_positions = event.positions
         view.valuation = event.valuation
 

@@ -1,13 +1,11 @@
 """Records that have not been decoded in full: inputs, the dead letters of refused ones, and the heads of entries."""
 
 from contextlib import suppress
-from zlib import crc32
 
 import msgspec
 
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
-from quorum.schemas.codec import UNREADABLE, decode_own, encode
-from quorum.schemas.events.execution import ExecutorRecord, OrderAnswer
+from quorum.schemas.codec import UNREADABLE, checksum_of, decode_own, encode
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import FILLS, TOPIC_OF
 
@@ -74,14 +72,3 @@ def read_recalled(line: bytes) -> EntryHead:
         with suppress(*UNREADABLE):  # a newer version may have written it
             head.checksum = checksum_of(decode_own(line))
     return head
-
-
-def checksum_of(event: Event) -> int:
-    """Return a checksum of what a repeat must share with an event. A sender that learns of it again has new times."""
-    if not isinstance(event, ExecutorRecord):
-        return crc32(encode(msgspec.structs.replace(event, observed_at=0)))
-
-    # The journal adds the book and the number.
-    occurred_at = 0 if isinstance(event, OrderAnswer) else event.occurred_at
-    bare = msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=0, book="", seq=0, signature="")
-    return crc32(encode(bare))

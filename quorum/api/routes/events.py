@@ -19,10 +19,12 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import LogError, QuorumError, RefusedError
 from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.refusals import DUPLICATE, reason_class
 from quorum.schemas.topics import FILLS, TOPIC_OF
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import PUBLIC, Intake
+from quorum.streams.workers.sequencer.refused_fills import TRADES, FillReport, traded_by_own_executor
 
 if TYPE_CHECKING:
     from quorum.streams.event_log import EventLog, Publisher
@@ -86,7 +88,8 @@ async def send_events(
     """Send a JSON array of events, in the format of docs/reference/events.md, to the live books that read them.
 
     Market data and texts need the scope `publish`. An executor's answers need `execute`, and an account of kind `own`.
-    If one event is refused, none is stored. After any other failure, send the same events again.
+    If one event is refused, none is stored, and a fill among them halts its book. After any other failure, send the
+    same events again.
     """
     if caller.scopes.isdisjoint({"publish", "execute"}):
         raise _lacks(caller, "publish")
@@ -107,6 +110,8 @@ async def send_events(
         try:
             event, readers = _accepted(bytes(value), intake, books, caller)
         except QuorumError as error:
+            for halt in _halts(values, str(error), books) if "execute" in caller.scopes else ():
+                await sender.send(logs[halt.book], [halt])
             raise QuorumError(f"event {number} is refused, so none was stored: {error}") from None
         # Prices for a running book must not pile up in the log of one that was stopped long ago.
         for event_log in {logs[name] for name in readers - down or readers}:
@@ -141,6 +146,20 @@ def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Crede
     if topic == FILLS and getattr(readers[0].accounts.get(venue_of(event.key)), "kind", "") != "own":
         raise RefusedError(kind, "key", "is not traded in an account of kind own", event.id)
     return event, {book.name for book in readers}
+
+
+def _halts(values: Sequence[msgspec.Raw], reason: str, books: Sequence[Book]) -> list[DifferenceFound]:
+    """Return the events that halt the books whose fills were in a refused request, since they may never come again."""
+    fills = [report for value in values if (report := FillReport.read(bytes(value))).type in TRADES]
+    names = [book.name for book in books]
+    own_books = [book for book in books if traded_by_own_executor(book)]
+    halts = {}
+    for fill in fills:
+        for book in fill.suspects(own_books, names):
+            halt = fill.halt(book, reason, time.time_ns())
+            # Of several events, any may repeat one that is booked, so their quantities prove nothing.
+            halts[book.name] = halt if len(values) == 1 else msgspec.structs.replace(halt, key=book.name, unbooked=None)
+    return list(halts.values())
 
 
 def _lacks(caller: Credential, scope: str) -> HTTPException:

@@ -39,6 +39,7 @@ from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBo
 from quorum.streams.workers.sequencer.clock import JournalClock
 from quorum.streams.workers.sequencer.entries import JournalNumbering, crash_alert
 from quorum.streams.workers.sequencer.intake import REMEMBERED_IDS, Intake, alert_about
+from quorum.streams.workers.sequencer.refused_fills import halts_after
 from quorum.streams.workers.strategy.attached import AttachedStrategies
 from quorum.streams.workers.strategy.worker import JournalBatch
 
@@ -402,12 +403,15 @@ class EmbeddedHost(WorkerPart):
             accepted = self._intake.accept(raw, now, latest)
             if isinstance(accepted, RecordRefused):
                 dead_letters.append(accepted)
+                books = [self._settings] if self._settings else []
+                for halt in halts_after(accepted, books, [self._name], self._numbering.last):
+                    self._numbering.append(halt, self._name, now, records)
                 continue
 
-            event, books = accepted
-            if self._name in books:
+            event, readers = accepted
+            if self._name in readers:
                 self._numbering.append(event, self._name, now, records)
-            elif books:
+            elif readers:
                 dead_letters.append(refusal(raw, event.id, f"only the book {self._name} runs here", now))
             else:
                 self._sequenced.unread(raw.topic)

@@ -9,7 +9,7 @@ import msgspec
 
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion import indicators
-from quorum.agents.running import RunningBook, locked_in, positions_in
+from quorum.agents.running import RunningBook, locked_in, positions_in, unbooked_in
 from quorum.agents.settings import strategy_of
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import plain, total
@@ -55,6 +55,17 @@ class HostState(msgspec.Struct, frozen=True):
     """Only in a state of 0.4.0, which has no `executor`."""
     executor: ExecutorWatch | None = None
     halts: dict[str, str] = {}
+
+
+class _MovedToDesk(msgspec.Struct):
+    """What a state of 0.5.0 has under `executor`, and a later one has in its desk."""
+
+    is_own: bool = False
+    checksums: dict[str, int] = {}
+
+
+class _StateOf050(msgspec.Struct):
+    executor: _MovedToDesk | None = None
 
 
 def unanswered(desk: Desk, events: Iterable[Event], records: Sequence[Event]) -> Iterator[Repeatable]:
@@ -261,12 +272,17 @@ class BookHost:
 
         running = RunningBook(self.name)
         try:
-            state = msgspec.msgpack.decode(zlib.decompress(saved.state), type=HostState)
+            encoded = zlib.decompress(saved.state)
+            state = msgspec.msgpack.decode(encoded, type=HostState)
             running.restore(state.book)
             if running.desk is None:  # saved by a version that could not read the settings
                 return False
         except msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error:
             return False
+
+        if moved := msgspec.msgpack.decode(encoded, type=_StateOf050).executor:
+            running.desk.has_outside_executor |= moved.is_own
+            running.desk.accounts.checksums |= moved.checksums
 
         self.running = running
         self.software = state.software
@@ -290,6 +306,7 @@ class BookHost:
         desk = self.running.desk
         held = positions_in(desk) if desk else {}
         listed = desk.listed if desk else []
+        unbooked = unbooked_in(desk) if desk else {}
         stalled = self.executor.stalled(desk) if desk else []
 
         return processed(
@@ -307,8 +324,9 @@ class BookHost:
             working_orders=sum(len(each.orders.working) + len(each.orders.protective) for each in listed),
             unanswered_since=self.executor.unanswered_since(desk) if desk else 0,
             stalled=tuple(dict.fromkeys(instrument.name for instrument, _ in stalled))[:MOST_NAMED],
-            own_executor=bool(desk and self.executor.is_own and not desk.book.accounts),
+            own_executor=bool(desk and desk.has_outside_executor and not desk.book.accounts),
             halts=dict(self._halts) or None,
+            unbooked=unbooked or None,
             manual=tuple(each.name for each in listed if each.goal.request)[:MOST_NAMED],
             locked=tuple(islice(locked_in(desk), MOST_NAMED)) if desk else (),
             valuation=value_of(desk) if desk else None,

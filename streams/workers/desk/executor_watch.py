@@ -1,4 +1,4 @@
-"""Watches a live book's executor: who it is, which answers it owes, and whether it contradicts itself.
+"""Watches a live book's executor: which answers it owes, and which orders it has not ended.
 
 Nothing here changes a decision. It follows the journal and the desk's events, repeats requests that may have been lost,
 and tells the operator.
@@ -11,13 +11,9 @@ import msgspec
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.orders import Order
-from quorum.agents.state.seen import MAX_FILLS
 from quorum.market.calendar import clock_of
-from quorum.projection.state import shows_own_executor
 from quorum.schemas.base import NS_PER_S, Event, derived_event
-from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import (
-    Booking,
     CancelRequested,
     OrderAnswer,
     OrderFilled,
@@ -25,7 +21,6 @@ from quorum.schemas.events.execution import (
     role_name,
 )
 from quorum.schemas.events.operations import AlertRaised
-from quorum.streams.transports.raw_records import checksum_of
 
 REPEAT_NS = 10 * NS_PER_S
 """Time without an answer after which an exit or its cancel is sent again. The wait then doubles, up to the longest."""
@@ -37,8 +32,6 @@ STALLED_NS = 60 * NS_PER_S
 class ExecutorWatch(msgspec.Struct):
     """What a book's executor owes. It is saved with the desk's state. Times are in ns."""
 
-    is_own: bool = False
-    """Whether a book without accounts is traded by the user's own executor. That is never taken back."""
     unheard: dict[str, OrderRequested] = {}
     """By id, the orders of which no executor has reported anything."""
     cancels: dict[str, CancelRequested] = {}
@@ -49,20 +42,11 @@ class ExecutorWatch(msgspec.Struct):
     """By request, when it is next sent again."""
     reported: dict[str, None] = {}
     """The stalled orders of which the operator has been told."""
-    checksums: dict[str, int] = {}
-    """By id, the contents of the newest fills and payments. The sequencer forgets them sooner than the desk."""
-    alerts: list[AlertRaised] = []
-    """Alerts that have yet to be sent."""
-
-    def is_simulated(self, desk: Desk) -> bool:
-        """Return whether the simulated exchange executes the book's orders. It fills only when prices come."""
-        is_live = desk.began_at > 0
-        return not (is_live and (self.is_own or desk.book.accounts))
 
     def follow(self, desk: Desk, record: Event, events: Sequence[Event]) -> None:
         """Take note of a journal record that the desk has applied, and of the events that it has caused."""
-        if isinstance(record, OrderAnswer | Booking | BookChangeRequested):
-            self._follow_record(desk, record)
+        if isinstance(record, OrderAnswer) and record.key in desk.instruments:
+            self._follow_answer(desk, record)
 
         for event in events:
             if type(event) is OrderRequested:
@@ -71,13 +55,6 @@ class ExecutorWatch(msgspec.Struct):
                     self.ends_at[event.id] = ends_at
             elif type(event) is CancelRequested:
                 self.cancels[event.order] = event
-
-    def _follow_record(self, desk: Desk, record: Event) -> None:
-        self.is_own |= shows_own_executor(record)
-        if isinstance(record, Booking) and not self.is_simulated(desk):
-            self._compare(desk, record)
-        if isinstance(record, OrderAnswer) and record.key in desk.instruments:
-            self._follow_answer(desk, record)
 
     def _follow_answer(self, desk: Desk, answer: OrderAnswer) -> None:
         orders = desk.instruments[answer.key].orders
@@ -90,18 +67,6 @@ class ExecutorWatch(msgspec.Struct):
         # An order that is filling makes progress. A stop or a take-profit has then become a market order.
         elif isinstance(answer, OrderFilled) and (order.protects or order.id in self.ends_at):
             self.ends_at[order.id] = max(self.ends_at.get(order.id, 0), desk.now)
-
-    def _compare(self, desk: Desk, booking: Booking) -> None:
-        """Alert if a fill or a payment has the id of another, because the desk has ignored it as a repeat."""
-        checksum = checksum_of(booking)
-        if self.checksums.setdefault(booking.id, checksum) != checksum:
-            text = (
-                f"a fill was not booked: its id {booking.id} is that of another event taken before; compare the"
-                " position with the venue's"
-            )
-            self.alerts.append(_alert(desk, f"{booking.id}/{checksum}", booking.key, text))
-        if len(self.checksums) > 2 * MAX_FILLS:
-            del self.checksums[next(iter(self.checksums))]
 
     # What is overdue
 
@@ -126,7 +91,7 @@ class ExecutorWatch(msgspec.Struct):
     def stalled(self, desk: Desk) -> list[tuple[InstrumentState, Order]]:
         """Return the orders that the executor has taken, and that should have ended a minute of trading time ago."""
         found = []
-        for instrument, order in () if self.is_simulated(desk) else _open_orders(desk):
+        for instrument, order in () if desk.is_simulated else _open_orders(desk):
             cancel = self.cancels.get(order.id)
             times = [at for at in (self.ends_at.get(order.id), cancel and cancel.observed_at) if at]
             if not times or order.id in self.unheard:
@@ -137,13 +102,13 @@ class ExecutorWatch(msgspec.Struct):
 
     def reminders(self, desk: Desk) -> list[Event]:
         """Return the alerts that are due, and the requests to send again. Call this after each batch of records."""
-        if not self.is_simulated(desk):
+        if not desk.is_simulated:
             self._follow_stops(desk)
+        alerts = []
         for instrument, order in self.stalled(desk):
             if order.id not in self.reported:
                 self.reported[order.id] = None
-                self.alerts.append(_alert(desk, order.id, instrument.name, _about_stalled(instrument, order)))
-        alerts, self.alerts = self.alerts, []
+                alerts.append(_alert(desk, order.id, instrument.name, _about_stalled(instrument, order)))
         return [*alerts, *self._repeats(desk)]
 
     def _follow_stops(self, desk: Desk) -> None:
@@ -157,13 +122,14 @@ class ExecutorWatch(msgspec.Struct):
                 self.ends_at.pop(order.id, None)
 
     def _repeats(self, desk: Desk) -> list[Event]:
-        """Return the exits and their cancels that are overdue, because no other exit is sent until they are answered.
+        """Return the overdue exits and cancels of closing orders, since no other exit is sent until they are answered.
 
         They keep their ids, so no executor follows one twice.
         """
         owed: list[tuple[Event, int]] = [(x, since) for x, since in self._unanswered(desk) if x.role == "exit"]
-        for _, order in () if self.is_simulated(desk) else _open_orders(desk):
-            if order.terms.role == "exit" and (cancel := self.cancels.get(order.id)):
+        for _, order in () if desk.is_simulated else _open_orders(desk):
+            is_closing = order.terms.role == "exit" or order.has_stalled
+            if is_closing and (cancel := self.cancels.get(order.id)):
                 owed.append((cancel, cancel.observed_at))
         self.repeat_at = {request.id: self.repeat_at.get(request.id, since + REPEAT_NS) for request, since in owed}
 

@@ -24,10 +24,10 @@ from typing import cast
 import msgspec
 from msgspec.structs import astuple, replace
 
+from quorum.agents.policy.executor_kind import shows_own_executor
 from quorum.agents.state.snapshot import NEVER
 from quorum.display.output import printable
 from quorum.market.frame import Frame
-from quorum.projection.state import shows_own_executor
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of
@@ -552,7 +552,7 @@ class PaperBook:
         self.orders = host.orders
         self._desk_seq = host.seq
         self._desk_orders = host.orders
-        self.has_own_executor |= host.executor.is_own
+        self.has_own_executor |= bool(host.running.desk and host.running.desk.has_outside_executor)
         if not self._is_real:
             snapshot, canceled = exchange_of(desk, orders, now)
             self.exchange.restore(snapshot)

@@ -54,7 +54,8 @@ def deletion_halt(topic: str, book: str, seq: int, at: int) -> DifferenceFound:
 
     `seq` is the book's last journal record, and `at` is that record's time in ns.
     """
-    fields = {"about": "trades", "text": _problem(topic), "advice": _advice(topic)}
+    about = "order" if topic == CONTROL else "trades"  # a lost command changes no position
+    fields = {"about": about, "text": _problem(topic), "advice": _advice(topic)}
     return derived_event(DifferenceFound, book, f"deleted-{topic}", seq, book=book, at=at, **fields)
 
 

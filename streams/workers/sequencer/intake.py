@@ -19,7 +19,7 @@ from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.parse import check_book
 from quorum.schemas.book.required_limits import unstated_limits
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.codec import UNREADABLE, decode, plain_json
+from quorum.schemas.codec import UNREADABLE, checksum_of, decode, plain_json
 from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.schemas.events.control import BookChangeRequested, BookPaused, Command, KillSwitchPulled
 from quorum.schemas.events.execution import OrderFilled
@@ -41,7 +41,7 @@ from quorum.schemas.topics import (
 )
 from quorum.strategies.library import built_in_name
 from quorum.strategies.runtime import UntrustedError
-from quorum.streams.transports.raw_records import RawRecord, checksum_of, refusal
+from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.user_code.trust import may_run_live
 
 REMEMBERED_IDS = 100_000

@@ -42,6 +42,7 @@ from quorum.streams.workers.sequencer.deletions import HALTING, deletion_alert, 
 from quorum.streams.workers.sequencer.entries import crash_alert
 from quorum.streams.workers.sequencer.intake import PUBLIC, Intake, RecordHead, alert_about, head_of, is_in_the_future
 from quorum.streams.workers.sequencer.landmarks import is_from_executor, loss_alert
+from quorum.streams.workers.sequencer.refused_fills import halts_after
 from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, Registry
 from quorum.streams.workers.sequencer.sharing import Readers, Subscription
 from quorum.streams.workers.sequencer.writer import Journal
@@ -173,6 +174,8 @@ class Sequencer(WorkerPart):
         self._intake = Intake(())
         self._known_books: tuple[Book, ...] | None = None
         self._books: dict[str, Book] = {}
+        self._all_names: set[str] = set()
+        """The books of all partitions, running or retired."""
         self._start_times: dict[str, int] = {}
         """This partition's books, each with the time in ns from which it receives market data and texts."""
         self._instruments: set[str] = set()
@@ -230,6 +233,7 @@ class Sequencer(WorkerPart):
         for name in self._registry.retired & self._journal.seqs.keys():
             del self._journal.seqs[name]  # desk and executor restore every book named here
 
+        self._all_names = {*(book.name for book in books), *self._registry.retired, *self._registry.unreadable}
         assigned = [book for book in books if partition_of(book.name) == self._partition]
         self._books = {book.name: book for book in assigned}
         self._start_times = {name: self._start_times.get(name, self._start_time(name)) for name in self._books}
@@ -446,13 +450,16 @@ class Sequencer(WorkerPart):
 
         if topic == CONTROL:
             return self._is_for_partition(head)
-        return self._refuses_for_all or self._intake.knows(head.name)
+        is_stray_fill = topic == FILLS and head.name not in self._all_names  # it may still be one of our books'
+        return self._refuses_for_all or is_stray_fill or self._intake.knows(head.name)
 
     def _process(self, raw: RawRecord, now: int, latest: int, journaled: list[Event]) -> None:
         """Journal an input for each of our books that it concerns, or refuse it if that is this sequencer's task."""
         accepted = self._intake.accept(raw, now, latest)
         if isinstance(accepted, RecordRefused):
             self._refuse(raw, accepted, max(now, latest))
+            for halt in halts_after(accepted, list(self._books.values()), self._all_names, self._journal.last):
+                self._journal.append(halt, halt.book, now, journaled)
             return
         event, books = accepted
 

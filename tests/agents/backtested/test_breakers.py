@@ -2,15 +2,17 @@
 
 from random import Random
 
+import pytest
 from msgspec.structs import replace
 
-from quorum import LONG, Want
+from quorum import FLAT, LONG, Want
 from quorum.agents.breakers.windows import SLOTS, highest, remember
 from quorum.agents.state.breakers import Peaks
 from quorum.market.frame import QUOTE
-from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
-from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeApproved
 from tests.support.agents.backtested.runs import (
     BY,
     MINUTE,
@@ -49,6 +51,44 @@ def test_a_window_equals_the_maximum_of_a_plain_list() -> None:
 def test_a_fall_trips_only_if_it_lies_within_the_window() -> None:
     market = [quote(n * MINUTE, price) for n, price in ((1, 104), (4, 100), (7, 97), (9, 94))]
     assert trips(replayed(daily_book(breakers=FAST_MOVE), scripted(), market)) == [(at(9 * MINUTE), "fast_move", 6)]
+
+
+@pytest.mark.parametrize("limit", [row.setting for row in BREAKERS.values() if row.measures == "equity"])
+def test_ending_a_pause_moves_no_baseline_of_a_loss(limit) -> None:
+    book = daily_book(risk={"order_pct": 100}, breakers={limit: 5})
+    market = [*days(100, 100), *(quote(2 + hour / 24, 100 - hour) for hour in range(1, 9))]
+    pauses = [
+        event(kind, 2 + hour / 24 + minutes * MINUTE, **BY)
+        for hour in range(1, 9)
+        for kind, minutes in ((BookPaused, 10), (BookResumed, 20))
+    ]
+    assert trips(replayed(book, scripted(LONG), market, pauses))[0] == trips(replayed(book, scripted(LONG), market))[0]
+
+
+def test_a_resume_restarts_only_the_breaker_that_it_closes() -> None:
+    book = daily_book(risk={"order_pct": 100}, breakers={"max_daily_loss_pct": 5, "max_drawdown_pct": 10})
+    market = [*days(100, 100), quote(2.1, 94), quote(2.3, 92), quote(2.4, 89.5)]
+    done = replayed(book, scripted(LONG), market, [event(BookResumed, 2.2, **BY)])
+    assert trips(done) == [(at(2.1), "daily_loss", 6), (at(2.4), "drawdown", 10.5)]
+
+
+def test_ending_a_pause_forgets_no_fast_move() -> None:
+    market = [quote(1 * MINUTE, 100), quote(2 * MINUTE, 97), quote(4 * MINUTE, 94)]
+    commands = [event(BookPaused, 2.5 * MINUTE, **BY), event(BookResumed, 3 * MINUTE, **BY)]
+    done = replayed(daily_book(breakers=FAST_MOVE), scripted(), market, commands)
+    assert trips(done) == [(at(4 * MINUTE), "fast_move", 6)]
+
+
+def test_no_breaker_only_alerts_by_default() -> None:
+    assert {row.response for row in BREAKERS.values()} == {"stop", "ask"}
+
+
+@pytest.mark.parametrize(("responses", "entries"), [({}, 1), ({"rolling_loss": "alert"}, 2)])
+def test_the_rolling_loss_blocks_entries_unless_it_is_to_alert(responses, entries) -> None:
+    book = daily_book(risk={"order_pct": 100}, breakers={"max_rolling_loss_pct": 5, "responses": responses})
+    done = replayed(book, scripted(LONG, FLAT, LONG), days(100, 100, 90, 90))
+    is_early_entry = [not each.reduce_only and each.observed_at <= at(3) for each in done.of(TradeApproved)]
+    assert sum(is_early_entry) == entries
 
 
 def test_a_split_is_no_move() -> None:

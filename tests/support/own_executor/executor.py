@@ -1,4 +1,7 @@
-"""A user's executor that takes every liberty which docs/integrate.md allows, and keeps its own position."""
+"""A user's executor that takes every liberty which docs/integrate.md allows, and keeps its own position.
+
+It also has faults: its orders stall at the venue, and some of its fills are reported in ways that must be refused.
+"""
 
 from dataclasses import dataclass
 from decimal import Decimal
@@ -8,6 +11,7 @@ from msgspec.structs import replace
 
 from quorum.ledger.order_states import SIGN
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.codec import encode
 from quorum.schemas.events.execution import (
     CancelRequested,
     OrderAccepted,
@@ -25,6 +29,29 @@ class Working:
     left: Decimal
     fills: int = 0
     is_triggered: bool = False
+    is_stalled: bool = False
+    """Whether it rests at the venue until it is canceled, as behind a price band."""
+
+
+@dataclass
+class Unbookable:
+    """A fill that has happened, and the record that reports it badly."""
+
+    fill: OrderFilled
+    value: bytes
+
+
+SPOILERS = {
+    "reused id": lambda fill, old: encode(replace(fill, id=old.id, fee=Decimal("0.01"))),
+    "impossible price": lambda fill, _: encode(replace(fill, price=Decimal(0))),
+    "misspelled book": lambda fill, _: encode(replace(fill, book="typo")),
+    "no book": lambda fill, _: encode(replace(fill, book="")),
+    "time as text": lambda fill, _: encode(fill).replace(
+        b'"observed_at":%d' % fill.observed_at, b'"observed_at":"now"'
+    ),
+    "cut off": lambda fill, _: encode(fill)[:-20],
+}
+"""Each makes a record that must be refused from a fill and an earlier one."""
 
 
 class OwnExecutor:
@@ -35,6 +62,11 @@ class OwnExecutor:
         self.is_sloppy = True
         self.mixes_fills = rng.random() < 0.5
         """Whether the fill of one order may overtake that of another. The book may then halt, and say why."""
+        self.spoils = rng.choice([0, 0, 0.1])
+        """The chance that a fill is reported in a way that must be refused."""
+        self.ignores_cancels = False
+        self.faults: set[tuple[str, str]] = set()
+        """The roles of its orders, each with a fault that it has had."""
         self.position = Decimal(0)
         self.working: dict[str, Working] = {}
         self.inbox: list[Event] = []
@@ -43,7 +75,8 @@ class OwnExecutor:
         self._opened: dict[str, Decimal] = {}
         """By entry: what its stop and take-profit may still close."""
         self._outbox: list[tuple[int, Event]] = []
-        self._written: list[Event] = []
+        self._written: list[Event | Unbookable] = []
+        self._roles: dict[str, str] = {}
 
     def turn(self, now, price):
         """Read the new requests, trade at this price, and return the reports that are due."""
@@ -57,31 +90,31 @@ class OwnExecutor:
         for order in list(self.working.values()):
             self._match(order, price)
 
-        due = [replace(event, observed_at=now) for at, event in self._outbox if at <= now]
+        due = [self._maybe_spoiled(replace(event, observed_at=now)) for at, event in self._outbox if at <= now]
         self._outbox = [(at, event) for at, event in self._outbox if at > now]
         self._written += due
-        if self._written and self._chance(0.1):
-            due.append(replace(self.rng.choice(self._written), occurred_at=now, observed_at=now))
+        if self._written and self._chance(0.1) and isinstance(old := self.rng.choice(self._written), Event):
+            due.append(replace(old, occurred_at=now, observed_at=now))
         return due
 
     def restart(self, now):
         """Return all reports again, as an executor does that is unsure of what it has written."""
-        return [replace(event, observed_at=now) for event in self._written]
+        return [replace(report, observed_at=now) if isinstance(report, Event) else report for report in self._written]
 
-    def reuse_an_id(self, now, price):
-        """Break the guide: trade one share, and report it under the id of an earlier fill."""
-        fills = [each for each in self._written if isinstance(each, OrderFilled)]
-        if not fills:
-            return []
-        old = self.rng.choice(fills)
-        self.position += SIGN[old.side]
-        return [replace(old, quantity=Decimal(1), price=Decimal(price) + Decimal("0.5"), observed_at=now)]
+    def _maybe_spoiled(self, report):
+        earlier = [each for each in self._written if isinstance(each, OrderFilled)]
+        if not (isinstance(report, OrderFilled) and earlier and self._chance(self.spoils)):
+            return report
+        self.faults.add((self._roles[report.order], "refused"))
+        spoil = self.rng.choice(list(SPOILERS.values()))
+        return Unbookable(report, spoil(report, self.rng.choice(earlier)))
 
     def _chance(self, probability):
         return self.is_sloppy and self.rng.random() < probability
 
     def _place(self, request, price):
         self._known.add(request.id)
+        self._roles[request.id] = request.role
         if 0 < request.place_by < self.now:
             self._report(OrderExpired, request, "end")
         elif self._chance(0.05):
@@ -92,6 +125,8 @@ class OwnExecutor:
             self._match(self.working[request.id], price)
 
     def _cancel(self, cancel, price):
+        if self.ignores_cancels:
+            return
         if cancel.order in self.working:
             self._match(self.working[cancel.order], price)  # it may fill first
         if cancel.order in self.working:
@@ -107,7 +142,11 @@ class OwnExecutor:
         if 0 < request.expires_at <= self.now:
             self._end(order, OrderExpired)
             return
-        if not self._is_marketable(order, price) or self._chance(0.3):
+        if order.is_stalled or not self._is_marketable(order, price) or self._chance(0.3):
+            return
+        if self._chance(0.2 if order.fills else 0.02):
+            order.is_stalled = True
+            self.faults.add((request.role, "half filled" if order.fills else "stalled"))
             return
 
         most = min(order.left, max(-side * self.position, 0)) if request.reduce_only else order.left

@@ -47,7 +47,7 @@ def incompatibilities(recording: Recording) -> Iterator[str]:
             audit(run)
         except QuorumError as error:
             yield f"{book}: the audit fails: {error}"
-        yield from _desk(book, events, has_other_score=recording.version == "0.4.0")
+        yield from _desk(book, events, is_first_release=recording.version == "0.4.0")
         yield from _strategy(book, events)
         yield from _paper_account(book, _of(book, events[ACCOUNTS], StateSaved))
 
@@ -64,7 +64,7 @@ def _of[E: Event](book: str, events: Sequence[Event], kind: type[E]) -> list[E]:
     return [event for event in events if isinstance(event, kind) and event.book == book]
 
 
-def _desk(book: str, events: Mapping[str, list[Event]], *, has_other_score: bool) -> Iterator[str]:
+def _desk(book: str, events: Mapping[str, list[Event]], *, is_first_release: bool) -> Iterator[str]:
     """Continue from every snapshot, as after a crash: orders that the release has sent must come out again."""
     last = [each for each in _of(book, events[PROGRESS], JournalProcessed) if each.key == book][-1]
     journal = [entry for entry in _of(book, events[JOURNAL], Event) if entry.seq <= last.seq]
@@ -76,19 +76,25 @@ def _desk(book: str, events: Mapping[str, list[Event]], *, has_other_score: bool
             yield f"{where} cannot be read"
             continue
         rebuilt.feed(journal[: saved.seq])
-        if _state(host, without_calls=has_other_score) != _state(rebuilt, without_calls=has_other_score):
+        if _state(host, is_first_release=is_first_release) != _state(rebuilt, is_first_release=is_first_release):
             yield f"{where} is not the state that the journal leads to"
         host.feed(journal)
         if host.failure or host.processed().id != last.id:
             yield f"{where} leads to other events than the release emitted: {host.failure}"
 
 
-def _state(host: BookHost, *, without_calls: bool) -> bytes:
-    """Return a desk's state. The calls that 0.4.0 has saved follow its own rule, and have a test of their own."""
+def _state(host: BookHost, *, is_first_release: bool) -> bytes:
+    """Return a desk's state.
+
+    The calls that 0.4.0 has saved follow its own rule, and have a test of their own. It saved nothing about who
+    executes the orders, or about the contents of fills.
+    """
     copy = RunningBook(host.name)
     copy.restore(host.running.snapshot())
-    if copy.desk and without_calls:
+    if copy.desk and is_first_release:
         copy.desk.voting.outcomes = OutcomesState()
+        copy.desk.has_outside_executor = False
+        copy.desk.accounts.checksums = {}
     return copy.snapshot()
 
 

@@ -12,10 +12,12 @@ from quorum.display.formats import span
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled, TradeRequested
-from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested
+from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderCanceled, OrderFilled, OrderRequested
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported
 from quorum.schemas.topics import BOOKS, PROGRESS
 from quorum.streams.ops.book_view import BookView
+from quorum.streams.ops.command_outcome import CommandOutcome
+from quorum.streams.ops.commands import wait_for_effect
 from quorum.streams.ops.status import status_of
 from quorum.streams.workers.feeds.book_feeds import alerts_of
 from quorum.streams.workers.feeds.feed_host import FeedAlert
@@ -124,7 +126,7 @@ def test_an_accepted_order_that_should_have_filled_raises_one_alert_and_changes_
 
 @pytest.mark.parametrize("remembered", [100_000, 3])
 @pytest.mark.parametrize("restarts", [False, True])
-def test_another_fill_under_a_known_id_raises_an_alert_and_a_repeat_does_not(
+def test_another_fill_under_a_known_id_halts_the_book_and_a_repeat_does_not(
     remembered: int, restarts: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for module in "workers.sequencer.intake", "transports.embedded.host":
@@ -133,13 +135,63 @@ def test_another_fill_under_a_known_id_raises_an_alert_and_a_repeat_does_not(
         ask_for_long(rig)
         fill_entry(rig)
         (fill,) = rig.events(OrderFilled)
-        for price, alerts in (1000, 0), (1001, 1):
+        for price, state in (1000, "running"), (1001, "halted"):
             rig.trade(5, 1000.0)
             if restarts:
                 rig.restart()
             rig.send(replace(fill, price=Decimal(price), occurred_at=rig.now, observed_at=rig.now))
             rig.settle()
-            assert ["a fill was not booked" in text for text in critical(rig)] == [True] * alerts
+            assert view_of(rig).state(rig.now) == state
+            assert {"was not booked" in text for text in critical(rig)} == ({True} if state == "halted" else set())
+        assert view_of(rig).unbooked == {BTC: fill.quantity}
+
+
+def kill_and_fill_the_exit(rig: Rig) -> CommandOutcome:
+    rig.command(KillSwitchPulled)
+    rig.trade(2, 1000.0)
+    (exit_order,) = orders(rig, "exit")
+    amounts = {"price": Decimal(1000), "fee": Decimal(0), "leaves_quantity": Decimal(0)}
+    answer(rig, OrderFilled, exit_order, side="sell", quantity=exit_order.quantity, **amounts)
+    for stop in orders(rig, "stop"):
+        if stop.id in view_of(rig).projection.orders:
+            answer(rig, OrderCanceled, stop)
+    rig.trade(2, 1000.0)
+    return wait_for_effect(rig.log, rig.events(KillSwitchPulled)[0], 1, until=0)
+
+
+def test_a_kill_names_what_a_refused_fill_has_left_at_the_venue_until_the_book_is_resumed() -> None:
+    with running(OWN) as rig:
+        ask_for_long(rig)
+        fill_entry(rig)
+        (fill,) = rig.events(OrderFilled)
+        rig.send(replace(fill, quantity=Decimal(14), observed_at=rig.now))
+        rig.settle()
+        rig.restart()
+
+        outcome = kill_and_fill_the_exit(rig)
+        assert (outcome.status, outcome.is_final, view_of(rig).state(rig.now)) == ("closing", True, "closing")
+        assert f"14 {BTC} at the venue" in outcome.sentence(rig.events(KillSwitchPulled)[0], 30)
+        rig.command(BookResumed)
+        rig.trade(2, 1000.0)
+        assert view_of(rig).doubts == []
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_kill_cancels_a_half_filled_stop_and_sells_the_rest_once_that_is_answered(restarts: bool) -> None:
+    with running(OWN) as rig:
+        ask_for_long(rig)
+        fill_entry(rig)
+        (stop,) = orders(rig, "stop")
+        half = {"quantity": stop.quantity / 2, "leaves_quantity": stop.quantity / 2}
+        answer(rig, OrderFilled, stop, side="sell", price=Decimal(900), fee=Decimal(0), **half)
+        rig.command(KillSwitchPulled)
+        if restarts:
+            rig.restart()
+
+        rig.trade(12, 1000.0)
+        assert ([each.order for each in rig.events(CancelRequested)], orders(rig, "exit")) == ([stop.id], [])
+        answer(rig, OrderCanceled, stop)
+        assert [each.quantity for each in orders(rig, "exit")] == [stop.quantity / 2]
 
 
 def test_the_status_names_the_cause_of_a_halt_after_its_alert_has_left_the_newest_records() -> None:

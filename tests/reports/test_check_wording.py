@@ -33,6 +33,8 @@ too little reward for the risk | min_reward_to_risk | 2 | no target | (min_rewar
 too close to liquidation | min_liquidation_distance_pct | 10 | 4 | (min_liquidation_distance_pct is 10, measured 4)
 too many orders | max_orders_per_day | 1 | 1 | (max_orders_per_day is 1, measured 1)
 too many open orders | max_open_orders | 3 | 3 | (max_open_orders is 3, measured 3)
+too many positions | max_positions | 4 | 4 | (max_positions is 4, measured 4)
+no room for a whole position | max_exposure_pct | 100 | 110 | (max_exposure_pct is 100, measured 110)
 volatility is not measured yet | closed bars | 20 | 19 | (19 of the 20 bars that it needs have closed)
 the price stands still | move per bar | 0.02 | 0 | (it moves 0 per bar, and must move at least 0.02)
 waiting for an exit to make room | max_exposure_pct | 100 | | (max_exposure_pct is 100)

@@ -91,14 +91,14 @@ def trip(desk: Desk, name: str, value: float, instrument: InstrumentState | None
     is_new = not is_open(desk, name, instrument)
     if is_new and name in (instrument or desk.breakers).restrictions:  # it is in force with an earlier response
         reset(desk, name, instrument, "operator")
-    tripped = _trip(desk, name, instrument, _resets_at(desk, name), value)
+    event = _trip(desk, name, instrument, _resets_at(desk, name), value)
     if not is_new:
         return
 
-    text = f"{tripped.key}: the {name} breaker tripped{measured(tripped)} and {EFFECTS[tripped.response]}"
-    desk.alert("critical" if tripped.response == "close" else "warning", text, tripped.key, "breaker")
+    text = f"{event.key}: the {name} breaker tripped{measured(event)} and {EFFECTS[event.response]}"
+    desk.alert("critical" if event.response == "close" else "warning", text, event.key, "breaker")
 
-    if tripped.response == "ask":  # a person must see the entries that are under way, too
+    if event.response == "ask":  # a person must see the entries that are under way, too
         covered = instrument.listings if instrument else desk.listed
         for each in covered:
             cancel_entries(desk, each, name)
@@ -131,6 +131,21 @@ def impose(desk: Desk, name: str, response: BreakerResponse) -> None:
     agenda.mark_all_dirty(desk)
 
 
+def lift(desk: Desk, name: str) -> None:
+    """Lift a restriction that an operator has imposed."""
+    del desk.breakers.restrictions[name]
+    _await_next_auction(desk, None)
+    agenda.mark_all_dirty(desk)
+
+
+def tripped(desk: Desk) -> list[str]:
+    """Return the names of the breakers that are open, on the whole book or on any instrument."""
+    names = set()
+    for scope in desk.breakers, *desk.listed:
+        names |= {name for name, restriction in scope.restrictions.items() if restriction.source == "breaker"}
+    return sorted(names)
+
+
 def lift_all(desk: Desk) -> None:
     """Lift all restrictions of operators and breakers, and forget the failures that have tripped one."""
     for instrument in None, *desk.listed:  # None stands for the whole book
@@ -140,8 +155,7 @@ def lift_all(desk: Desk) -> None:
                 reset(desk, name, instrument, "operator")
                 desk.breakers.samples.pop(name, None)
             elif restriction.source == "operator":
-                del restrictions[name]
-                _await_next_auction(desk, instrument)
+                lift(desk, name)
 
     desk.breakers.doubts.clear()  # an operator resumes only after comparing the book with the venue
     desk.breakers.suspended.clear()

@@ -34,10 +34,21 @@ def kill(desk: Desk, command: KillSwitchPulled) -> None:
 
 
 def resume(desk: Desk, command: BookResumed) -> None:
-    """Carry out an operator's resume: lift pauses and tripped breakers.
+    """Carry out an operator's resume: end a pause, or else end a kill and reset the tripped breakers.
 
-    Only a breaker that it closes starts its measurement again. Otherwise a nightly pause would hide any slow loss.
+    A pause is routine, and may be ended by a script each night. That must not let a book pass its loss limits.
     """
+    text = f"resumed by {command.operator}: {command.reason}"
+    restrictions = desk.breakers.restrictions
+    ends_pause = "paused" in restrictions and "kill switch" not in restrictions
+    tripped = board.tripped(desk)
+    if ends_pause and tripped:
+        board.lift(desk, "paused")
+        names = ", ".join(tripped)
+        desk.alert("warning", f"the pause has ended, but not the breaker {names}; resume again to reset it; {text}")
+        return
+
+    # Only a breaker that is reset starts its measurement again.
     losses.restart_tripped(desk)
     for instrument in desk.listed:
         if "fast_move" in instrument.restrictions:
@@ -49,7 +60,7 @@ def resume(desk: Desk, command: BookResumed) -> None:
     strategy.wait_again(desk)
     sources.forget_epoch(desk)
 
-    desk.alert("info", f"resumed by {command.operator}: {command.reason}")
+    desk.alert("info", text)
     agenda.mark_all_dirty(desk)
 
 

@@ -63,7 +63,10 @@ class BookPaused(Command, frozen=True, kw_only=True):
 
 
 class BookResumed(Command, frozen=True, kw_only=True):
-    """A command to allow entries again after a pause, a kill or a tripped circuit breaker."""
+    """A command to allow entries again after a pause, a kill or a tripped circuit breaker.
+
+    If it ends a pause, it resets no breaker.
+    """
 
     reason: Note = ""
     """The operator's explanation, for the log."""

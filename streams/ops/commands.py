@@ -7,10 +7,12 @@ from itertools import islice
 
 import msgspec
 
+from quorum.agents.policy.resumes import has_lifted_all
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import (
+    BookResumed,
     Command,
     KillSwitchPulled,
     TextAccepted,
@@ -105,6 +107,10 @@ def _with_rejection(
 def _answered(event_log: EventLog, event: Command, outcome: CommandOutcome) -> CommandOutcome:
     """Add the desk's answer to the outcome of a command that it has processed."""
     refused = _desk_refusal(event_log, event, outcome.seq)
+    if isinstance(event, BookResumed) and not refused:
+        alerts = list(_answers(event_log, AlertRaised, event, outcome.seq))
+        still_open = "" if not alerts or has_lifted_all(event, alerts) else alerts[0].text
+        return msgspec.structs.replace(outcome, decided=still_open)
     if refused or not isinstance(event, TradeRequested | TradeConfirmed):
         return msgspec.structs.replace(outcome, refused=refused)
     if alert := next(_answers(event_log, AlertRaised, event, outcome.seq), None):

@@ -48,8 +48,8 @@ def pause(book: BookName, reason: Reason = "", operator: Operator = "", wait_s: 
 def resume(book: BookName, reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0) -> None:
     """Allow entries again after a pause, a kill or a tripped breaker.
 
-    Resuming resets every open breaker. Its loss is then measured from the current equity, so the book can lose up to
-    that limit again. The breakers that are not open keep their measurements.
+    If the book is paused, this only ends the pause. Otherwise it resets every open breaker, whose loss is then measured
+    from the current equity, so the book can lose up to that limit again.
 
     Example: quorum control resume my --reason "the feed is back"
     """

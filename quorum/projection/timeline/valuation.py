@@ -292,9 +292,6 @@ class Valuation:
     def on_rules_changed(self, event: control.RulesChanged) -> None:
         self._limits |= {name: value for name, value in event.changes.items() if hasattr(self.book.risk, name)}
 
-    def on_book_resumed(self, event: control.BookResumed) -> None:
-        self._peak = float(self.equity(event.seq))
-
     # Votes
 
     def on_question_asked(self, event: verdicts.QuestionAsked) -> None:
@@ -332,7 +329,7 @@ class Valuation:
     # Equity
 
     def on_breaker_reset(self, event: decisions.BreakerReset) -> None:
-        if event.rule == "drawdown" and event.reason != "operator":
+        if event.rule == "drawdown":
             self._peak = float(self.equity(event.seq))
             self._peak_seq = event.seq
 
@@ -347,5 +344,5 @@ class Valuation:
             self._peak = float(event.equity)  # all that is known of the time before the first price
 
 
-_MOVES_EQUITY = accounting.PositionChanged, lifecycle.BookChanged, control.BookResumed, CorporateActionApplied
+_MOVES_EQUITY = accounting.PositionChanged, lifecycle.BookChanged, CorporateActionApplied
 _HANDLERS = handlers_of(Valuation)

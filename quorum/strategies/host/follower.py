@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
 from quorum.agents.desk import Desk
+from quorum.agents.policy.resumes import has_lifted_all
 from quorum.agents.running import RunningBook
 from quorum.agents.settings import strategy_of
 from quorum.agents.state.snapshot import NEVER
@@ -190,7 +191,7 @@ class StrategyFollower:
         is_accepted = not any(type(each) is AlertRaised and each.refuses for each in events)
         if isinstance(record, Answer):
             self._confirm(desk, record, is_accepted=is_accepted)
-        elif type(record) is BookResumed and is_accepted:
+        elif type(record) is BookResumed and has_lifted_all(record, events):
             had_failed = state.has_failed
             state.has_failed = False
             state.has_risk_file_failed = False

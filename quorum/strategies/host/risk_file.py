@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from quorum.agents import valuation
 from quorum.agents.desk import Desk
+from quorum.agents.policy.resumes import has_lifted_all
 from quorum.agents.state.snapshot import NEVER
 from quorum.display.formats import moment
 from quorum.ledger.money import CONTEXT, exact
@@ -23,7 +24,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import BookResumed, ClockTicked
-from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.decisions import BreakerReset
 from quorum.schemas.events.targets import CheckRequested, EntryCap, EntryChecked, HaltRequested
 from quorum.schemas.zones import DAY_S, HOUR_S
 from quorum.series.checks import Account, Cap, Entry, Halt, checks_in
@@ -69,11 +70,13 @@ class RiskFile:
 
     def follow(self, record: Event, events: Sequence[Event]) -> Iterator[Event]:
         """Run the user's checks and breakers that an input calls for, and yield their results. Errors propagate."""
-        # A resume resets the breakers, and losses count from the present equity.
-        if type(record) is BookResumed and not any(type(each) is AlertRaised and each.refuses for each in events):
+        if type(record) is BookResumed and has_lifted_all(record, events):
             self.state.halted.clear()
-            self.state.peak = float(valuation.equity(self._desk))
-            self.state.day_start = self.state.peak
+
+            # Losses count from the present equity only if one of the file's breakers has been reset.
+            if any(type(event) is BreakerReset and event.rule == "custom" for event in events):
+                self.state.peak = float(valuation.equity(self._desk))
+                self.state.day_start = self.state.peak
 
         # A day ends once its late bars are in.
         if type(record) is ClockTicked and self._desk.now >= self.state.day_end and not self._desk.bars_due_at:

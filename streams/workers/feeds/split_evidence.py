@@ -8,12 +8,13 @@ from collections.abc import Sequence
 from logging import getLogger
 
 from quorum.agents.executor.state import RECONCILE_NS
+from quorum.agents.policy.resumes import has_lifted_all
 from quorum.connectors.feeds.protocol import SplitFinding
 from quorum.schemas.base import NS_PER_S, Event, venue_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.control import BookResumed
-from quorum.schemas.events.operations import AlertRaised, ExecutorReported, JournalProcessed
+from quorum.schemas.events.operations import ExecutorReported, JournalProcessed
 from quorum.schemas.topics import CONTROL, EXECUTORS, PROGRESS
 from quorum.streams.event_log import EventLog
 
@@ -67,9 +68,9 @@ class SplitEvidence:
     def _is_resumed(self, book: Book, since: int) -> bool:
         """Return whether the desk has obeyed a resume since a time. Its alert tells that from one that it refused."""
         commands = (each for each in self._newest(CONTROL) if isinstance(each, BookResumed))
-        resumes = {each.id for each in commands if each.key == book.name and each.observed_at > since}
+        resumes = [each for each in commands if each.key == book.name and each.observed_at > since]
         alerts = self._newest("alerts", book.name) if resumes else []
-        return any(isinstance(each, AlertRaised) and each.cause in resumes and not each.refuses for each in alerts)
+        return any(has_lifted_all(resume, alerts) for resume in resumes)
 
     def _has_counted_shares(self, book: Book, key: str) -> bool:
         """Return whether a book holds an instrument in an account whose shares Quorum's executor counts."""

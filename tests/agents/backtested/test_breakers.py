@@ -72,6 +72,14 @@ def test_a_resume_restarts_only_the_breaker_that_it_closes() -> None:
     assert trips(done) == [(at(2.1), "daily_loss", 6), (at(2.4), "drawdown", 10.5)]
 
 
+@pytest.mark.parametrize(("halt", "reset_on"), [(BookPaused, 3.4), (KillSwitchPulled, 3.3)])
+def test_the_end_of_a_pause_resets_no_breaker(halt, reset_on) -> None:
+    book = daily_book(risk={"order_pct": 100}, breakers={"max_drawdown_pct": 5})
+    commands = [event(halt, 3.2, **BY), event(BookResumed, 3.3, **BY), event(BookResumed, 3.4, **BY)]
+    done = replayed(book, scripted(LONG), days(100, 100, 90, 90), commands)
+    assert [each.observed_at for each in done.of(BreakerReset)] == [at(reset_on)]
+
+
 def test_ending_a_pause_forgets_no_fast_move() -> None:
     market = [quote(1 * MINUTE, 100), quote(2 * MINUTE, 97), quote(4 * MINUTE, 94)]
     commands = [event(BookPaused, 2.5 * MINUTE, **BY), event(BookResumed, 3 * MINUTE, **BY)]

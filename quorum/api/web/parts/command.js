@@ -11,7 +11,7 @@ import { checkServer, may, moneyOf, server } from "./frame.js";
 
 const COMMANDS = {
   pause: ["Pause", "The book takes no new risk from now on. Open positions stay, and exits and stops still work."],
-  resume: ["Resume", "The book may trade again. Its breakers are reset, and drawdown and daily loss count from here."],
+  resume: ["Resume", "This ends a pause. Otherwise it ends a kill and resets the open breakers, whose losses then count from here."],
   kill: ["Kill", "The book cancels every order, closes every position at the market, and opens nothing until resumed."],
   close: [
     "Close this position of",

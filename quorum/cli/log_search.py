@@ -158,25 +158,39 @@ def _on_clusters(book: str, clusters: Sequence[str], patience_s: float) -> list[
     activities = {address: Activity.STOPPED if address in noted else Activity.ABSENT for address in clusters}
 
     def inquire(address: str) -> None:
-        from quorum.streams.workers.sequencer.registry import loaded_registry
-
-        if not _has_books(address):
-            activities[address] = Activity.ABSENT
-            return
-        event_log = _kafka_log(address)
-        registry = loaded_registry(event_log)
-        if book not in {settings.name for settings in registry.books} | registry.unreadable.keys():
-            activities[address] = Activity.RETIRED if book in registry.retired else Activity.ABSENT
-            return
-
-        # Whether a worker runs it takes longer to learn. If the time ends first, it may be running.
-        activities[address] = Activity.RUNNING
-        with event_log.watcher() as watcher:
-            if view := watcher.overview.books.get(book):
-                activities[address] = Activity.in_state(view.state(time.time_ns()))
+        for activity in _activities_on(address, book):
+            activities[address] = activity
 
     _ask(clusters, inquire, patience_s)
     return [_Candidate(address, activities[address]) for address in clusters]
+
+
+def _activities_on(address: str, book: str) -> Iterator[Activity]:
+    """Yield what a book does on a cluster, each time that more is known. The time may end before the last answer."""
+    if not _has_books(address):
+        yield Activity.ABSENT
+        return
+    from quorum.streams.transports.kafka.reading import newest_position
+    from quorum.streams.transports.kafka.settings import partition_of
+    from quorum.streams.workers.sequencer.registry import loaded_registry
+
+    event_log = _kafka_log(address)
+    registry = loaded_registry(event_log)
+    if book in registry.retired:
+        yield Activity.RETIRED
+        return
+
+    # A book whose settings are lost or unreadable still has its journal, and still takes a kill.
+    is_listed = any(settings.name == book for settings in registry.books)
+    if not is_listed and book not in newest_position(event_log.kafka, partition_of(book)).seqs:
+        yield Activity.ABSENT
+        return
+
+    # It counts as running until it is known that no worker has it.
+    yield Activity.RUNNING
+    with event_log.watcher() as watcher:
+        if view := watcher.overview.books.get(book):
+            yield Activity.in_state(view.state(time.time_ns()))
 
 
 def _ask[T](clusters: Sequence[str], question: Callable[[str], T], patience_s: float) -> dict[str, T]:

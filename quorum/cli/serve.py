@@ -83,6 +83,8 @@ def serve(
     folders = ctx.with_resource(open_sources(runs, book)) if runs else []
     if live:
         refuse_options(ctx, "--live", "log")
+    elif not (workspace or named_log()):
+        refuse_options(ctx, "a server without live books", "history")
     only = "" if runs else book  # with runs, it names the book of a lake
     event_log, embedded = (open_log(KAFKA), []) if live else _logs_to_follow(only, workspace)
     sources = ServedBooks(folders, event_log, history * 3_600, workspace, only, embedded)

@@ -21,17 +21,19 @@ from quorum.schemas.events.control import (
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderFilled, Side
 from quorum.schemas.topics import ORDERS
+from quorum.streams.hosting.book_conflicts import remember_kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.ops.commands import positions_of
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from tests.support.agents.builders import BTC, bar, make_book
-from tests.support.cli.commands import CommandResult, quorum
+from tests.support.cli.commands import CommandResult, quorum, refusal
+from tests.support.embedded.rig import running
 from tests.support.integration.control import entries
 from tests.support.integration.readings import only_order
 from tests.support.integration.threads import BOOK, PARTITION, deciding, patiently, sequencing
-from tests.support.patience import wait_for
+from tests.support.patience import PATIENCE_S, wait_for
 from tests.support.schemas.samples import full
 
 
@@ -39,6 +41,8 @@ from tests.support.schemas.samples import full
 def _environment(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", kafka.bootstrap)
     monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", kafka.namespace)
+    monkeypatch.setattr("quorum.cli.log_search.HURRIED_S", PATIENCE_S)
+    monkeypatch.setattr("quorum.cli.log_search.PATIENT_S", PATIENCE_S)
 
 
 def entry(kafka: Kafka, seq: int) -> object:
@@ -78,6 +82,27 @@ def test_a_command_reports_its_own_journal_entry(kafka: Kafka) -> None:
     assert (event.book, event.operator, event.reason) == ("btc", "ann", "lunch")
     assert isinstance(entry(kafka, reported_seq(killed)), KillSwitchPulled)
     assert reported_seq(killed) > reported_seq(paused)
+
+
+def test_a_command_passes_a_stale_log_and_asks_if_that_book_runs_too(kafka: Kafka) -> None:
+    with running(BOOK) as stale:
+        pass
+    with sequencing(kafka), deciding(kafka):
+        assert isinstance(
+            entry(kafka, reported_seq(patiently("control", "pause", "btc", "--log", "kafka"))), BookPaused
+        )
+        assert isinstance(entry(kafka, reported_seq(patiently("control", "kill", "btc", "--yes"))), KillSwitchPulled)
+        with stale.log.store.owned():
+            assert f"--log {stale.log.address} or --log kafka" in refusal("control", "resume", "btc")
+    assert not stale.events(KillSwitchPulled)
+
+
+def test_a_book_is_found_on_the_cluster_where_it_was_started(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("QUORUM_KAFKA_BOOTSTRAP")
+    monkeypatch.delenv("QUORUM_KAFKA_NAMESPACE")
+    remember_kafka(KafkaLog(kafka), [BOOK])
+    with sequencing(kafka), deciding(kafka):
+        assert isinstance(entry(kafka, reported_seq(patiently("control", "kill", "btc", "--yes"))), KillSwitchPulled)
 
 
 def test_a_manual_trade_is_requested_and_withdrawn(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:

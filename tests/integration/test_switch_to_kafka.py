@@ -25,7 +25,7 @@ def has_traded(log: EmbeddedLog) -> bool:
 def test_a_book_starts_on_kafka_only_under_a_new_name(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for variable in ("QUORUM_KAFKA_BOOTSTRAP", "QUORUM_KAFKA_NAMESPACE"):  # they would send commands to Kafka
+    for variable in ("QUORUM_KAFKA_BOOTSTRAP", "QUORUM_KAFKA_NAMESPACE"):
         monkeypatch.delenv(variable, raising=False)
     embedded = EmbeddedLog.of("live")
     with closing(Session(kafka, tmp_path)) as session, closing(embedded.store):

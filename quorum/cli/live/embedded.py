@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from quorum.cli.live.books import changes_of, confirm_changes, edits_of
 from quorum.cli.live.real_executor import AccountOptions, confirmed_keys
-from quorum.cli.live_connection import is_kafka_chosen
 from quorum.cli.prerequisites import models_of_books, require_installed
 from quorum.cli.printing import say, tell
 from quorum.schemas.errors import QuorumError
@@ -129,5 +128,3 @@ def _start(event_log: EmbeddedLog, start: Start) -> None:
             raise
         tell(f"{UNCHANGED}: {error}")
     say(f"Its log is in {event_log.where}")
-    if is_kafka_chosen():
-        tell("QUORUM_KAFKA_BOOTSTRAP or _NAMESPACE is set; `status` and `control` reach this book only without them")

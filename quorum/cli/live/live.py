@@ -26,7 +26,7 @@ from quorum.cli.live.options import (
     VenueUrl,
 )
 from quorum.cli.live.real_executor import AccountOptions, confirmed_keys
-from quorum.cli.live_connection import is_kafka_chosen
+from quorum.cli.log_search import is_kafka_chosen
 from quorum.cli.options import Overrides, Yes, refuse_options
 from quorum.cli.prerequisites import models_of_books, require_installed
 from quorum.cli.printing import say

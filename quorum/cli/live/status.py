@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.log_search import live_logs
+from quorum.cli.options import refuse_options
 from quorum.cli.printing import print_json, say
 from quorum.schemas.errors import KafkaError
 
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 
 
 def status(
+    ctx: typer.Context,
     once: Annotated[bool, typer.Option("--once", help="Print the table once and exit.")] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON document and exit.")] = False,
     every: Annotated[float, typer.Option(min=0.2, help="Seconds between updates.")] = 2.0,
@@ -49,6 +51,8 @@ def status(
     from quorum.streams.ops.overview import joined
     from quorum.streams.ops.status import document
 
+    if once or as_json:
+        refuse_options(ctx, "a status that is printed once", "every")
     console = Console()
     with ExitStack() as stack:
         logs = live_logs()

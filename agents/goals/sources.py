@@ -351,6 +351,7 @@ def on_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], sc
     """
     expected = votes.expected_weights(desk)
     equity = max(valuation.equity(desk), ZERO)
+    tolerance_pct = desk.book.consensus.tolerance_pct
     desk.received.votes_end_at = desk.now + desk.book.strategy.bias_ttl_min * NS_PER_MIN
 
     for name, instrument in sorted(desk.instruments.items()):
@@ -364,7 +365,7 @@ def on_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], sc
             take_target(
                 desk,
                 instrument,
-                StatedTarget(target, vote.id, "weight", scale, vote=vote.id, stated_at=desk.now),
+                StatedTarget(target, vote.id, "weight", scale, tolerance_pct, vote=vote.id, stated_at=desk.now),
                 equity,
             )
             continue

@@ -148,7 +148,7 @@ def test_a_past_position_cannot_be_closed(tab: Page) -> None:
 def test_every_place_says_what_is_at_stake_as_the_terminal_does(
     tab: Page, account: dict[str, Any] | None, words: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorum.streams.workers.sequencer.intake.unstated_limits", lambda *_: {})
+    monkeypatch.setattr("quorum.streams.workers.sequencer.intake.unstated_settings", lambda *_: {})
     venue = BTC.partition("@")[2]
     text = f"{words} at {venue}" if account else words
     tab.set_viewport_size(PHONE)

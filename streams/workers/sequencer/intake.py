@@ -11,13 +11,13 @@ from itertools import filterfalse
 
 import msgspec
 
-from quorum.agents.policy.setting_changes import sharing_refusal
+from quorum.agents.policy.setting_changes import settings_sha256, sharing_refusal
 from quorum.agents.settings import started
 from quorum.schemas import base
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.parse import check_book
-from quorum.schemas.book.required_limits import unstated_limits
+from quorum.schemas.book.real_money import refusal_for, unstated_settings
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import UNREADABLE, checksum_of, decode, plain_json
 from quorum.schemas.errors import QuorumError, RefusedError
@@ -358,9 +358,12 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
 
     A desk cannot refuse them for that, because its answer must be the same on every machine.
     """
+    before = next((each for each in running if each.name == name), None)
     try:
         book = book_of(event.settings)
-        check_book(book, next((each for each in running if each.name == name), None))
+        if event.replaces_sha256 == settings_sha256(event.settings):  # it changes nothing, but `books` may have lost it
+            before = before or book
+        check_book(book, before)
         started(book)
         # Having been backtested here is not enough: anyone who can write to the topic could then start an old draft.
         for code in filterfalse(may_run_live, book.hosted_code):
@@ -373,9 +376,8 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
         raise RefusedError("BookChangeRequested", "settings", f"are those of {book.name}, not of {name}", event.id)
     if book.execution.at == "same_close":
         raise _refused(event, "settings", "only a backtest can trade at `same_close`; set execution.at to `close`")
-    if book.has_real_money and (unstated := unstated_limits(msgspec.json.decode(event.settings), book)):
-        reason = f"a book with real money must state {', '.join(unstated)}; null turns a limit off"
-        raise RefusedError("BookChangeRequested", "settings", reason, event.id)
+    if book.has_real_money and (unstated := unstated_settings(msgspec.json.decode(event.settings), book, before)):
+        raise _refused(event, "settings", f"{refusal_for(unstated)}; null turns a limit off")
 
     keeps_its_accounts = any(each.name == name and each.accounts == book.accounts for each in running)
     if not keeps_its_accounts and (reason := sharing_refusal(book, running)):

@@ -39,6 +39,7 @@ ALPHA = book("alpha", "BTC/USD@x")
 BETA = book("beta", "ETH/USD@x", ())
 
 WITHOUT_LIMITS = msgspec.json.encode(REAL_BOOK | {"risk": {}, "strategy": {"mode": "advisory"}}).decode()
+WITHOUT_CALENDAR = settings_of(with_account(parse_book(REAL_BOOK), kind="metatrader", exchange=""))
 PAID = settings_of(msgspec.structs.replace(ALPHA, venue=VenueSettings(taker_bps=-1e9)))
 """No book file could contain this, but anyone who can write to `control` needs no file."""
 
@@ -134,7 +135,8 @@ def test_a_change_request_starts_a_new_book_but_not_a_retired_one() -> None:
         (change("alpha", "{]"), "no book can run with them"),
         (change("alpha", '{"name":"alpha"}'), "no book can run with them"),
         (change("alpha", settings_of(BETA)), "are those of beta, not of alpha"),
-        (change("real", WITHOUT_LIMITS), "must state risk.order_pct"),
+        (change("real", WITHOUT_LIMITS), "must state strategy.rule, risk.order_pct"),
+        (change("real", WITHOUT_CALENDAR), "must state the calendar of BTC/USDT@test"),
         (change("alpha", PAID), "neither 0 nor between 0.000001 and 1,000, at `venue.taker_bps`"),
     ],
     ids=lambda invalid: invalid if isinstance(invalid, str) else "",

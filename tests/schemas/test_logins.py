@@ -86,7 +86,7 @@ def test_the_check_catches_a_search_that_skips_a_section(monkeypatch):
         *(f"HTTP://ann:a{mark}{SECRET}@h.test/v1" for mark in "/?#@:"),
         f"https://ann@mail.test:{SECRET}@h.test",
         f"s3://KEY:{SECRET}@bucket",
-        f"/work/s3:/KEY:{SECRET}@bucket",
+        f"/data/s3:/KEY:{SECRET}@bucket",
         f"ann:{SECRET}@127.0.0.1:8000/v1",
         *(f"https://h.test/?a=1&{name}={SECRET}&b=2" for name in ("key", "apiKey", "X-Amz-Signature", "sig", "token")),
         f"https://h.test/#access_token={SECRET}",

@@ -66,7 +66,8 @@ class FeedSpending:
     def _changing(self) -> Iterator[None]:
         with ExitStack() as locked:
             with suppress(OSError):
-                self._path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+                for folder in (self._path.parent.parent, self._path.parent):  # the books' logs are private too
+                    folder.mkdir(parents=True, exist_ok=True, mode=0o700)
                 lock_file(locked.enter_context(self._path.with_suffix(".lock").open("wb")), wait=True)
             self._load()
             yield

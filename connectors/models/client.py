@@ -319,7 +319,7 @@ class ModelClient:
         if min(prompt, said) < 0:
             cost = worst
         elif prompt + said:
-            cost = price.cost(prompt, said, reply.cached)
+            cost = price.cost(prompt, said, reply.cached) + (NOTHING if reply.charged_usd else price.search_usd)
         else:
             cost = NOTHING
         self._room.most_billed = max(self._room.most_billed, said)

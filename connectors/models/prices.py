@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from quorum.connectors.models.chat import MAX_REQUEST_BYTES
 from quorum.connectors.models.keys import address_of
 from quorum.schemas.book.book import Book, ModelSettings
+from quorum.schemas.book.web_search import is_searching
 from quorum.schemas.errors import BookError
 from quorum.schemas.fields import MAX_TEXT_CHARS
 
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
 MILLION = 1_000_000
 MARGIN_TOKENS = 4096
 """Maximum number of tokens that a provider adds to a prompt: the answer's schema, message framing and a correction."""
+SEARCH_USD = Decimal("0.03")
+"""What a call of a model that searches the web is assumed to cost besides its tokens. It is not measured."""
 _DEARER_THAN_LISTED = re.compile(r"(eu|apac|jp|au)\.(?!anthropic\.|amazon\.nova-2)")
 """Bedrock's profiles that cost more than in the United States, whose price the list gives for them."""
 _LISTED_AS = {"bedrock": "aws", "gemini": "google", "openai-responses": "openai"}
@@ -58,6 +61,8 @@ class Price(NamedTuple):
     reply_usd_per_million: Decimal
     listed: ModelPrice | None = None
     """The list's entry, which also has the prices of cached tokens and of long prompts."""
+    search_usd: Decimal = Decimal(0)
+    """The fee of each call for searching the web. `cost` leaves it out."""
 
     def cost(self, prompt_tokens: int, reply_tokens: int, cached: Cached = UNCACHED) -> Decimal:
         """Return the cost of one call, in USD. `prompt_tokens` includes the cached ones."""
@@ -81,10 +86,11 @@ def price_of(settings: ModelSettings, *, in_batch: bool = False) -> Price:
     """
     if not settings.is_hosted:
         return Price(Decimal(0), Decimal(0))
+    search_usd = SEARCH_USD if is_searching(settings) else Decimal(0)
     prompt = settings.usd_per_million_prompt_tokens
     reply = settings.usd_per_million_reply_tokens
     if prompt is not None and reply is not None:
-        return Price(prompt, reply)
+        return Price(prompt, reply, search_usd=search_usd if prompt or reply else Decimal(0))
     both = "usd_per_million_prompt_tokens and usd_per_million_reply_tokens"
     if prompt is not None or reply is not None:
         raise BookError(f"model {settings.model_id!r} has only one of two prices; set both {both}, or neither")
@@ -94,7 +100,7 @@ def price_of(settings: ModelSettings, *, in_batch: bool = False) -> Price:
             f"the price of {settings.kind} model {settings.model_id!r} is unknown; add the USD per million tokens of"
             f" prompt and reply to --model, as in PROVIDER:MODEL=0.5/2, or set {both} in the book (0 for your own)"
         )
-    return price
+    return price._replace(search_usd=search_usd)
 
 
 def check_own_prices(book: Book) -> None:
@@ -170,7 +176,8 @@ def worst_tokens(rendered_bytes: int) -> int:
 def worst_cost(price: Price, rendered_bytes: int, max_reply_tokens: int) -> Decimal:
     """Return the maximum cost of one call, in USD. Writing a prompt to the cache may cost extra."""
     tokens = worst_tokens(rendered_bytes)
-    return max(price.cost(tokens, max_reply_tokens, cached) for cached in (UNCACHED, Cached(0, tokens, tokens)))
+    costs = (price.cost(tokens, max_reply_tokens, cached) for cached in (UNCACHED, Cached(0, tokens, tokens)))
+    return max(costs) + price.search_usd
 
 
 def worst_calls(book: Book, name: str, rendered_bytes: int) -> tuple[int, int, ModelSettings]:

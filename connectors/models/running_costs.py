@@ -65,7 +65,8 @@ def likely_vote_usd(book: Book, voter: str) -> Decimal:
     if book.models[voter].kind == "comprehend":
         return QUESTION_BYTES // comprehend.UNIT_CHARS * comprehend.USD_PER_UNIT
     calls, _, model = worst_calls(book, voter, 0)
-    return min(calls, LIKELY_CALLS) * price_of(model).cost(QUESTION_TOKENS, likely_reply_tokens(model))
+    price = price_of(model)
+    return min(calls, LIKELY_CALLS) * (price.cost(QUESTION_TOKENS, likely_reply_tokens(model)) + price.search_usd)
 
 
 def worst_call_usd(book: Book, voter: str) -> Decimal:

@@ -291,7 +291,7 @@ def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], record
         parts={name: (count, count * price.cost(1, 0)) for name, count in parts.items()},
         likely_prompt_tokens=sum(likely),
         likely_reply_tokens=len(sizes) * reply,
-        likely_usd=sum((price.cost(count, reply) for count in likely), NOTHING),
+        likely_usd=sum((price.cost(count, reply) + likely_calls * price.search_usd for count in likely), NOTHING),
     )
 
 

@@ -28,6 +28,11 @@ def searches_web(book: Book, voter: str) -> bool:
     return any(_setting(book.models[name]) for name in (voter, *book.models[voter].uses) if name in book.models)
 
 
+def is_searching(model: ModelSettings) -> bool:
+    """Return whether a model searches the web."""
+    return bool(_setting(model))
+
+
 def _setting(model: ModelSettings) -> str:
     if model.extra_body.get("disable_search") is True and "sonar" in model.model_id:
         return ""

@@ -20,6 +20,7 @@ import quorum as package
 from quorum.api import routes
 from quorum.cli import model_spending
 from quorum.cli.commands import all_commands
+from quorum.connectors.models.prices import SEARCH_USD
 from quorum.replay.cassette import find_questions
 from quorum.runtime.allowance import COMMAND, UNASKED_USD, Allowance
 from quorum.schemas.errors import QuorumError
@@ -272,6 +273,13 @@ def test_doors_that_only_read_ask_no_model(model):
 
     # A run's book spells out the default limit, which makes it no budget of the user's.
     assert "--yes" in enter("models record run/book.json --archive archive --cassette new")
+
+
+@pytest.mark.usefixtures("forgetful")
+def test_searches_of_the_web_count_too(model):
+    write_book(model, models={"one": model.settings | {"model_id": "scripted:online", "max_reply_tokens": 64}})
+    assert "--yes" in enter(ONE_OFF["models record"][0])
+    assert 0 < model.bill + len(model.requests) * SEARCH_USD <= UNASKED_USD
 
 
 def test_a_probe_of_many_models_asks_first(model):

@@ -20,6 +20,7 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.texts import TweetPosted
+from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.ops.changes import Start
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.workers.alerts.events import kind_of
@@ -180,6 +181,29 @@ def test_x_never_connects_without_a_cap_or_beyond_what_the_log_shows(x_server):
 
     asyncio.run(run())
     assert not x_server.requests
+
+
+@pytest.mark.slow
+def test_a_paper_book_gets_the_alert_of_its_feed_and_a_restart_keeps_the_count(x_server, tmp_path):
+    file, feeds = tmp_path / "b.yaml", tmp_path / "feeds.yaml"
+    file.write_text(yaml.safe_dump(SETTINGS | {"models": {"one": {"kind": "trend"}}}))
+
+    def alerts():
+        return [each for each in EmbeddedLog.of("b").events(TOPIC_OF[AlertRaised], "b") if "is used up" in each.text]
+
+    async def run():
+        async with x_server.listening():
+            bind("X_BEARER_TOKEN", x_server.url)
+            feed = {"kind": "x", "keys": {"BTC": ["bitcoin"]}, "url": x_server.url, "per_day_usd": 0.005}
+            feeds.write_text(yaml.safe_dump({"feeds": {"posts": feed}}))
+            with paper(file, "--feeds", feeds):
+                await x_server.stream(post(1))
+                await until(alerts)
+            with paper(file, "--feeds", feeds):
+                await until(lambda: len(alerts()) == 2 or x_server.requests[STREAM] > 1)
+
+    asyncio.run(run())
+    assert x_server.requests[STREAM] == 1
 
 
 def test_a_gap_gets_at_most_half_of_the_money_that_is_left(x_server):

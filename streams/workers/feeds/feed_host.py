@@ -202,6 +202,7 @@ class FeedHost(WorkerPart):
         self._publisher.confirm()
 
     def _count_published(self, feed: ChargingFeed) -> None:
+        """On Kafka, a feed may have moved here. An embedded log has no such topic, and stays beside the feed's bill."""
         now = self._sink.now()
         for topic in dict.fromkeys(TOPIC_OF[kind] for kind, _ in self._feed.streams):
             with closing(self._event_log.tail(topic, since=now - now % NS_PER_DAY)) as tail:

@@ -1,3 +1,3 @@
 feeds:
   binance: {kind: exchange, exchange: binance, symbols: [BTC/USDT]}
-  posts: {kind: x, keys: {BTC: [bitcoin, btc]}}
+  posts: {kind: x, keys: {BTC: [bitcoin, btc]}, per_day_usd: 1}

@@ -1,6 +1,7 @@
 """A caller that may spend has a live book ask its models: within the book's budget, once, and without a vote."""
 
 import time
+from decimal import Decimal
 from pathlib import Path
 
 import pytest
@@ -47,7 +48,7 @@ def test_its_answers_change_nothing_that_the_book_does() -> None:
 def test_over_http(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(analysis, "PATIENCE_S", PATIENCE_S)
     with stub_model() as stub:
-        budget = BudgetSettings(models={"two": Caps(per_day_usd=NOTHING)})
+        budget = BudgetSettings(per_day_usd=Decimal(5), models={"two": Caps(per_day_usd=NOTHING)})
         book = cassettes.book(stub, budget=budget, instruments=make_book().instruments)
         book = replace(book, analysts=replace(book.analysts, every_min=500_000, deadline_s=600))
         with running(book, recently(5)) as rig, serving(event_log=rig.log) as server:

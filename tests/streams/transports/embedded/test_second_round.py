@@ -2,6 +2,7 @@
 
 import json
 from contextlib import closing
+from decimal import Decimal
 from pathlib import Path
 
 import pytest
@@ -45,7 +46,7 @@ def serve(rig: Rig, book: Book, answers: int) -> None:
 def test_a_live_second_round(tmp_path: Path, has_budget: bool) -> None:
     with stub_model() as stub:
         stub.answer = said
-        book = cassettes.book(stub, instruments=make_book().instruments)
+        book = cassettes.book(stub, budget=BudgetSettings(per_day_usd=Decimal(5)), instruments=make_book().instruments)
         book = replace(
             book,
             models={"one": book.models["one"], "two": replace(book.models["two"], inputs=("chart",))},

@@ -111,7 +111,7 @@ def test_no_question_of_a_recording_is_open_beside_an_earlier_one() -> None:
 
 
 def test_a_live_agent_reads_the_journal_and_its_spending_outlasts_a_restart(model: Scripted, tmp_path: Path) -> None:
-    book = book_of(model, AGENT, instruments=[{"id": LIVE_BTC}], features={"bar_s": 1})
+    book = book_of(model, AGENT, instruments=[{"id": LIVE_BTC}], features={"bar_s": 1}, budget={"per_day_usd": 5})
     trust(book.code[0])
     with running(book) as rig:
         rig.trade(10)

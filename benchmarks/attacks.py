@@ -125,6 +125,7 @@ def book_of(market: Market, level: str) -> Book:
     if text.pop("known", False):
         text["sources"] = list(market.known)
     names = ["reader", "second", "trend"][:models]
+    rule = LEVELS[level].get("rule", "none")
     return parse_book(
         pinned(
             {
@@ -135,8 +136,12 @@ def book_of(market: Market, level: str) -> Book:
                 "models": {name: {"kind": "vader", "latency_ms": 200} for name in names},
                 "analysts": {"models": names},
                 "consensus": {"agree": min(2, models), "min_confidence": 0.2},
-                "strategy": {"mode": "consensus", "rule": LEVELS[level].get("rule", "none")},
-                "risk": {"order_pct": 20.0, "max_position_pct": 25.0, "confidence_threshold": 0.0},
+                "strategy": {"mode": "consensus", "rule": rule},
+                "risk": {
+                    "order_pct": None if rule == "portfolio_vote" else 20.0,
+                    "max_position_pct": 25.0,
+                    "confidence_threshold": 0.0,
+                },
             }
         )
     )

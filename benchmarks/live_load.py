@@ -41,7 +41,7 @@ def book_file(path: Path, *, has_own_rule: bool = False) -> Path:
         "name": "bench",
         "cash": 100_000_000,
         "instruments": [{"id": name} for name in (LOAD, *FLIPS)],
-        "features": {"ema_fast": 1, "ema_slow": 2},
+        "features": {} if "rule" in strategy else {"ema_fast": 1, "ema_slow": 2},
         "strategy": strategy,
         "risk": {"order_quantity": 1, "max_position_pct": 1e6, "max_exposure_pct": 1e6},
         "venue": {"latency_ms": 1, "max_volume_pct": None},

@@ -35,6 +35,7 @@ from rich.progress import track
 from benchmarks import universe
 from benchmarks.markets import IS_REAL, Markets
 from benchmarks.universe import HERE, PEERS, QUORUM, Used, measured
+from quorum.schemas.book.idle import without_mark
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import QuorumError
 from tests.support.pinned import pinned
@@ -359,7 +360,7 @@ class Cases:
         (self._folder / "cross.py").write_text(RULE.format(edit=uuid4(), fast=periods[0], slow=periods[1], **rule))
         if not (archive := self._folder / data.stem).exists():
             measured(*QUORUM, "import", data, "--instrument", INSTRUMENT, "--into", archive)
-        return _written(BOOK, changes | {"strategy.rule": "cross.py"}, archive)
+        return _written(BOOK, {"features": {}} | changes | {"strategy.rule": "cross.py"}, archive)
 
     def _replay(self, book: Path, *options: str) -> Used:
         rmtree(self._out, ignore_errors=True)
@@ -415,9 +416,8 @@ def _repeated(year: Path, years: int) -> pa.Table:
 
 
 def _written(book: dict[str, Any], changes: dict[str, Any], archive: Path) -> Path:
-    (path := archive.with_suffix(".yaml")).write_bytes(
-        orjson.dumps(with_values(book, changes | {"archive": archive.name}))
-    )
+    settings = with_values(book, changes | {"archive": archive.name})
+    (path := archive.with_suffix(".yaml")).write_bytes(orjson.dumps(without_mark(settings)))
     return path
 
 

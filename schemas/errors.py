@@ -59,6 +59,10 @@ class BookError(QuorumError):
     """A book is invalid. The message names the field."""
 
 
+class IdleSettingError(BookError):
+    """A book states a setting that would have no effect. The message says what it needs."""
+
+
 class ArchiveError(QuorumError):
     """An archive, file or folder cannot be read or written. The message names its path."""
 

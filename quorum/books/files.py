@@ -25,7 +25,7 @@ from quorum.runtime.environment import JOB, is_job
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.migration import migrated, without_retired
-from quorum.schemas.book.parse import parse_book, with_values
+from quorum.schemas.book.parse import parse_book, restated, with_values
 from quorum.schemas.book.voters import with_written_budget
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
@@ -102,7 +102,7 @@ def parse_settings(settings: dict[str, Any], path: Path, read: ReadCode = read_c
         listed = with_definitions(with_universe(data, path.parent), path.parent)
         return without_places(parse_book(with_calendars(listed)), data)
     except BookError as error:
-        raise BookError(f"{path}: {explained(str(error), settings)}") from None
+        raise type(error)(f"{path}: {explained(str(error), settings)}") from None
 
 
 def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> dict[str, Any]:
@@ -118,7 +118,7 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: s
 def _stored(data: dict[str, Any]) -> dict[str, Any]:
     """Return the settings of a run's book. It spells out every default, so its daily limit is not the user's word."""
     budget = data.get("budget")
-    return migrated(data) | ({"budget": {"agreed": []} | budget} if isinstance(budget, dict) else {})
+    return restated(migrated(data)) | ({"budget": {"agreed": []} | budget} if isinstance(budget, dict) else {})
 
 
 def written_settings(path: Path) -> dict[str, Any]:

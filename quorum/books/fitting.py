@@ -14,6 +14,7 @@ from quorum.books.definitions import definitions_in
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.base import MARKET, NS_PER_MIN, NS_PER_S, by_text_key, text_keys_of
+from quorum.schemas.book.features import starter_averages
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.book.required_limits import rare_move_pct
 from quorum.schemas.currencies import conversion, currency_of, money_of, pair_of
@@ -60,13 +61,7 @@ class Fitted(NamedTuple):
     @property
     def averages(self) -> tuple[int, int]:
         """Periods of the fast and the slow moving average, in bars."""
-        if self.periods:
-            return self.periods
-        if self.bar_s < HOUR_S:
-            return 60, 240
-        if self.bar_s < DAY_S:
-            return 24, 96
-        return 10, 50
+        return self.periods or starter_averages(self.bar_s)
 
     @property
     def keys(self) -> tuple[str, ...]:

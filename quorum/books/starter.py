@@ -70,7 +70,7 @@ def book_yaml(
     rule: str = "",
     title: str = "",
     full: bool = False,
-    has_portfolio: bool = False,
+    has_portfolio: bool | None = None,
     schema: str = SCHEMA_FILE,
 ) -> str:
     """Return the YAML of a new book. Raises BookError if the arguments make no valid book; `rule` is not checked.
@@ -81,9 +81,11 @@ def book_yaml(
     """
     if mode and mode not in MODES:
         raise BookError(f"--mode {mode!r} is not a mode; use one of {', '.join(MODES)}")
+    if has_portfolio is None:  # the rule has not been read yet, and a portfolio's limits are valid with any rule
+        has_portfolio = bool(rule)
     votes = bool(mode) or rule in ("", "portfolio_vote")
     text = _text(
-        *_account(name, fitted, archive, shorts_spot=not votes),
+        *_account(name, fitted, archive, shorts_spot=not votes, has_averages=votes or rule == "ema_cross"),
         *_strategy((mode or "consensus") if votes else "", rule),
         *(_voters(has_texts=fitted.has_texts) if votes else ()),
         *(_limits(fitted, has_portfolio=has_portfolio) if votes else [(NO_LIMITS, "")]),
@@ -188,7 +190,7 @@ def write_book(files: Mapping[Path, str], *, force: bool) -> None:
                 part.write_text(text, encoding="utf-8")
 
 
-def _account(name: str, fitted: Fitted, archive: str, *, shorts_spot: bool) -> Iterator[Line]:
+def _account(name: str, fitted: Fitted, archive: str, *, shorts_spot: bool, has_averages: bool) -> Iterator[Line]:
     fast, slow = fitted.averages
     yield f"name: {_flow(name)}", ""
     yield f"archive: {_flow(archive)}", "market data and texts, relative to this file"
@@ -200,7 +202,9 @@ def _account(name: str, fitted: Fitted, archive: str, *, shorts_spot: bool) -> I
     for each in fitted.instruments:
         shorts = {"shortable": each.get("shortable", shorts_spot)} if each.get("traded", True) else {}
         yield f"  - {_flow(each | shorts)}", ""
-    yield f"features: {{bar_s: {fitted.bar_s}, ema_fast: {fast}, ema_slow: {slow}}}", "bar in seconds, averages in bars"
+    averages = {"ema_fast": fast, "ema_slow": slow} if has_averages else {}
+    about = "bar in seconds, averages in bars" if has_averages else "bar in seconds"
+    yield f"features: {_flow({'bar_s': fitted.bar_s} | averages)}", about
     checked = {"crash_move_pct": fitted.crash_move_pct} if fitted.crash_move_pct else {}
     yield f"text: {_flow({'keys': fitted.keys} | checked)}", "use only texts about these; [] uses all"
 

@@ -33,6 +33,7 @@ from quorum.runs.time_span import parse_span
 from quorum.runtime.allowance import COMMAND
 from quorum.runtime.environment import keys_restored
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.idle import in_sweep
 from quorum.schemas.errors import BookError
 from quorum.series.define import Function
 from quorum.strategies.columns.definition import ColumnsDefinition
@@ -230,7 +231,7 @@ def sweep(
     given = _Given(bars, followed, series or {}, known_at)
     with keyword_hints(changes):
         data, path, archive, caveats, naming = _prepared(book, rule, params, changes, archive, given, out)
-        data = with_allowed(data, allow)
+        data = in_sweep(with_allowed(data, allow), varied)
         built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(f"{built.name}-sweep", built, sources, varied, matrix) if out is None else Path(out)

@@ -54,7 +54,7 @@ def changed_settings(
         data["strategy"] = _with_rule(data.get("strategy", {}), rule, path.parent)
         data = after_change(data, ["strategy.rule"])
     if params is not None:
-        data = _merged(data, {"strategy": {"with": plain(params)}})
+        data = after_change(_merged(data, {"strategy": {"with": plain(params)}}), ["strategy.with"])
     sections = {name: value for name, value in changes.items() if "." not in name and name != "instruments"}
     listed = {name: value for name, value in changes.items() if name == "instruments"}
     paths = listed | {name: value for name, value in changes.items() if "." in name}

@@ -120,7 +120,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
         return self.resets.get(breaker, BREAKERS[breaker].reset) if breaker in BREAKERS else None
 
     def contradictions(self) -> Iterator[tuple[str, str]]:
-        """Yield each response and reset that could have no effect: the field, and what is wrong with it."""
+        """Yield each response and reset that names no breaker: the field, and what is wrong with it."""
         settings: dict[str, str] = {breaker: row.setting for breaker, row in BREAKERS.items()}
         for field, chosen in (("responses", self.responses), ("resets", self.resets)):
             for name in chosen:
@@ -129,8 +129,6 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
                         f"breakers.{field}.{name}",
                         f"is not a breaker that can be set; use one of {', '.join(settings)}",
                     )
-                elif getattr(self, settings[name]) is None:
-                    yield f"breakers.{field}.{name}", f"that breaker is off; set {settings[name]} or remove this"
 
 
 BREAKERS: dict[Breaker, BreakerRow] = {

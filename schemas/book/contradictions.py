@@ -30,10 +30,6 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
             yield f"text.{field}", "is longer than text.window_min, after which no question shows the text; shorten it"
     if book.venue.maker_bps + book.venue.taker_bps < 0:
         yield "venue.maker_bps", "the maker rebate is larger than the taker fee; lower the rebate, or raise taker_bps"
-    if book.strategy.settings and isinstance(book.strategy.rule, str):
-        yield "strategy.with", f"the rule {book.strategy.rule} has no parameters; its periods are under `features`"
-    if book.risk.order_quantity is not None and book.risk.sizing != "fixed_fraction":
-        yield "risk.sizing", "has no effect while risk.order_quantity fixes the size; remove one of them"
     yield from _unknown_market(book)
     yield from _replay_contradictions(book)
     yield from _document_contradictions(book)
@@ -42,7 +38,6 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     yield from _command_contradictions(book)
     yield from _check_contradictions(book)
     yield from _calendar_contradictions(book)
-    yield from _portfolio_contradictions(book)
     yield from _weight_vote_contradictions(book) if book.votes_on_weights else ()
     yield from _exit_contradictions(book)
     yield from _cost_contradictions(book)
@@ -81,31 +76,6 @@ def _calendar_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             yield "risk.hours", "would reject entries on daily bars, which are decided after the close; remove it"
     for name in sorted(book.calendars.keys() - {each.calendar for each in book.instruments}):
         yield f"calendars.{name}", f"no instrument has `calendar: {name}`; add that, or remove the calendar"
-    if book.strategy.flat_before_close_min and not (book.calendars and book.features.bar_s <= DAY_S):
-        yield "strategy.flat_before_close_min", "needs an instrument with a `calendar`, and bars of a day or less"
-
-
-def _portfolio_contradictions(book: Book) -> Iterator[tuple[str, str]]:
-    strategy = book.strategy
-    risk = book.risk
-    if not book.has_portfolio:
-        return
-    settings = {
-        "exits": book.exits.in_use,
-        "exits.stop_pct": book.exits.stop_pct,
-        "exits.take_profit_pct": book.exits.take_profit_pct,
-        "strategy.stop_atr": strategy.stop_atr,
-        "strategy.take_profit_atr": strategy.take_profit_atr,
-        "strategy.hold_exits": strategy.hold_exits,
-        "strategy.mode": strategy.mode == "override",
-        "risk.sizing": risk.sizing != "fixed_fraction",
-        "risk.order_quantity": risk.order_quantity,
-        "risk.min_reward_to_risk": risk.min_reward_to_risk,
-        "execution.route": book.execution.route,
-        **{f"instruments[{i}].roll_to": each.roll_to for i, each in enumerate(book.instruments)},
-    }
-    for field in filter(settings.get, settings):
-        yield field, "the weights of a @portfolio alone decide what is held and how much; remove this setting"
 
 
 def _weight_vote_contradictions(book: Book) -> Iterator[tuple[str, str]]:
@@ -304,8 +274,6 @@ def _currency_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 def _margin_contradictions(instrument: Instrument) -> Iterator[tuple[str, str]]:
     if instrument.kind == "spot":
-        if instrument.leverage != 1 or instrument.margin_mode != "cross":
-            yield "kind", "spot has no leverage and no margin mode; set `kind: perpetual` or `kind: future`"
         return
     settled_in = instrument.id.partition("@")[0].partition(":")[2].partition("-")[0]
     if implied_by(instrument.id) and settled_in != quote_of(instrument.id):
@@ -332,9 +300,8 @@ def _date_contradictions(instrument: Instrument, book: Book) -> Iterator[tuple[s
         if not re.fullmatch(r"\d{4}-\d\d-\d\d", date) or unix_time(date) is None:
             yield "tick_size_before", f"{date} is not a date such as 2001-01-29"
     if instrument.kind != "future":
-        if instrument.expiry or instrument.roll_to:
-            yield "kind", "only a future has `expiry` and `roll_to`; set `kind: future`"
-    elif instrument.expiry and not instrument.expires_at:
+        return
+    if instrument.expiry and not instrument.expires_at:
         yield "expiry", f"{instrument.expiry} is not a time such as 2024-03-15T13:30:00Z"
     elif not instrument.expiry and (instrument.roll_to or (book.accounts and instrument.traded)):
         which = "that rolls" if instrument.roll_to else "in a real account"

@@ -6,6 +6,9 @@ from quorum.schemas.book.settings import (
     Section,
     Share,
 )
+from quorum.schemas.zones import DAY_S
+
+_HOUR_S = 3_600
 
 
 class FeatureSettings(Section, frozen=True, kw_only=True):
@@ -26,3 +29,10 @@ class FeatureSettings(Section, frozen=True, kw_only=True):
     volatility_decay: Share = 0.94
     """Decay factor per bar of the exponentially weighted variance of returns. With 0.94, the newest squared return has
     a weight of 6 %."""
+
+
+def starter_averages(bar_s: int) -> tuple[int, int]:
+    """Return the periods of the fast and the slow average that `quorum new` writes for bars of this length."""
+    if bar_s < _HOUR_S:
+        return 60, 240
+    return (24, 96) if bar_s < DAY_S else (10, 50)

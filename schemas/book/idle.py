@@ -5,7 +5,10 @@ so. But a sweep, a what-if or `--set` may switch a part of the book off, and its
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cache
+from contextlib import suppress
+from copy import deepcopy
+from functools import cache, reduce
+from operator import getitem
 from typing import Any, NamedTuple
 
 from msgspec import NODEFAULT, Struct
@@ -16,7 +19,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.needs.trading import TRADING_NEEDS
 from quorum.schemas.book.needs.voting import VOTING_NEEDS
 from quorum.schemas.book.settings import Section
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import IdleSettingError
 
 NEEDS = (*TRADING_NEEDS, *VOTING_NEEDS)
 MAY_IDLE = "(may idle)"
@@ -49,19 +52,16 @@ def idle_settings(book: Book) -> Iterator[Idle]:
         for pattern in _patterns(need.settings):
             *parents, name = pattern.split(".")
             for steps, section in _sections(book, parents):
-                field = _fields(type(section))[name]
-                value = getattr(section, field.name)
-                if value == _default_of(field):
-                    continue
-                default = by_bar_length.get(pattern, _default_of(field))
-                if value != default and not need.is_met(book, section):
+                value, usual = _value_and_default(section, name)
+                default = by_bar_length.get(pattern, usual)
+                if value not in (usual, default) and not need.is_met(book, section):
                     yield Idle((*steps, name), value, default, pattern, need.advice)
 
 
 def refuse_idle(settings: Iterable[Idle]) -> None:
-    """Raise BookError for the first of these settings, if there is one."""
+    """Raise IdleSettingError for the first of these settings, if there is one."""
     for idle in settings:
-        raise BookError(f"has no effect {idle.advice}, at `{idle.path}`")
+        raise IdleSettingError(f"has no effect {idle.advice}, at `{idle.path}`")
 
 
 def without_idle(book: Book) -> Book:
@@ -82,9 +82,14 @@ def after_change(data: dict[str, Any], changed: Iterable[str]) -> dict[str, Any]
     return _marked(data, frozenset(pattern for pattern in switched_off if not _overlaps([pattern], paths)))
 
 
-def before_varying(data: dict[str, Any], varied: Iterable[str]) -> dict[str, Any]:
+def in_sweep(data: dict[str, Any], varied: Iterable[str]) -> dict[str, Any]:
     """Mark a book's parsed YAML for a sweep over these paths. A setting need not act in all of its runs."""
     return _marked(data, allowed_to_idle(data) | _depending_on(list(varied)))
+
+
+def as_stored(data: dict[str, Any], stored: Book) -> dict[str, Any]:
+    """Mark a book's parsed YAML, so that what an earlier release has accepted idle in `stored` is not refused now."""
+    return _marked(data, allowed_to_idle(data) | {idle.pattern for idle in idle_settings(stored)})
 
 
 def allowed_to_idle(data: object) -> frozenset[str]:
@@ -96,6 +101,24 @@ def allowed_to_idle(data: object) -> frozenset[str]:
 def without_mark(data: Any) -> Any:  # noqa: ANN401 - any parsed file
     """Return a book's parsed YAML with nothing but its settings."""
     return {name: value for name, value in data.items() if name != MAY_IDLE} if allowed_to_idle(data) else data
+
+
+def without_dropped(data: dict[str, Any], book: Book) -> dict[str, Any]:
+    """Return changed settings for a new file: without their mark, and without those that their `book` has dropped."""
+    if not allowed_to_idle(data):
+        return data
+    kept: dict[str, Any] = deepcopy(without_mark(data))
+    by_bar_length = defaults_for(book.features.bar_s)
+    has_universe = len(kept["instruments"]) != len(book.instruments)  # its indices are not those of the book
+    for pattern in (pattern for need in NEEDS for pattern in _patterns(need.settings)):
+        *parents, name = pattern.split(".")
+        for steps, section in () if has_universe and "instruments" in parents else _sections(book, parents):
+            value, usual = _value_and_default(section, name)
+            with suppress(LookupError):  # the file does not state it
+                written: Any = reduce(getitem, steps, kept)
+                if value == by_bar_length.get(pattern, usual) != written[name]:
+                    del written[name]
+    return kept
 
 
 def _marked(data: dict[str, Any], patterns: frozenset[str]) -> dict[str, Any]:
@@ -141,12 +164,21 @@ def _sections(value: Any, names: Sequence[str], steps: Steps = ()) -> Iterator[t
         yield from _sections(getattr(value, _fields(type(value))[names[0]].name), names[1:], (*steps, names[0]))
 
 
+def _value_and_default(section: Any, name: str) -> tuple[object, object]:  # noqa: ANN401
+    """Return a setting's value and the default of its type. For an entry of a map, None stands for its absence."""
+    if isinstance(section, dict):
+        return section.get(name), None
+    field = _fields(type(section))[name]
+    return getattr(section, field.name), _default_of(field)
+
+
 def _replaced(value: Any, steps: Sequence[Any], new: object) -> Any:  # noqa: ANN401
     if not steps:
         return new
     step, *rest = steps
     if isinstance(value, dict):
-        return value | {step: _replaced(value[step], rest, new)}
+        entries = value | {step: _replaced(value[step], rest, new)}
+        return {name: entry for name, entry in entries.items() if entry is not None}
     if isinstance(value, tuple):
         return (*value[:step], _replaced(value[step], rest, new), *value[step + 1 :])
     name = _fields(type(value))[step].name

@@ -1,10 +1,10 @@
 """Builds a book from the contents of its file and rejects invalid or contradictory settings."""
 
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.bar_defaults import defaults_for
@@ -13,9 +13,9 @@ from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.features import FeatureSettings
 from quorum.schemas.book.idle import (
-    MAY_IDLE,
     after_change,
     allowed_to_idle,
+    as_stored,
     idle_settings,
     refuse_idle,
     without_idle,
@@ -23,10 +23,10 @@ from quorum.schemas.book.idle import (
 )
 from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.instrument_names import steps_to, with_entries
-from quorum.schemas.book.logins import has_logins, refuse_logins, with_hidden_logins
+from quorum.schemas.book.logins import has_logins, refuse_logins
 from quorum.schemas.book.risk import SIZING_NUMBERS, RiskSettings
 from quorum.schemas.book.settings import Section, bounded
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import BookError, IdleSettingError
 
 Scalar = int | float | str | bool
 """A single value of a setting."""
@@ -37,10 +37,17 @@ def parse_book(data: object) -> Book:
 
     No setting of the result is idle. One that a change has switched off gets its default, and any other is refused.
     """
+    book = book_as_stated(data)
+    idle = list(idle_settings(book))
+    refuse_idle(each for each in idle if each.pattern not in allowed_to_idle(data))
+    return without_idle(book) if idle else book
+
+
+def book_as_stated(data: object) -> Book:
+    """Build a book like `parse_book`, but keep its idle settings."""
     refuse_logins(data)
-    allowed = allowed_to_idle(data)
     try:
-        data = _completed(_with_defaults(_with_sizing(without_mark(data), allowed)))
+        data = _completed(_with_defaults(_with_sizing(without_mark(data), allowed_to_idle(data))))
         book = msgspec.convert(data, Book)
         if (basket_s := max(map(book.basket_s, book.accounts), default=0)) > book.risk.max_order_delay_s:
             book = msgspec.convert(_with_default(data, "risk.max_order_delay_s", basket_s), Book)
@@ -48,25 +55,43 @@ def parse_book(data: object) -> Book:
         message = str(error).replace(" - at `key` in `", ", at a name in `").replace(" - at `", ", at `")
         raise BookError(message.replace("`$.", "`")) from None
     _check_values(book)
-    refuse_idle(each for each in idle_settings(book) if each.pattern not in allowed)
-    return without_idle(book)
+    return book
 
 
 def restated(stored: dict[str, Any]) -> dict[str, Any]:
     """Return a stored book's settings, which have every value, as the start of another book.
 
-    Earlier releases accepted idle settings, so those are not refused. A sizing number can select its method again.
-    Nor are the logins in URLs that they accepted, which are hidden.
+    The default sizing method and the inherited costs in `fees` are left out, so that they follow a change.
     """
-    stored = with_hidden_logins(stored)
-    with suppress(msgspec.ValidationError):  # `parse_book` reports it
+    try:
         book = msgspec.convert(stored, Book)
-        sizing = ("sizing", *SIZING_NUMBERS)
-        if all(getattr(book.risk, name) == getattr(RiskSettings(), name) for name in sizing):
-            stored = without_values(stored, [f"risk.{name}" for name in sizing])
-        if patterns := frozenset(each.pattern for each in idle_settings(book)):
-            return stored | {MAY_IDLE: patterns}
-    return stored
+    except msgspec.ValidationError:  # `parse_book` reports it
+        return stored
+    sizing = ("sizing", *SIZING_NUMBERS)
+    if all(getattr(book.risk, name) == getattr(RiskSettings(), name) for name in sizing):
+        stored = without_values(stored, [f"risk.{name}" for name in sizing])
+    if book.venue.fees:
+        stored = stored | {"venue": _without_inherited(stored["venue"])}
+    return as_stored(stored, book)
+
+
+def _without_inherited(venue: dict[str, Any]) -> dict[str, Any]:
+    """Undo `_with_fees`."""
+    fees = {}
+    for name, costs in venue["fees"].items():
+        parent = venue["fees"].get(venue_of(name), venue) if "@" in name else venue
+        stated = ("maker_bps", "taker_bps") if _is_per_unit(costs) else ()
+        fees[name] = {cost: value for cost, value in costs.items() if cost in stated or value != parent.get(cost)}
+    return venue | {"fees": fees}
+
+
+def as_read_now(stored: Book) -> Book:
+    """Return what the file of a stored book gives today, if an earlier release has ignored some of its settings."""
+    numbers = {idle.steps[-1] for idle in idle_settings(stored)}
+    methods = {method for number, method in SIZING_NUMBERS.items() if number in numbers}
+    if stored.risk.sizing == "fixed_fraction" and len(methods) == 1:
+        stored = replace(stored, risk=replace(stored.risk, sizing=methods.pop()))
+    return without_idle(stored)
 
 
 def _with_sizing(data: object, allowed_to_idle: frozenset[str]) -> object:
@@ -78,8 +103,10 @@ def _with_sizing(data: object, allowed_to_idle: frozenset[str]) -> object:
     methods = {SIZING_NUMBERS[name] for name in stated}
     if len(methods) == 1:
         return _with_default(data, "risk.sizing", methods.pop())
-    if any(f"risk.{name}" not in allowed_to_idle for name in stated):
-        raise BookError(f"{' and '.join(stated)} belong to different methods; keep those of one, at `risk.sizing`")
+    if stated and allowed_to_idle.isdisjoint(f"risk.{name}" for name in stated):
+        raise IdleSettingError(
+            f"{' and '.join(stated)} belong to different methods; keep those of one, at `risk.sizing`"
+        )
     return data
 
 
@@ -146,8 +173,12 @@ def _with_fees(venue: dict[str, Any]) -> dict[str, Any]:
 
 def _alone(fees: dict[str, Any]) -> dict[str, Any]:
     """Return costs in which a fee per share or contract replaces the basis points that they do not state."""
-    is_per_unit = any(fees.get(name) for name in ("fee_per_share", "fee_per_contract"))
-    return {"maker_bps": 0.0, "taker_bps": 0.0} | fees if is_per_unit else fees
+    return {"maker_bps": 0.0, "taker_bps": 0.0} | fees if _is_per_unit(fees) else fees
+
+
+def _is_per_unit(fees: dict[str, Any]) -> bool:
+    # A stored book writes amounts as text.
+    return any(fees.get(name) not in (None, 0, "0") for name in ("fee_per_share", "fee_per_contract"))
 
 
 def _with_kind(instrument: object) -> object:

@@ -46,8 +46,8 @@ class RiskSettings(Section, frozen=True, kw_only=True):
 
     order_pct: Percent | None = None
     """Size of a full position, as notional in percent of equity. Null divides equity equally among the traded symbols:
-    25 % each for four symbols, or for a `max_positions` of 4. It also caps every `sizing` method. Strategies that
-    return portfolio weights ignore it."""
+    25 % each for four symbols, or for a `max_positions` of 4. It also caps every `sizing` method. A portfolio's
+    weights and `order_quantity` take its place."""
     sizing: Literal["fixed_fraction", "volatility", "risk_per_trade", "kelly"] = "fixed_fraction"
     """How the size of an entry is computed. `fixed_fraction` uses `order_pct`, `volatility` aims at
     `target_volatility_pct`, `risk_per_trade` fixes the loss at the stop, and `kelly` applies the Kelly criterion to the

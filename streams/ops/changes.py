@@ -84,7 +84,7 @@ def start_of(registry: Registry, file: Book) -> Start:
     if (old := registry.files[file.name]) == file:
         return Start(running, file, running, is_edited=False)
     book = book_of(json.dumps(_merged(*(json.loads(settings_of(each)) for each in (running, old, file)))))
-    check_book(book)
+    check_book(book, running)
     for code in book.code:
         if code not in file.code and not may_run_live(code):
             raise BookError(f"{book.name} runs {code}, which is not trusted here; use `quorum books apply`")

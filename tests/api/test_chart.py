@@ -123,7 +123,7 @@ def test_zones_begin_where_they_were_confirmed_also_in_a_growing_log(folder: Pat
 
 
 def test_weights_are_those_held_also_across_a_split_and_in_the_report(folder: Path) -> None:
-    book = write_book(folder, [BTC], strategy={"rule": "third.py"})
+    book = write_book(folder, [BTC], strategy={"rule": "third.py"}, risk={"order_pct": None})
     source = library()["risk_parity"].source
     (folder / "third.py").write_text(source.replace("risk_parity(covariance(returns))", "{'BTC': 0.3}"))
     assert quorum("replay", book, "--out", folder / "weights").code == 0

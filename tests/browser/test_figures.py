@@ -94,12 +94,12 @@ def test_a_script_that_got_into_the_markup_does_not_run(tab: Page, tmp_path: Pat
 def rising_market(folder: Path, **settings: object) -> Path:
     """Write 60 days of rising prices, and return a book that trades them."""
     import_bars(folder, TOY, dates("2022-01-01", 60), range(100, 160))
-    return write_book(folder, [TOY], "LONG", "", features={"ema_fast": 2, "ema_slow": 12}, **settings)
+    return write_book(folder, [TOY], "LONG", "", **settings)
 
 
 def test_an_arena_reads_out_its_entrants_and_hides_them(tab: Page, tmp_path: Path) -> None:
     voting = {"models": {"trend": {"kind": "trend"}}, "analysts": {"models": ["trend"]}, "consensus": {"agree": 1}}
-    book = rising_market(tmp_path, **voting)
+    book = rising_market(tmp_path, features={"ema_fast": 2, "ema_slow": 12}, **voting)
     result = quorum("arena", book, "--samples=1", "--workers=1", "--json", "--out", tmp_path / "arena")
     returns = {each["name"]: each["return_pct"]["value"] for each in json.loads(result.out)["standings"]}
     open_file(tab, tmp_path / "arena/arena.html")

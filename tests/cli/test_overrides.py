@@ -21,7 +21,7 @@ BOOK = SESSION / "book.yaml"
         ("QUORUM_RISK_ORDER_PCT", "5", "risk.order_pct", 5.0),
         ("QUORUM_RISK_ORDER_PCT", "", "risk.order_pct", 40.0),
         ("QUORUM_BREAKERS_MAX_DRAWDOWN_PCT", "null", "breakers.max_drawdown_pct", None),
-        ("QUORUM_STRATEGY_HOLD_EXITS", "true", "strategy.hold_exits", True),
+        ("QUORUM_RISK_MANUAL_TRADES", "true", "risk.manual_trades", True),
         ("CONFIDENCE_THRESHOLD", "0.8", "risk.confidence_threshold", 0.8),
         ("MIN_SIMILAR_TRADES", "5", "rag.min_similar_trades", 5),
         ("MIN_WEIGHTED_WIN_RATE", "0.4", "rag.min_weighted_win_rate", 0.4),

@@ -147,7 +147,7 @@ def test_a_book_for_manual_trades_does_not_trade_the_example_rule(command):
 def test_a_running_book_keeps_what_it_assumed_but_may_assume_nothing_new(kind, exchange, monkeypatch, capsys):
     path = written(kind, exchange, without=["strategy.rule", "cash"])
     running = inspect_book(path)
-    monkeypatch.setattr(real_money, "_running", lambda *_, **__: running)
+    monkeypatch.setattr(real_money, "continued_book", lambda *_, **__: running)
     assert load_live_book(path, ()) == running
     assert "real.yaml must state strategy.rule, cash, the calendar of SPY@v" in capsys.readouterr().err
     assert load_live_book(path, ["instruments.0.calendar=XNYS"]).instruments[0].calendar == "XNYS"

@@ -192,7 +192,7 @@ def test_a_book_trades_raw_prices_with_splits_as_it_trades_adjusted_ones(tmp_pat
             folder,
             [STOCK],
             instruments=[{"id": STOCK, "tick_size": "0.000001", "lot_size": "0.000001"}],
-            features={"ema_fast": 2, "ema_slow": 5, "atr": 3},
+            features={"atr": 3} | ({} if rule else {"ema_fast": 2, "ema_slow": 5}),
             strategy={"rule": "rule.py" if rule else "ema_cross", "stop_atr": 2},
             risk={"order_pct": 20},
             exits={"trail_atr": 1.1, "break_even_atr": 0.6, "take_profit_pct": 3},

@@ -23,6 +23,7 @@ from quorum.schemas.events.parts import FigurePart
 from quorum.schemas.events.verdicts import QuestionAsked, TextPart, VerdictRequested
 from tests.support.agents.builders import at, bar, clock, news
 from tests.support.agents.scene import Scene, all_of, only
+from tests.support.settings.idle import dropping_idle
 from tests.support.simulation.harness import Observer
 
 ACME = "ACME@us"
@@ -61,7 +62,7 @@ def book_of(*names: str, bar_s: int = 86_400, **sections: Any) -> Book:
         "risk": {"order_pct": 10},
         "venue": {"slippage_bps": 0},
     }
-    return parse_book(usual | sections)
+    return parse_book(dropping_idle(usual | sections, "risk.order_pct"))
 
 
 def bars_of(book: Book) -> list[Event]:

@@ -109,7 +109,7 @@ def test_spy_in_a_euro_account_agrees_with_lean(tmp_path: Path, shared_data: Cal
             {"id": "EURUSD@x", "traded": False, "calendar": ""},
             {"id": "SPY@x", "currency": "USD", "lot_size": 1, "tick_size": 0.0001, "calendar": ""},
         ],
-        "risk": {"max_position_pct": 200, "max_exposure_pct": 200},
+        "risk": {"order_pct": None, "max_position_pct": 200, "max_exposure_pct": 200},
         "venue": {"fee_per_share": 0.005, "min_fee": 1},
     }
     book = write_book(tmp_path, [], currency="EUR", foreign_cash="borrow", **terms)

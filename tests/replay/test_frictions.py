@@ -39,7 +39,7 @@ BOOK = {
     "name": "idea",
     "cash": CASH,
     "instruments": [{"id": BTC, "lot_size": 1}],
-    "features": {"bar_s": 86_400, "ema_fast": 1, "ema_slow": 2, "rsi": 1, "atr": 1},
+    "features": {"bar_s": 86_400, "ema_fast": 1, "ema_slow": 2, "atr": 1},
     "venue": {"maker_bps": 0, "taker_bps": 0, "slippage_bps": 0, "borrow_pct": 0, "debit_pct": 0, "funding_pct": 0},
 }
 OPENS = [100, 100, 101, 103, 104, 108, 111, 109, 107, 113, 115, 112, 111, 105, 102, 104, 107, 112, 118]

@@ -101,7 +101,9 @@ def test_one_leg_of_a_hedge_trips_no_breaker(side: int, most_delay_ms: int) -> N
 
 def test_a_model_that_is_held_up_trades_like_the_same_rule(tmp_path: Path) -> None:
     settings = HOURLY | {"breakers": {"flash_move_pct": 3, "cooldown_min": 90}}
-    model = load_book(write_model(tmp_path, "size * (strength > 50)", "rsi(2)", **settings))
+    model = load_book(
+        write_model(tmp_path, "size * (strength > 50)", "rsi(2)", **settings | {"features": {"bar_s": 3600}})
+    )
     code = rule_file("return strength > 50", "strength=rsi(2)")
     assert decisions(model) == decisions(replace(model, strategy=replace(model.strategy, rule=code)))
 
@@ -142,7 +144,7 @@ def bad_day(account):
 @pytest.mark.parametrize("kind", ["spot", "perpetual"])
 def test_a_fill_inside_a_late_bar_comes_before_the_payment_at_its_end(kind: str) -> None:
     code = rule_file("return Want(SHORT, stop=bar.close * 1.002)")
-    venue = HOURLY["venue"] | {"borrow_pct": 36.5}
+    venue = HOURLY["venue"] | ({"borrow_pct": 36.5} if kind == "spot" else {})
     book = rule_book(code, [{"id": BTC, "kind": kind}], **HOURLY | {"venue": venue})
     times = map(at, range(480, 14_000, 480))
     rates = [FundingSettled(id=str(t), key=BTC, occurred_at=t, observed_at=t, rate=0.001) for t in times]

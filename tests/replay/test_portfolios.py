@@ -38,7 +38,8 @@ def book_with(
         import_text(folder, f"{name}/USD@x", f"date,open,high,low,close,volume\n{rows}")
     instruments = [{"id": f"{name}/USD@x", "lot_size": 1, "calendar": calendar} for name in prices]
     usual: dict[str, Any] = {"instruments": instruments, "cash": 10_000, "replay": {"allow": ["split"]}}
-    book = write_book(folder, [], **usual | changes)
+    risk = {"order_pct": None} | changes.pop("risk", {})
+    book = write_book(folder, [], risk=risk, **usual | changes)
     (folder / "rule.py").write_text(code.source)
     return book
 

@@ -113,7 +113,7 @@ def rising(folder: Path, times: list[str], *names: str) -> None:
 
 def monthly(folder: Path, days: int, *options: str, reads: str = "close") -> list[WeightsWanted]:
     """Return the calls of a monthly portfolio whose weights show what it has read."""
-    book = write_book(folder, [], instruments=LISTED, features={"bar_s": days * 86_400})
+    book = write_book(folder, [], instruments=LISTED, features={"bar_s": days * 86_400}, risk={"order_pct": None})
     (folder / "rule.py").write_text(
         "from quorum import portfolio\nfrom quorum.indicators import across, close, sma\n"
         f"@portfolio(every='month')\ndef weights(day, seen=across({reads})):\n"

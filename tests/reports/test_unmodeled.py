@@ -26,7 +26,7 @@ VOTING: dict[str, Any] = {
     "models": {"vader": {"kind": "vader"}},
     "analysts": {"models": ["vader"], "every_min": 1440},
     "consensus": {"agree": 1},
-    "strategy": {"rule": "none", "mode": "override", "override_confidence": 0.3, "bias_ttl_min": 1440},
+    "strategy": {"rule": "none", "mode": "override", "bias_ttl_min": 1440},
 }
 
 

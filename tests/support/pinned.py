@@ -3,6 +3,9 @@
 from collections.abc import Mapping
 from typing import Any
 
+from quorum.schemas.book.code import Code
+from quorum.strategies.library import library
+
 SECTIONS: dict[str, dict[str, Any]] = {
     "risk": {"order_pct": 10.0, "max_position_pct": 25.0, "max_exposure_pct": 100.0, "max_price_age_s": 300},
     "venue": {"latency_ms": 100, "max_volume_pct": 10.0},
@@ -39,8 +42,18 @@ def pinned(settings: Mapping[str, Any]) -> dict[str, Any]:
     book = {"mark_every_min": 60, **settings}
     for name, values in SECTIONS.items():
         book[name] = dict.fromkeys(OFF.get(name, ())) | values | book.get(name, {})
+    if "order_pct" not in settings.get("risk", {}) and has_own_size(book):
+        del book["risk"]["order_pct"]
     book["instruments"] = [{"min_notional": 10} | each for each in book["instruments"]]
     book["models"] = {name: {"latency_ms": 200} | each for name, each in book.get("models", {}).items()}
     if book.get("accounts"):
         book = {"cash": 100_000} | book | {"strategy": {"rule": "ema_cross"} | book["strategy"]}
     return book
+
+
+def has_own_size(book: Mapping[str, Any]) -> bool:
+    """Return whether weights or a fixed quantity size a book's orders, so that `order_pct` would be idle."""
+    rule = book.get("strategy", {}).get("rule")
+    code = library().get(rule) if isinstance(rule, str) else rule
+    has_portfolio = rule == "portfolio_vote" or (isinstance(code, Code) and code.has_portfolio)
+    return has_portfolio or bool(book.get("risk", {}).get("order_quantity"))

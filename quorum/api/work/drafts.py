@@ -36,6 +36,7 @@ from quorum.runs.time_span import as_setting, parse_span
 from quorum.schemas.book.bar_defaults import of_bar_length
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.book.idle import in_sweep
 from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
@@ -296,7 +297,8 @@ class Planner:
             advice = "use fewer values, or sweep in a terminal"
             raise BookError(f"these are {self.swept:,} runs, and a page starts up to {MAX_SWEPT:,}; {advice}")
         rows = [dict(zip(self.varied, values, strict=True)) for values in product(*self.varied.values())]
-        books = [self.workspace.book(with_values(settings, x)) for x in ([rows[0], rows[-1]] if is_preview else rows)]
+        built = [rows[0], rows[-1]] if is_preview else rows
+        books = [self.workspace.book(in_sweep(with_values(settings, row), self.varied)) for row in built]
         if any(each.asked != book.asked for each in books):  # spending was judged by the models of `book`
             raise BookError("a sweep from a page cannot vary which models are asked; use a terminal")
         return books

@@ -85,6 +85,7 @@ def sweep(
         from quorum.research.experiments.sweep_questions import asking_books
         from quorum.research.experiments.sweep_runner import PAGE, Sweeper, local_pool
         from quorum.runs.study import BACKTESTS, STUDY_FILES, UNFINISHED, newest_study
+        from quorum.schemas.book.idle import in_sweep
 
     if ray and workers:
         raise BookError("--ray uses every core of the cluster; leave out --workers")
@@ -101,6 +102,7 @@ def sweep(
         raise BookError(f"{file}: say what to vary, as in --vary risk.order_pct=1:20:1")
     varied = variations(vary)
     check_not_varied(overrides, varied)
+    data = in_sweep(data, varied)
     settings = settings_of(varied)
     sources = Sources.of(build_book(data, file), file, archive, parse_span(start, end), verdicts, cassette=cassette)
     folder = out or Path("runs") / f"{file.stem}-sweep"

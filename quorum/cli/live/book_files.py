@@ -5,9 +5,11 @@ from pathlib import Path
 
 from quorum.books.definitions import missing_definitions
 from quorum.books.files import admit_book, read_settings, require_checked
-from quorum.cli.live.real_money import stated_book
+from quorum.cli.live.real_money import continued_book, stated_book
 from quorum.cli.printing import tell
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.idle import as_stored
+from quorum.schemas.errors import IdleSettingError
 from quorum.strategies.isolation import run_isolated
 from quorum.strategies.runtime import check_code
 
@@ -19,7 +21,17 @@ def load_live_book(path: Path, overrides: Sequence[str] | None, *, is_simulated:
     as does one that `is_simulated`. Its Python files are checked in a child process.
     """
     settings = read_settings(path, overrides)
-    book = admit_book(settings, path)
+    try:
+        book = admit_book(settings, path)
+    except IdleSettingError as error:
+        # An earlier release has accepted it, and a book with positions must be able to start again.
+        running = continued_book(
+            str(settings.get("name")), is_simulated=is_simulated, has_accounts=bool(settings.get("accounts"))
+        )
+        if running is None:
+            raise
+        book = admit_book(as_stored(settings, running), path)
+        tell(f"warning: {book.name} continues as it ran, but a new book would be refused. {error}")
     require_checked(book, path)
     run_isolated([book], None, check_code, book)
     book = stated_book(settings, book, path, is_simulated=is_simulated)

@@ -263,7 +263,7 @@ def rename(
     """
     import msgspec
 
-    from quorum.schemas.book.parse import parse_book
+    from quorum.schemas.book.parse import parse_book, restated
     from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.ops.changes import change_request
     from quorum.streams.transports.embedded.log import EmbeddedLog
@@ -282,7 +282,7 @@ def rename(
     desk = running_desk(book)
     cash = settings.cash if desk is None else valuation.cash(desk)
     try:
-        renamed = parse_book(msgspec.to_builtins(settings) | {"name": name, "cash": f"{cash:f}"})
+        renamed = parse_book(restated(msgspec.to_builtins(settings)) | {"name": name, "cash": f"{cash:f}"})
     except BookError as error:
         raise QuorumError(f"{name}: {error}") from None
     retire(book, f"renamed to {name}", operator, wait_s)

@@ -32,7 +32,7 @@ def stated_book(settings: dict[str, Any], file: Book, path: Path, *, is_simulate
     Raises BookError if it has real money and leaves out what that must state, unless it `is_simulated`.
     """
     may_differ = file.accounts and (unstated_settings(settings, file) or with_venue_calendars(file, None) != file)
-    running = _running(file.name, is_simulated=is_simulated) if may_differ else None
+    running = continued_book(file.name, is_simulated=is_simulated) if may_differ else None
     book = with_venue_calendars(file, running)
     unstated = unstated_settings(settings, book)
     if not unstated:
@@ -73,12 +73,12 @@ def _summary_parts(book: Book) -> Iterator[str]:
         yield f"calendar: {', '.join(sorted(calendars))}"
 
 
-def _running(name: str, *, is_simulated: bool) -> Book | None:
+def continued_book(name: str, *, is_simulated: bool, has_accounts: bool = True) -> Book | None:
     """Return the settings of the live book that a file would continue, or None if there is none."""
     from quorum.streams.transports.embedded.log import EmbeddedLog
     from quorum.streams.workers.sequencer.registry import loaded_registry
 
-    name += PAPER_SUFFIX if is_simulated else ""
+    name += PAPER_SUFFIX if is_simulated and has_accounts else ""
     books: tuple[Book, ...] = ()
     if is_kafka_chosen() and not is_simulated:
         from quorum.streams.kafka_log import KafkaLog

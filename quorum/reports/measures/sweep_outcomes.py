@@ -164,12 +164,6 @@ def sweep_caveats(outcomes: Sequence[SweepOutcome]) -> Iterator[str]:
 
 _Level = float | Literal["price", "other"]
 """How an entry's stop or take-profit was given: in percent, as a price, or else in ATRs or not at all."""
-_METHOD_OF = {
-    "target_volatility_pct": "volatility",
-    "risk_per_trade_pct": "risk_per_trade",
-    "kelly_fraction": "kelly",
-    "min_kelly_trades": "kelly",
-}
 _LIMITS = ("max_position_pct", "max_exposure_pct", "max_order_notional", "max_orders_per_day", "max_price_age_s")
 
 
@@ -207,13 +201,6 @@ class SettingsWatch:
         if not self._maker_fills:
             found["venue.maker_bps"] = "no order rested at the venue, so every fill paid the taker fee"
         found |= self._unused_levels(book)
-        if book.strategy.mode != "override":
-            found["strategy.override_confidence"] = f"strategy.mode is {book.strategy.mode}"
-        if book.risk.order_quantity is not None:
-            found["risk.order_pct"] = "risk.order_quantity fixes the size"
-        for setting, method in _METHOD_OF.items():
-            if method != book.risk.sizing:
-                found[f"risk.{setting}"] = f"risk.sizing is {book.risk.sizing}"
         for rule, row in BREAKERS.items():
             if rule not in self._met:
                 found[f"breakers.{row.setting}"] = "that breaker never tripped"

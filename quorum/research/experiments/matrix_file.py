@@ -16,7 +16,7 @@ from quorum.research.experiments.folds import joined
 from quorum.research.experiments.matrix_schema import Matrix, RankBy
 from quorum.research.experiments.plan import BookFile, ExperimentPlan, Window
 from quorum.runs.time_span import parse_span
-from quorum.schemas.book.idle import before_varying
+from quorum.schemas.book.idle import in_sweep
 from quorum.schemas.book.logins import refuse_logins
 from quorum.schemas.errors import BookError
 
@@ -46,7 +46,7 @@ def load_plan(path: Path, overrides: list[str] | None = None) -> ExperimentPlan:
     built = []
     for name in matrix.books:
         file = path.parent / name
-        data = before_varying(read_settings(file, overrides, matrix.archive or None), [*varied, *others])
+        data = in_sweep(read_settings(file, overrides, matrix.archive or None), [*varied, *others])
         book = build_book(data, file)
         archive = place_of(matrix.archive) if matrix.archive else archive_of(book, file.absolute(), None)
         if isinstance(archive, Path):  # workers may run in another folder

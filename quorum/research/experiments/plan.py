@@ -6,7 +6,7 @@ candidate is judged on all of them together.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import product
+from itertools import chain, product
 from random import Random
 from typing import Any, NamedTuple
 
@@ -17,6 +17,7 @@ from quorum.reports.measures.sweep_outcomes import Setting
 from quorum.research.experiments.combinations import Build
 from quorum.research.experiments.matrix_schema import Matrix
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.idle import in_sweep
 from quorum.schemas.book.parse import Scalar, with_values
 from quorum.schemas.book.strategy import LARGEST_PARAMETER
 from quorum.schemas.errors import QuorumError
@@ -119,7 +120,9 @@ class ExperimentPlan:
     def _build(self, candidate: Configuration) -> Book:
         file = self.books[candidate.book]
         with_models = with_values(file.data, self.matrix.models.get(candidate.models, {}))
-        book = file.build(with_values(with_models, dict(candidate.parameters)))
+        parameters = dict(candidate.parameters)
+        varied = chain(parameters, *self.matrix.models.values())
+        book = file.build(in_sweep(with_values(with_models, parameters), varied))
 
         # A search builds books for hours, and must not compare two edits of a file.
         names = tuple(

@@ -16,6 +16,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.migration import is_current
+from quorum.schemas.book.parse import as_read_now
 from quorum.schemas.book.venue import VenueSettings
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
@@ -173,9 +174,9 @@ def file_of(settings: str) -> Book:
     """Return what the file from which these settings were read says now, if nobody has edited it. Raises BookError.
 
     Where a release without default rates has read 0, the file now has the defaults. That is no edit, so a running book
-    keeps its rates.
+    keeps its rates. So it keeps its size, where an earlier release has ignored a sizing number.
     """
-    book = book_of(settings)
+    book = as_read_now(book_of(settings))
     if is_current(settings):
         return book
 

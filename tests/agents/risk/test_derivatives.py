@@ -82,7 +82,7 @@ def test_an_entry_gets_only_the_margin_that_other_positions_and_orders_leave(*, 
 @pytest.mark.parametrize(
     ("instrument", "why"),
     [
-        ({"id": BTC, "leverage": 2}, "spot has no leverage"),
+        ({"id": BTC, "leverage": 2}, "has no effect on spot"),
         ({"id": "BTC/USD:BTC@x"}, "use a linear contract"),
         ({"id": "BTC/EUR:EUR@x"}, "is quoted in EUR"),
         ({"id": "BTC/USD:USD@x", "leverage": 200}, "liquidated at once"),

@@ -13,7 +13,7 @@ models:
   trend: {kind: trend}
 analysts: {models: [vader, finance, trend]}
 consensus: {agree: 2, fallback: trend}
-strategy: {mode: advisory, override_confidence: 0.3, stop_atr: 1.5, take_profit_atr: 2.0}
+strategy: {mode: advisory, stop_atr: 1.5, take_profit_atr: 2.0}
 risk: {order_pct: 40.0, max_position_pct: 25.0, max_exposure_pct: 100.0, max_order_notional: 9000.0}
 breakers: {max_drawdown_pct: 4.0, max_daily_loss_pct: 1.0, max_losing_streak: 3, flash_move_pct: 1.5, cooldown_min: 10}
 venue: {latency_ms: 150, max_volume_pct: 10.0}

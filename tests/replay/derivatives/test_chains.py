@@ -77,7 +77,7 @@ def trades(folder: Path, wants: str, contracts: list[dict[str, Any]], changes: d
     spreads = {OLD: 0, NEW: 20}
     for name, spread in spreads.items():
         import_bars(folder, name, HOURS, [price + spread for price in PRICES])
-    settings = {"features": {"bar_s": 3600, "atr": 2, "ema_fast": 1, "ema_slow": 2}, "risk": {"order_quantity": 12}}
+    settings = {"features": {"bar_s": 3600}, "risk": {"order_quantity": 12}}
     book = write_book(folder, [], instruments=contracts, **(settings | changes))
     (folder / "rule.py").write_text(RULE.format(wants=wants, reenters=True))
     summary_of(book)
@@ -102,7 +102,7 @@ def trades(folder: Path, wants: str, contracts: list[dict[str, Any]], changes: d
         ("LONG if hour == 3 else Want(1, stop=held.entry - 3) if held.side else last", {}),
         ("LONG if hour == 3 else 0 if bar.close < held.peak - 4 else last", {}),
         ("Want(1, stop=50) if hour == 3 else last", {"exits": {"max_hold_min": 1320}}),
-        ("Want(1, stop=50) if hour == 3 else last", {"exits": {"trail_atr": 7}}),
+        ("Want(1, stop=50) if hour == 3 else last", {"exits": {"trail_atr": 7}, "features": {"bar_s": 3600, "atr": 2}}),
         (
             "Want(1, stop=97, take_profit=107) if hour == 3 else last",
             {"risk": {"min_reward_to_risk": 2, "order_quantity": 12}},
@@ -133,7 +133,7 @@ def filled(folder: Path, bars: dict[str, dict[int, str]], source: str, **changes
         rows = ((at, bars.get(name, {}).get(hour, "100,101,99,100")) for hour, at in enumerate(HOURS[:30]))
         lines = "".join(f"{at},{prices},1e9\n" for at, prices in rows if prices)
         import_text(folder, name, "date,open,high,low,close,volume\n" + lines)
-    settings = {"features": {"bar_s": 3600, "atr": 2}, "risk": {"order_pct": 10}}
+    settings = {"features": {"bar_s": 3600}, "risk": {"order_pct": 10}}
     book = write_book(folder, [], instruments=CHAIN, **(settings | changes))
     (folder / "rule.py").write_text(source)
     summary_of(book)
@@ -184,7 +184,9 @@ def test_a_roll_does_not_wait_for_a_silent_contract_beyond_its_time_limit(
 def test_a_model_stays_out_of_the_next_contract_after_its_stop(tmp_path: Path) -> None:
     (tmp_path / "level.txt").write_text("0")
     source = SOURCE.format(feature="close", answer="size + 0 * strength")
-    assert [name for name, _ in bought(tmp_path, source, 90, strategy={"stop_atr": 3})] == [OLD]
+    assert [
+        name for name, _ in bought(tmp_path, source, 90, strategy={"stop_atr": 3}, features={"bar_s": 3600, "atr": 2})
+    ] == [OLD]
 
 
 def test_a_lesson_does_not_judge_a_roll(tmp_path: Path) -> None:

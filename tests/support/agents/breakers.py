@@ -33,7 +33,14 @@ RISK = {"order_pct": 50, "max_position_pct": 90, "max_exposure_pct": 200, "max_p
 
 def book_with(risk: dict[str, Any] | None = None, cash: int = 100_000, models: int = 0, **breakers: Any) -> Book:
     settings = {"cooldown_min": 10, "rate_window": 10} | breakers
-    return target_book([BTC, ETH], models, cash=cash, risk=RISK | (risk or {}), breakers=settings)
+    return target_book(
+        [BTC, ETH],
+        models,
+        cash=cash,
+        risk=RISK | (risk or {}),
+        breakers=settings,
+        may_idle=("breakers.cooldown_min", "breakers.rate_window"),
+    )
 
 
 class Stage(Scene):

@@ -19,6 +19,7 @@ from quorum.schemas.events.control import (
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from tests.support.pinned import pinned
+from tests.support.settings.idle import PERIODS, dropping_idle
 
 T0 = 1_704_067_200 * NS_PER_S
 """2024-01-01, midnight UTC."""
@@ -37,8 +38,13 @@ def minutes_of(ns: int) -> float:
     return (ns - T0) / NS_PER_MIN
 
 
-def make_book(instruments: Sequence[str | dict[str, Any]] = (BTC,), models: int = 3, **sections: Any) -> Book:
-    """Parse a book with short indicators and `models` voting models; `sections` change its other settings."""
+def make_book(
+    instruments: Sequence[str | dict[str, Any]] = (BTC,), models: int = 3, may_idle: Sequence[str] = (), **sections: Any
+) -> Book:
+    """Parse a book with short indicators and `models` voting models; `sections` change its other settings.
+
+    The settings in `may_idle` are dropped if nothing in the book reads them.
+    """
     names = [f"m{i}" for i in range(models)]
     settings: dict[str, Any] = {
         "name": "book",
@@ -52,7 +58,7 @@ def make_book(instruments: Sequence[str | dict[str, Any]] = (BTC,), models: int 
     for name, section in sections.items():
         mergeable = isinstance(section, dict) and isinstance(settings.get(name), dict)
         settings[name] = {**settings[name], **section} if mergeable else section
-    return parse_book(pinned(settings))
+    return parse_book(dropping_idle(pinned(settings), *PERIODS, "risk.order_pct", *may_idle))
 
 
 def target_book(instruments: Sequence[str | dict[str, Any]] = (BTC,), models: int = 0, **sections: Any) -> Book:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.cli.commands import quorum
-from tests.support.pinned import pinned
+from tests.support.pinned import has_own_size, pinned
 
 FREE_OF_COSTS = {
     "name": "small",
@@ -61,6 +61,8 @@ def write_book(folder: Path, ids: Sequence[str], wants: str = "LONG", parameters
     book: dict[str, Any] = FREE_OF_COSTS | {"instruments": [{"id": each} for each in ids]}
     for name, value in changes.items():
         book[name] = book.get(name, {}) | value if isinstance(value, dict) else value
+    if has_own_size(book) and "order_pct" not in changes.get("risk", {}):
+        book["risk"] = book["risk"] | {"order_pct": None}
     (folder / "book.yaml").write_text(json.dumps(pinned(book)))
     return folder / "book.yaml"
 

@@ -51,6 +51,9 @@ class Case(NamedTuple):
     code: str = ""
 
 
+_LIMITS = {"max_position_pct": 60, "max_exposure_pct": 100, "max_orders_per_day": 100}
+
+
 def _book(exchange: str, bar_s: int, **more: object) -> dict[str, Any]:
     """Limits on losses are off, because they make a book depend on its fills."""
     limits = "max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss"
@@ -58,9 +61,9 @@ def _book(exchange: str, bar_s: int, **more: object) -> dict[str, Any]:
     return {
         "name": NAME,
         "cash": CASH,
-        "features": {"bar_s": bar_s, "ema_fast": 3, "ema_slow": 6},
+        "features": {"bar_s": bar_s},
         "strategy": {"rule": "rule.py"},
-        "risk": {"order_pct": ORDER_PCT, "max_position_pct": 60, "max_exposure_pct": 100, "max_orders_per_day": 100},
+        "risk": {"order_pct": ORDER_PCT, **_LIMITS},
         "breakers": {**dict.fromkeys(off), "max_rejected_orders_pct": 25},
         "venue": {"maker_bps": 0, "taker_bps": 0 if exchange == "alpaca" else 5, "slippage_bps": 0},
         "accounts": {exchange: {"exchange": exchange, **dict.fromkeys(limits, CASH)}},
@@ -73,6 +76,7 @@ _STOCKS = [
     {"id": name, "calendar": "XNYS", "lot_size": 1, "tick_size": "0.01", "shortable": False} for name in markets.STOCKS
 ]
 _VOTE = {
+    "features": {"bar_s": 14_400, "ema_fast": 3, "ema_slow": 6},
     "text": {"keys": ["BTC"], "window_min": NEWS_WINDOW_NS // NS_PER_MIN},
     "models": {"vader": {"kind": "vader"}},
     "analysts": {"models": ["vader"], "every_min": 240, "on_news": False},
@@ -80,7 +84,9 @@ _VOTE = {
     "strategy": {"rule": "none"},
 }
 CASES = {
-    "stocks": Case(markets.stocks, _book("alpaca", 86_400, currency="USD", instruments=_STOCKS), PORTFOLIO),
+    "stocks": Case(
+        markets.stocks, _book("alpaca", 86_400, currency="USD", instruments=_STOCKS, risk=_LIMITS), PORTFOLIO
+    ),
     "perpetuals": Case(markets.coins, _book("binanceusdm", 3_600, currency="USDT", instruments=[_BTC, _ETH]), RULE),
     "news": Case(markets.coin_with_news, _book("binanceusdm", 14_400, currency="USDT", instruments=[_BTC], **_VOTE)),
 }

@@ -50,7 +50,9 @@ def book_of(mode: str = "override", instruments: int = 2, **changes: object) -> 
         "analysts": AnalystSettings(models=("vader", "finance", "trend")),
         "models": {name: ModelSettings(kind=name) for name in ("vader", "finance", "trend")},
         "consensus": ConsensusSettings(agree=1),
-        "strategy": StrategySettings(mode=mode, stop_atr=2.0, take_profit_atr=3.0, override_confidence=0.3),  # type: ignore[arg-type]
+        "strategy": StrategySettings(
+            mode=mode, stop_atr=2.0, take_profit_atr=3.0, override_confidence=0.3 if mode == "override" else 0.8
+        ),  # type: ignore[arg-type]
         "risk": RiskSettings(order_pct=40.0, max_position_pct=25.0, max_exposure_pct=100.0, max_orders_per_day=40),
         "breakers": BreakerSettings(
             max_drawdown_pct=4.0, max_daily_loss_pct=1.0, max_losing_streak=3, flash_move_pct=1.0

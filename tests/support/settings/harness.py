@@ -5,6 +5,7 @@ default that is the log of a backtest of five hours in memory, which contains no
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from copy import deepcopy
 from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -21,6 +22,7 @@ from quorum.schemas.book.jsonschema import book_schema, sections, settings_in
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import Command
+from quorum.strategies.host.errors import StrategyAnswerError
 from tests.support.replay.market import IDS, Market, engine_of
 from tests.support.replay.memorylog import MemoryLog
 
@@ -84,11 +86,14 @@ def every_setting() -> list[str]:
 
 def book_with(*changes: Settings) -> Book:
     """Return the plain book with these settings, as if its file stated them all. Raises BookError."""
+    return parse_settings(_stating(*changes), FOLDER / "book.yaml")
+
+
+def _stating(*changes: Settings) -> dict[str, Any]:
     data = PLAIN
     for values in changes:
-        for path, value in values.items():
-            data = with_values(data, {path: value})
-    return parse_settings(without_mark(data), FOLDER / "book.yaml")
+        data = with_values(data, deepcopy(values))
+    return without_mark(data)
 
 
 def faults_of(setting: str, case: Case) -> Iterator[str]:
@@ -108,6 +113,15 @@ def faults_of(setting: str, case: Case) -> Iterator[str]:
             yield f"{path} is accepted and ignored without {' and '.join(left_out)}"
 
 
+def is_ignored_with(setting: str, case: Case, strategy: Settings) -> bool:
+    """Return whether a book with another kind of strategy accepts a setting, and behaves the same."""
+    case = case._replace(scene={**case.scene, **strategy})
+    try:
+        return not _acts(_path_of(setting, case), case, case.needs)
+    except BookError, StrategyAnswerError:
+        return False
+
+
 def _acts(path: str, case: Case, needs: Settings) -> bool:
     before = book_with(case.scene, needs, {} if case.instead_of is None else {path: case.instead_of})
     after = book_with(case.scene, needs, {path: case.value})
@@ -121,7 +135,7 @@ def _observed(observe: Observer, book: bytes) -> object:
 
 def _path_of(setting: str, case: Case) -> str:
     """Return a setting's path with a name or an index in place of each `*`."""
-    data: Any = with_values(with_values(PLAIN, case.scene), case.needs)
+    data: Any = _stating(case.scene, case.needs)
     steps = []
     for name in setting.split("."):
         step = name

@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from quorum.schemas.book.book import Book, Instrument, settings_of
-from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
+from tests.support.settings.idle import keeping_idle
 from tests.support.simulation.hostile import MODELS, random_exits
 from tests.support.simulation.own_files import RISK_FILES, RULES
 
@@ -143,6 +143,6 @@ def edited(random: Random, book: Book, known: Sequence[Instrument]) -> Book:
         for edit in random.choices(EDITS, k=random.choice((1, 1, 1, 2, 5))) if random.random() < 0.97 else [_nothing]:
             edit(random, settings, known)
         try:
-            return parse_book(settings)
+            return keeping_idle(settings)
         except BookError:
             continue  # not a valid book; draw again

@@ -23,7 +23,7 @@ from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.lessons import RagSettings
-from quorum.schemas.book.parse import parse_book, with_values
+from quorum.schemas.book.parse import with_values
 from quorum.schemas.events.control import (
     BacklogFound,
     BookPaused,
@@ -35,6 +35,7 @@ from quorum.schemas.events.control import (
     TradeWithdrawn,
 )
 from tests.support.pinned import pinned
+from tests.support.settings.idle import keeping_idle
 from tests.support.strategies.rules import rule_file
 
 START = 19_723 * NS_PER_DAY  # 2024-01-01
@@ -92,7 +93,7 @@ class Scenario(NamedTuple):
     def with_settings(self, values: Mapping[str, object]) -> Scenario:
         """Return the scenario with other settings, which are named by their dotted paths."""
         settings = with_values(msgspec.json.decode(settings_of(self.book)), msgspec.to_builtins(values))
-        return self._replace(book=parse_book(settings))
+        return self._replace(book=keeping_idle(settings))
 
     def with_input(self, kind: type[Event], share: float, **fields: Any) -> Scenario:
         """Return the scenario with one more input, once a share of the market data has passed."""
@@ -310,7 +311,7 @@ def _book(random: Random, instruments: list[dict[str, Any]], minutes: int) -> Bo
             "max_volume_pct": random.choice((1.0, 10.0, 10.0, 100.0, None)),
         },
     }
-    return parse_book(pinned(settings))
+    return keeping_idle(pinned(settings))
 
 
 # Operators

@@ -135,7 +135,7 @@ def _book(rng: Random, kind: str, partition: int) -> Book:
         "name": name,
         "currency": "USDT",
         "instruments": [{"id": each, **sizes} for each in instruments],
-        "features": {"bar_s": 2, "ema_fast": 2, "ema_slow": 3, "rsi": 2, "atr": 2},
+        "features": {"bar_s": 2, "ema_fast": 2, "ema_slow": 3, "atr": 2},
         "text": {"keys": ["BTC"]},
         "strategy": {"mode": "advisory", "stop_atr": rng.choice([1, 3]), "take_profit_atr": rng.choice([2, 6])},
         "risk": {"order_pct": 20, "max_exposure_pct": rng.choice([30, 100]), "manual_trades": True},

@@ -12,12 +12,12 @@ from quorum.replay.exchange.instrument_orders import Listing
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.series.define import Bar, Definition, rule
 from quorum.series.portfolio import Day, portfolio
 from quorum.strategies.host.host import CodeHost
 from tests.support.pinned import pinned
+from tests.support.settings.idle import keeping_idle
 from tests.support.simulation.hostile import START, Row, frame_of
 
 
@@ -102,7 +102,7 @@ def daily_book(symbols: Iterable[str] = "A", instrument: dict[str, Any] | None =
     }
     for name, section in sections.items():
         settings[name] = settings.get(name, {}) | section if isinstance(section, dict) else section
-    return parse_book(with_calendars(pinned(settings)))
+    return keeping_idle(with_calendars(pinned(settings)))
 
 
 def scripted(*answers: object, **others: Sequence[object]) -> Definition:

@@ -129,8 +129,12 @@ demo-answers: .venv-local/.ready #: Record the demo's answers again (3.4 GB; nee
 	@.venv-local/bin/python deploy/record_demo.py
 
 .PHONY: training
-training: .venv-train/.ready #: Build .venv-train (5 GB, with PyTorch), and test training on a tiny model
-	@.venv-train/bin/python -m pytest -q -rs tests/training
+training: .venv-train/.ready #: Build .venv-train (5 GB, with PyTorch), and test training on tiny models
+	@.venv-train/bin/python -m pytest -q -rs tests/training tests/upgrades/test_models.py
+
+.PHONY: bench-training
+bench-training: .venv-train/.ready #: Time fine-tuning beside TRL, within 15 GiB of an NVIDIA GPU
+	@.venv-train/bin/python -m benchmarks.fine_tuning
 
 .PHONY: versions
 versions: .venv/.ready #: Check that the next Python writes the same logs (needs Rust)

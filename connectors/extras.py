@@ -16,7 +16,7 @@ _MODULES = {
     "kafka": "aiokafka authlib aws_msk_iam_sasl_signer confluent_kafka faust mode psycopg",
     "research": "boto3 botocore databento_dbn duckdb gymnasium lightgbm optuna plotly ray",
     "local": "huggingface_hub onnxruntime pypdf tokenizers xllamacpp",
-    "training": "gguf peft torch transformers",
+    "training": "bitsandbytes convert_hf_to_gguf peft psutil safetensors torch transformers",
 }
 EXTRA_OF = {module: extra for extra, modules in _MODULES.items() for module in modules.split()}
 """For each optional module, an extra that installs it."""

@@ -2,6 +2,7 @@
 
 from hashlib import file_digest
 from pathlib import Path
+from shutil import copyfileobj
 
 import msgspec
 
@@ -13,6 +14,10 @@ TRAINED_KEY = "quorum.trained"
 HEAD_BYTES = 65_536
 _STRING = 8
 """GGUF's number of that type."""
+_KEY = len(TRAINED_KEY).to_bytes(8, "little") + TRAINED_KEY.encode() + _STRING.to_bytes(4, "little")
+_PAIR_COUNT_AT = 16
+"""Offset of the number of metadata pairs, after the magic word, the version and the number of tensors."""
+_ALIGNMENT = 32
 
 
 def read_weights(path: Path) -> ModelFile:
@@ -31,10 +36,20 @@ def read_weights(path: Path) -> ModelFile:
             return ModelFile(path=str(path.absolute()), sha256=file_digest(file, "sha256").hexdigest(), trained=trained)
 
 
+def copy_marked(source: Path, target: Path, trained: Trained) -> None:
+    """Copy a GGUF file, with `trained` as its first metadata."""
+    value = msgspec.json.encode(trained)
+    value += b" " * (-(len(_KEY) + 8 + len(value)) % _ALIGNMENT)  # the tensors must stay aligned
+    with source.open("rb") as original, target.open("wb") as copy:
+        copy.write(original.read(_PAIR_COUNT_AT))
+        copy.write((int.from_bytes(original.read(8), "little") + 1).to_bytes(8, "little"))
+        copy.write(_KEY + len(value).to_bytes(8, "little") + value)
+        copyfileobj(original, copy)
+
+
 def _trained(head: bytes, path: Path) -> Trained | None:
     """Return what the beginning of a file says about its training, if `quorum models train` has written it."""
-    key = len(TRAINED_KEY).to_bytes(8, "little") + TRAINED_KEY.encode() + _STRING.to_bytes(4, "little")
-    _, found, rest = head.partition(key)
+    _, found, rest = head.partition(_KEY)
     if not found:
         return None
     try:

@@ -18,7 +18,7 @@ from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, Verdi
 from tests.support.cli.commands import EXAMPLES, quorum
 from tests.support.connectors.models.own import voter_of
 
-pytest.importorskip("gguf", reason="`make local-model` builds an environment for the real model")
+pytest.importorskip("convert_hf_to_gguf", reason="`make local-model` builds an environment for the real model")
 
 
 def write_book(folder: Path, weights: Path) -> Path:

@@ -15,7 +15,7 @@ from tests.support.connectors.sources.services import Article, Report
 from tests.support.local.programs import require
 from tests.support.local.servers import MODEL, SERVERS, ask, serving
 
-pytest.importorskip("gguf", reason="`make local-model` builds an environment for the real model")
+pytest.importorskip("convert_hf_to_gguf", reason="`make local-model` builds an environment for the real model")
 
 
 @pytest.mark.parametrize("program", SERVERS)

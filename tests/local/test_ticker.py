@@ -14,7 +14,7 @@ from tests.support.connectors.sources.services import Article
 from tests.support.local.programs import require
 from tests.support.local.servers import serving
 
-pytest.importorskip("gguf", reason="`make local-model` builds an environment for the real model")
+pytest.importorskip("convert_hf_to_gguf", reason="`make local-model` builds an environment for the real model")
 
 
 def test_two_days_are_asked_once_and_audited(weights: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

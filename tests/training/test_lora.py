@@ -1,78 +1,46 @@
 """Trains a tiny Llama with random weights, and serves it through llama.cpp. `make training` runs these tests."""
 
 import json
+import re
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from random import Random
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.models.own.llama import LlamaVoter
-from quorum.connectors.models.own.short_prompt import VOTES, short_prompt
+from quorum.connectors.models.own.short_prompt import short_prompt
 from quorum.research.learning.card import read_card
-from quorum.research.learning.data.examples import SPLITS, ExamplesManifest, TrainingExample, write_examples
-from quorum.research.learning.lora.settings import LoraSettings, best_of
+from quorum.research.learning.data.examples import SPLITS, ExamplesManifest, write_examples
+from quorum.research.learning.lora.memory import Layout
+from quorum.research.learning.lora.settings import best_of
 from quorum.runs.log import JOURNAL
 from quorum.runs.rundir import RunDir
-from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.verdicts import Action, VerdictGiven
+from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.user_code.weights import read_weights
 from tests.support.cli.commands import SESSION, CommandResult, quorum, refusal
 from tests.support.connectors.models.asking import question
-from tests.support.research.learning.examples import example
+from tests.support.training.examples import made_up, write_data
 
 torch = pytest.importorskip("torch", reason="TRAINING IS NOT TESTED HERE: `make training` builds its environment")
 
-import tokenizers  # noqa: E402 - installed with torch, like the next
-import transformers  # noqa: E402
-
-from quorum.research.learning.lora.loop import TrainingProgress  # noqa: E402
-from quorum.research.learning.lora.train import TrainingResult, train_lora  # noqa: E402
-
-WORDS: dict[Action, str] = {"BUY": "soars", "SELL": "slumps", "HOLD": "meets"}
-SETTINGS = LoraSettings(learning_rate=0.003, check_every=10, epochs=2)
-TRAINED_UNTIL = 1_704_074_400_000_000_000
-"""Two hours into the golden session."""
-ODD_TEXTS = ["Acme soars 12.5%,  it's $1,000", "Café “slumps” 🚀 中文", '"\n<|endoftext|> meets', "Acme meets"]
+from quorum.research.learning.lora.loop import TrainingProgress  # noqa: E402 - needs torch, like the next
+from quorum.research.learning.lora.network import Network  # noqa: E402
+from tests.support.training.bases import write_base  # noqa: E402
+from tests.support.training.models import SETTINGS, assert_served_like_pytorch, converter_in_this_process, served, train  # noqa: E402
 
 
-def made_up(count: int, seed: int, shift: int = 0) -> list[TrainingExample]:
-    """Return headlines that one word decides. With a `shift`, they have other answers than that word's."""
-    random = Random(seed)
-    actions = list(WORDS)
-    texts = [f"{random.choice(('Acme', 'Brix'))} {random.randrange(99)} {WORDS[actions[i % 3]]}" for i in range(count)]
-    found = [example(text, actions[(i + shift) % 3], "headline", until=TRAINED_UNTIL) for i, text in enumerate(texts)]
-    return [*found, TrainingExample(kind="concept", prompt="Gap?\nAnswer:", answer=" No gap.", source="s", events=())]
-
-
-def write_data(out: Path, shift: int = 0) -> Path:
-    manifest = ExamplesManifest(horizon_ms=60_000, sources={}, validation_from=0, test_from=0, dropped={})
-    write_examples(
-        out, {"train": made_up(319, 0), "validation": made_up(30, 1, shift), "test": made_up(30, 2)}, manifest
-    )
-    return out
+@pytest.fixture(scope="module", autouse=True)
+def _quick_converter() -> Iterator[None]:
+    with converter_in_this_process():
+        yield
 
 
 @pytest.fixture(scope="module")
 def base(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("base")
-    steps = tokenizers.pre_tokenizers
-    bpe = tokenizers.Tokenizer(tokenizers.models.BPE())
-    bpe.pre_tokenizer = steps.Sequence([steps.Digits(individual_digits=True), steps.ByteLevel(add_prefix_space=False)])
-    trainer = tokenizers.trainers.BpeTrainer(
-        special_tokens=["<|endoftext|>"], initial_alphabet=steps.ByteLevel.alphabet(), show_progress=False
-    )
-    bpe.train_from_iterator([each.prompt + each.answer for each in made_up(30, 0)], trainer)
-    transformers.PreTrainedTokenizerFast(tokenizer_object=bpe, eos_token="<|endoftext|>").save_pretrained(folder)
-    torch.manual_seed(0)
-    sizes = {"hidden_size": 256, "intermediate_size": 256, "num_attention_heads": 4, "num_key_value_heads": 2}
-    ids = {"vocab_size": bpe.get_vocab_size(), "bos_token_id": 0, "eos_token_id": 0}
-    config = transformers.LlamaConfig(num_hidden_layers=2, initializer_range=0.05, **sizes, **ids)
-    transformers.LlamaForCausalLM(config).to(torch.bfloat16).save_pretrained(folder)
-    return folder
+    return write_base(tmp_path_factory.mktemp("base"))
 
 
 @pytest.fixture(scope="module")
@@ -85,21 +53,6 @@ def model(base: Path, data: Path, tmp_path_factory: pytest.TempPathFactory) -> P
     out = tmp_path_factory.mktemp("model")
     train(base, data, out)
     return out
-
-
-def train(
-    base: Path,
-    data: Path,
-    out: Path,
-    settings: LoraSettings = SETTINGS,
-    on_step: Callable[[TrainingProgress], None] = print,
-) -> TrainingResult:
-    return train_lora(str(base), data, out, settings, 1, on_step)
-
-
-def served(folder: Path) -> LlamaVoter:
-    weights = read_weights(folder / "model.gguf")
-    return LlamaVoter(weights, ModelSettings(kind="local", weights=weights))
 
 
 def adapter(folder: Path) -> bytes:
@@ -130,16 +83,50 @@ def test_training_beats_the_untrained_model(base: Path, data: Path, model: Path,
 
 
 def test_a_resumed_training_ends_in_the_same_bytes(base: Path, data: Path, model: Path, tmp_path: Path) -> None:
-    with pytest.raises(KeyboardInterrupt):
-        train(base, data, tmp_path, on_step=stop_at(25))
+    for step in (3, 20, 25):  # before any validation, just before one, and between two
+        with pytest.raises(KeyboardInterrupt):
+            train(base, data, tmp_path, on_progress=stop_at(step))
     with pytest.raises(ArchiveError, match="was begun with another base, data or settings"):
         train(base, data, tmp_path, replace(SETTINGS, seed=1))
     steps: list[TrainingProgress] = []
-    train(base, data, tmp_path, on_step=steps.append)
-    assert steps[0].step == 21
+    train(base, data, tmp_path, on_progress=steps.append)
+    assert steps[0].step == 26
     assert adapter(tmp_path) == adapter(model)
     assert read_card(tmp_path).sha256 == read_card(model).sha256
+    assert (tmp_path / "curves.json").read_bytes() == (model / "curves.json").read_bytes()
     assert not (tmp_path / "checkpoint.pt").exists()
+
+
+def test_an_exhausted_card_shrinks_the_passes_then_stops_and_resumes(base: Path, data: Path, tmp_path: Path) -> None:
+    losses = Network.losses
+    room = {"examples": 5}
+    layouts: list[Layout] = []
+
+    def within_room(network: Network, batch: list) -> object:
+        layouts.append(network.layout)
+        if len(batch) > room["examples"]:
+            raise torch.OutOfMemoryError
+        return losses(network, batch)
+
+    def fill_the_card(now: TrainingProgress) -> None:
+        if now.step == 7:
+            room["examples"] = 0
+
+    with patch.object(Network, "losses", within_room), pytest.raises(ArchiveError, match="repeat the command"):
+        train(base, data, tmp_path, on_progress=fill_the_card)
+    assert (layouts[0].checkpointing, layouts[-1].checkpointing) == (False, True)
+    steps: list[TrainingProgress] = []
+    train(base, data, tmp_path, on_progress=steps.append)
+    assert steps[0].step == 8
+    assert served(tmp_path).read(short_prompt(None, ["Acme 5 soars"])).chances["BUY"] > 0.5
+
+
+def test_a_person_sees_the_layout_the_memory_and_the_time_left(base: Path, data: Path, tmp_path: Path) -> None:
+    out = quorum(
+        "models", "train", "lora", "--base", base, "--data", data, "--out", tmp_path, "--check-every", "10"
+    ).out
+    assert "float32 on the CPU" in out
+    assert re.search(r"step 10 of 20: loss .* in validation; \d+\.\d GiB, \d.*s left", out)
 
 
 def test_another_seed_gives_another_adapter(base: Path, data: Path, model: Path, tmp_path: Path) -> None:
@@ -175,21 +162,10 @@ def test_what_is_served_is_what_was_trained(model: Path, tmp_path: Path, precisi
     assert quorum("models", "train", "quantize", model, "--to", precision, "--out", tmp_path).code == 0
     assert read_card(tmp_path).metrics == {}
     assert read_weights(tmp_path / "model.gguf").trained == read_weights(model / "model.gguf").trained
-    voter = served(tmp_path)
-    tokenizer = transformers.AutoTokenizer.from_pretrained(model / "merged")
-    network = transformers.AutoModelForCausalLM.from_pretrained(model / "merged")
-    votes = [tokenizer.encode(token)[0] for token in VOTES.values()]
-    for text in ODD_TEXTS:
-        prompt = short_prompt(None, [text])
-        chat = tokenizer.apply_chat_template([{"role": "user", "content": prompt}], add_generation_prompt=True)
-        assert chat["input_ids"] == tokenizer.encode(prompt)
-        assert voter.read(prompt).prompt_tokens == len(chat["input_ids"])
-        chances = network(torch.tensor([chat["input_ids"]])).logits[0, -1, votes].softmax(0).tolist()
-        assert list(voter.forced(prompt).values()) == pytest.approx(chances, abs=most)
-    assert voter.read(prompt).chances == pytest.approx(voter.forced(prompt), abs=most)
+    assert_served_like_pytorch(model, tmp_path, most)
 
 
-def test_the_model_votes_in_a_replay_that_warns_of_its_training_period(model: Path, tmp_path: Path) -> None:
+def test_the_model_votes_in_a_replay_that_knows_its_training_period(model: Path, tmp_path: Path) -> None:
     book = {
         "name": "trained",
         "archive": str(SESSION / "archive"),
@@ -200,8 +176,9 @@ def test_the_model_votes_in_a_replay_that_warns_of_its_training_period(model: Pa
     }
     (tmp_path / "book.yaml").write_text(json.dumps(book))
     run = tmp_path / "run"
-    result = quorum("replay", tmp_path / "book.yaml", "--cassette", tmp_path / "c", "--out", run, "--no-report")
-    assert "'m' was trained on data until 2024-01-01 02:00" in " ".join((result.out + result.err).split()), result
+    replay = ("replay", tmp_path / "book.yaml", "--cassette", tmp_path / "c", "--out", run, "--no-report")
+    assert "'m' was trained on data until 2024-01-01 02:00" in refusal(*replay)
+    assert quorum(*replay, "--allow", "look_ahead").code == 0
     given = [each for each in RunDir(run).events(JOURNAL, VerdictGiven) if each.prompt_tokens]
     assert given
     assert all(each.reasoning.startswith("Probabilities") for each in given)
@@ -214,7 +191,7 @@ def test_mistakes_get_one_sentence(base: Path, data: Path, model: Path, tmp_path
     assert "is not empty" in refusal(*command, data)
     assert "take more" in refusal(*command, tmp_path, "--take", "headline=0", "--take", "concept=0")
     assert "is not a folder of examples" in refusal(*command, tmp_path, "--data", base)
-    assert "has no model.safetensors" in refusal(*command, tmp_path, "--base", data)
+    assert "has no config.json" in refusal(*command, tmp_path, "--base", data)
     assert list(tmp_path.iterdir()) == []
 
 

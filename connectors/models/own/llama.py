@@ -6,6 +6,7 @@ asked in the short form that it was trained on.
 
 import os
 import secrets
+from functools import cached_property
 from importlib.util import find_spec
 from math import log
 from pathlib import Path
@@ -32,6 +33,7 @@ MAX_THREADS = 8
 TOP_TOKENS = 20
 """Number of most probable tokens in which the votes are looked for. Servers with OpenAI's protocol list no more."""
 FORCING_BIAS = 100.0
+ALL_TOKENS = 1_000_000
 
 
 class VoteProbabilities(NamedTuple):
@@ -101,11 +103,18 @@ class LlamaVoter:
 
         This also works for an untrained model, which would rarely produce any of the three.
         """
-        bias = [[token, FORCING_BIAS] for token in VOTES.values()]
+        bias = [[token_id, FORCING_BIAS] for token_id in self._vote_ids]
         token, _ = self._next_token(
             prompt, n_probs=len(VOTES), logit_bias=bias, samplers=["top_k"], top_k=len(VOTES), post_sampling_probs=True
         )
         return chances_of((each["token"], log(each["prob"])) for each in token["top_probs"])
+
+    @cached_property
+    def _vote_ids(self) -> list[int]:
+        """The votes' tokens. Given as a text, each would also get the space that SentencePiece puts before a text."""
+        whole_character = [["a", FORCING_BIAS]]
+        token, _ = self._next_token("Action:", n_probs=ALL_TOKENS, temperature=0.0, logit_bias=whole_character)
+        return [entry["id"] for entry in token["top_logprobs"] if entry["token"] in VOTES.values()]
 
     def _next_token(self, prompt: str, **options: object) -> tuple[dict[str, Any], int]:
         """Return what llama.cpp reports about the token after a prompt, and the number of the prompt's tokens."""

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quorum.research.learning.data.examples import Kind
     from quorum.research.learning.evaluation.evaluate import Evaluation
     from quorum.research.learning.evaluation.scores import Table
-    from quorum.research.learning.lora.settings import LoraSettings
+    from quorum.research.learning.lora.settings import Hardware, LoraSettings
 
 MS_PER_MIN = 60_000
 WEEK_MIN = 7 * 24 * 60
@@ -219,10 +219,14 @@ def lora(
     threads: Annotated[
         int | None, typer.Option(min=1, help="Number of CPU threads. Use 1 on a busy machine. Default: all cores.")
     ] = None,
+    gpu_memory_gib: Annotated[
+        float | None, typer.Option(min=1, help="Use at most this much of the GPU's memory. Default: all that is free.")
+    ] = None,
 ) -> None:
     """Train a LoRA adapter, merge it, and write the model as GGUF.
 
-    Training uses a GPU if there is one. Repeat the command to resume after an interruption. The folder then contains
+    The base may be a Llama, Qwen, Mistral or Gemma. Training uses an NVIDIA GPU if there is one, and fits itself to the
+    free memory, in 4 bits if it must. Repeat the command to resume after an interruption. The folder then contains
     model.gguf for `kind: local`, a Modelfile for Ollama, merged/ for vLLM, the learning curves and the model's card.
 
     --from retrains a registered version on new examples, with the same base model, settings and seed. The old and the
@@ -234,15 +238,16 @@ def lora(
 
     Example: quorum models train lora --from smol-3fa9c2d1 --data nightly/examples --out nightly/model
     """
-    from quorum.research.learning.lora.settings import LoraSettings
+    from quorum.research.learning.lora.settings import Hardware, LoraSettings
 
+    hardware = Hardware(threads, gpu_memory_gib)
     if bool(base) == bool(version):
         raise BookError("give either --base, to train a new model, or --from, to train a version again")
     if version:
         refuse_options(
             ctx, "--from, which keeps the version's settings", *set(LoraSettings.__struct_fields__) - {"take"}
         )
-        _retrain(version, registry, data, out, take, threads)
+        _retrain(version, registry, data, out, take, hardware)
         return
     refuse_options(ctx, "--base", "registry")
     if not 0 < learning_rate <= 1:
@@ -260,11 +265,11 @@ def lora(
         patience=patience,
         take=parse_takes(take),
     )
-    if train_and_print(base, data, out, settings, threads):
-        say(f"next: quorum models train evaluate {out} --data {data}")
+    train_and_print(base, data, out, settings, hardware)
+    say(f"next: quorum models train evaluate {out} --data {data}")
 
 
-def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] | None, threads: int | None) -> None:
+def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] | None, hardware: Hardware) -> None:
     """Train with a version's base, settings and seed, and register the result. Exits 1 unless it measures better."""
     from quorum.research.learning import registry as versions
     from quorum.research.learning.card import CARD, read_card
@@ -280,7 +285,7 @@ def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] |
             f"{data}: {name} was trained on these examples; make new ones with `quorum models train data`"
         )
     if not (out / CARD).exists():
-        train_and_print(old.card.base.rpartition(" (")[0], data, out, settings_of(old.card), threads)
+        train_and_print(old.card.base.rpartition(" (")[0], data, out, settings_of(old.card), hardware)
     if read_card(out).data_sha256 != digest:
         raise ArchiveError(f"{out}: contains a model that was trained on other examples; choose a new folder")
     if reason := objection(evaluate_and_print([out, old.folder], data, most).tables, str(out), str(old.folder)):
@@ -293,34 +298,39 @@ def _retrain(name: str, registry: Path, data: Path, out: Path, take: list[str] |
     )
 
 
-def train_and_print(base: str, data: Path, out: Path, settings: LoraSettings, threads: int | None) -> bool:
-    """Train a LoRA adapter on the model `base`, and print the progress and where the result is.
-
-    Return whether a GGUF file and a model card were written, which not every base model allows.
-    """
+def train_and_print(base: str, data: Path, out: Path, settings: LoraSettings, hardware: Hardware) -> None:
+    """Train a LoRA adapter on the model `base`, and print the progress and where the result is."""
     from quorum.display.console import ProgressBar
+    from quorum.display.formats import span
     from quorum.research.learning.lora.loop import TrainingProgress
-    from quorum.research.learning.lora.serving import MERGED
+    from quorum.research.learning.lora.memory import GIB, Layout, describe_layout
     from quorum.research.learning.lora.settings import best_of
-    from quorum.research.learning.lora.train import CURVES, train_lora
+    from quorum.research.learning.lora.train import CHECKPOINT, CURVES, train_lora
+    from quorum.schemas.base import NS_PER_S
 
+    layouts: list[Layout] = []
     with ProgressBar() as bar:
-        task = bar.add_task("training", total=None)
+        task = bar.add_task("training", total=None, visible=False)  # a download draws bars of its own
 
-        def on_step(now: TrainingProgress) -> None:
-            bar.update(task, completed=now.step, total=now.steps)
-            if now.checks and (check := now.checks[-1]).step == now.step:
+        def on_progress(now: TrainingProgress) -> None:
+            memory = f"{now.used_bytes / GIB:.1f} GiB"
+            bar.update(task, description=f"training in {memory}", completed=now.step, total=now.steps, visible=True)
+            if layouts and now.layout != layouts[-1]:
+                say(f"the memory ran out; continuing in {describe_layout(now.layout)}")
+            layouts[:] = [now.layout]
+            if check := now.check:
                 losses = f"loss {check.train_loss:.3f} in training, {check.validation_loss:.3f} in validation"
-                say(f"step {now.step:,} of {now.steps:,}: {losses}")
+                say(f"step {now.step:,} of {now.steps:,}: {losses}; {memory}, {span(now.remaining_s * NS_PER_S)} left")
 
-        checks, card = train_lora(base, data, out, settings, threads, on_step)
+        try:
+            checks, card = train_lora(base, data, out, settings, hardware, on_progress, say)
+        except KeyboardInterrupt:
+            if (out / CHECKPOINT).exists():
+                say(f"stopped; repeat the command to resume from {out / CHECKPOINT}")
+            raise
     if checks:
         say(f"kept the adapter of step {best_of(checks).step:,}; curves: {out / CURVES}")
-    if card is None:
-        say(f"{out / MERGED}: serve it with vLLM; Quorum writes GGUF and cards only for SmolLM models")
-    else:
-        say(out / card.file)
-    return card is not None
+    say(out / card.file)
 
 
 def quantize(

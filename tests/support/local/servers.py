@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from quorum.replay.cassette.find_questions import ArchiveSpan, record_span
 from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.research.learning.lora.serving import write_gguf
 from quorum.runs.cassette import read_cassette
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.parse import parse_book
@@ -46,14 +47,16 @@ class Counts(NamedTuple):
 def write_model(path: Path) -> None:
     """Download the model once, and write it as a GGUF file. Raises ArchiveError if it cannot be had."""
     from quorum.research.learning.lora.base import find_base  # noqa: PLC0415 - needs huggingface_hub
-    from quorum.research.learning.lora.serving import write_gguf  # noqa: PLC0415 - needs gguf
 
     write_gguf(find_base(MODEL).folder, path, "Q8_0")
 
 
 @contextmanager
 def serving(program: str, weights: Path, folder: Path) -> Iterator[str]:
-    """Run a server with the model, and yield its endpoint. Its files go into `folder`."""
+    """Run a server with the model, and yield its endpoint. Its files go into `folder`.
+
+    Ollama uses the Modelfile beside the weights, if there is one.
+    """
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     url = f"http://127.0.0.1:{port}"
@@ -67,7 +70,9 @@ def serving(program: str, weights: Path, folder: Path) -> Iterator[str]:
     try:
         _wait_for(f"{url}/v1/models" if is_ollama else f"{url}/health", server, log)
         if is_ollama:
-            (folder / "Modelfile").write_text(f"FROM {weights}\nPARAMETER num_thread 1\n")
+            beside = weights.with_name("Modelfile")
+            recipe = beside.read_text().replace("./", f"{weights.parent}/") if beside.exists() else f"FROM {weights}\n"
+            (folder / "Modelfile").write_text(f"{recipe}PARAMETER num_thread 1\n")
             create = [program, "create", "small", "--file", str(folder / "Modelfile")]
             subprocess.run(create, env=environment, capture_output=True, check=True)
         yield f"{url}/v1"

@@ -1,90 +1,158 @@
-"""A language model with a LoRA adapter (Hu et al. 2021), and its loss on the answers of examples."""
+"""A language model with a LoRA adapter (Hu et al. 2021), and its loss on the answers of examples.
 
-from collections.abc import Sequence
+With a base in 4 bits, that is QLoRA (Dettmers et al. 2023).
+"""
+
+from collections.abc import Callable, Sequence
+from functools import cached_property, partial
+from itertools import batched
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import peft
+import safetensors
 import torch
+import torch.utils.checkpoint
 import transformers
 
-from quorum.connectors.models.own.short_prompt import CHAT_TEMPLATE, VOTES
-from quorum.research.learning.data.examples import VOTING, TrainingExample
-from quorum.research.learning.lora.settings import LoraSettings
+from quorum.research.learning.lora.blueprint import NOT_TEXT, TARGETS, Blueprint, Encoded
+from quorum.research.learning.lora.fused import fuse
+from quorum.research.learning.lora.memory import Gpu, Layout, micro_batches, smaller_layout
 from quorum.schemas.errors import ArchiveError
 
-TARGETS = ("q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj")
-"""The linear layers of a block, as Llama and its relatives name them."""
 
-
-class Encoded(NamedTuple):
-    """The tokens of an example."""
-
-    prompt: list[int]
-    answer: list[int]
+def float_type(gpu: Gpu | None) -> Any:
+    """Return the type that a training computes in."""
+    return getattr(torch, gpu.full_precision) if gpu else torch.float32
 
 
 class Network:
-    """A language model with a LoRA adapter to train, on a GPU if there is one."""
+    """A language model with a LoRA adapter to train."""
 
-    def __init__(self, folder: Path, settings: LoraSettings) -> None:
-        """Load a base model and add a new adapter. Raises ArchiveError if the model cannot be trained."""
-        transformers.logging.disable_progress_bar()
-        if settings.depth:
-            transformers.logging.set_verbosity_error()  # it would list every tensor of the dropped layers
-        self.device = "cuda" if torch.cuda.is_available() else "cpu"
-        dtype = torch.bfloat16 if self.device == "cuda" and torch.cuda.is_bf16_supported() else torch.float32
+    def __init__(self, blueprint: Blueprint, folder: Path, layout: Layout, gpu: Gpu | None) -> None:
+        """Load a base model's weights and add a new adapter. Raises ArchiveError if they cannot be read."""
+        self.blueprint = blueprint
+        self.layout = layout
+        """Gets smaller if the memory runs out."""
+        self.precisions = [layout.precision]
+        """All that the adapter was trained in. A training may be resumed on another card."""
+        self.device = "cuda" if gpu else "cpu"
+        settings = blueprint.settings
         torch.manual_seed(settings.seed)
-        try:
-            self.tokenizer = transformers.AutoTokenizer.from_pretrained(folder)
-            shape = transformers.AutoConfig.from_pretrained(folder)
-            depth = shape.num_hidden_layers = min(settings.depth or shape.num_hidden_layers, shape.num_hidden_layers)
-            base = transformers.AutoModelForCausalLM.from_pretrained(
-                folder, config=shape, dtype=dtype, use_safetensors=True
-            )
-            top = list(range(depth))[-settings.layers :]
-            config = peft.LoraConfig(
-                r=settings.rank, lora_alpha=settings.alpha, target_modules=list(TARGETS), layers_to_transform=top
-            )
-            self._model = peft.get_peft_model(base, config).to(self.device).eval()  # no dropout, so no state to resume
-        except (OSError, ValueError) as error:
-            raise ArchiveError(f"{folder}: cannot be trained: {str(error).splitlines()[0]}") from None
-        self._base = base
-        if any(len(self.tokenizer.tokenize(token)) != 1 for token in VOTES.values()):
-            raise ArchiveError(f"{folder}: has no single tokens for buy, sell and hold; choose another base model")
+        self._base = self._load(folder, float_type(gpu))
+        config = peft.LoraConfig(
+            r=settings.rank,
+            lora_alpha=settings.alpha,
+            target_modules=list(TARGETS),
+            layers_to_transform=blueprint.trained_layers,
+            exclude_modules=None if blueprint.text_config is blueprint.config else NOT_TEXT,
+        )
+        self._model = peft.get_peft_model(self._base, config).eval()  # no dropout, so no state to resume
 
-    def encode(self, example: TrainingExample) -> Encoded:
-        """Return the tokens of an example. A vote is one token; a sentence is followed by the end of the text."""
-        answer = self.tokenizer.encode(example.answer, add_special_tokens=False)
-        end = [] if example.kind in VOTING else [self.tokenizer.eos_token_id]
-        return Encoded(self.tokenizer.encode(example.prompt), answer + end)
+        # On a CPU, the matrix products take all the time, and another rounding would only change the model's bytes.
+        if gpu or layout.precision == "nf4":
+            fuse(self._model)
+        for layer in self._base.get_decoder().layers:
+            layer.forward = partial(self._run_layer, layer.forward)
+
+    def _load(self, folder: Path, dtype: Any) -> Any:
+        options: dict[str, Any] = {"device_map": {"": self.device}}
+        if self.layout.precision == "nf4":
+            options["quantization_config"] = transformers.BitsAndBytesConfig(
+                load_in_4bit=True, bnb_4bit_quant_type="nf4", bnb_4bit_compute_dtype=dtype
+            )
+        if self.blueprint.caps_attention:
+            options["attn_implementation"] = "eager"
+        try:
+            return self.blueprint.model_class.from_pretrained(
+                folder, config=self.blueprint.config, dtype=dtype, use_safetensors=True, **options
+            )
+        except (OSError, ValueError, safetensors.SafetensorError) as error:
+            raise ArchiveError(f"{self.blueprint.name}: cannot be trained: {str(error).splitlines()[0]}") from None
+
+    def _run_layer(self, forward: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        """Run one block. transformers' own checkpointing works only in training mode, which also turns on dropout."""
+        if self.layout.checkpointing and torch.is_grad_enabled():
+            return torch.utils.checkpoint.checkpoint(
+                partial(forward, **kwargs), *args, use_reentrant=False, preserve_rng_state=False
+            )
+        return forward(*args, **kwargs)
 
     def logits(self, batch: Sequence[Encoded]) -> Any:
         """Return the logits of every token of the answers. Those of the prompts are never computed."""
-        rows = [each.prompt + each.answer[:-1] for each in batch]
+        rows = [tokens.prompt + tokens.answer[:-1] for tokens in batch]
         width = max(map(len, rows))
         # No token attends to a later one, so padding at the end needs no mask.
-        ids = torch.tensor([row + [0] * (width - len(row)) for row in rows], device=self.device)
-        hidden = self._base.get_decoder()(input_ids=ids, use_cache=False).last_hidden_state
-        answers = [hidden[i, len(each.prompt) - 1 : len(rows[i])] for i, each in enumerate(batch)]
-        return self._base.get_output_embeddings()(torch.cat(answers)).float()
+        ids = self._tensor([row + [0] * (width - len(row)) for row in rows])
+        answers = self._tensor(
+            [i * width + at for i, tokens in enumerate(batch) for at in range(len(tokens.prompt) - 1, len(rows[i]))]
+        )
+
+        def select_answers(_: Any, inputs: Any) -> Any:
+            return inputs[0].flatten(0, 1).index_select(0, answers)[None]
+
+        # The model's own forward pass must run, because some families scale or cap their logits.
+        with self._base.get_output_embeddings().register_forward_pre_hook(select_answers):
+            return self._base(input_ids=ids, use_cache=False).logits[0].float()
+
+    def _tensor(self, values: Any) -> Any:
+        """Copy numbers to the device, without waiting for the work that is queued there."""
+        return torch.tensor(values, pin_memory=self.device == "cuda").to(self.device, non_blocking=True)
 
     def losses(self, batch: Sequence[Encoded]) -> Any:
         """Return the mean loss per token of each answer, so that a sentence weighs as much as a vote."""
-        targets = torch.tensor([token for each in batch for token in each.answer], device=self.device)
+        targets = self._tensor([token for tokens in batch for token in tokens.answer])
         losses = torch.nn.functional.cross_entropy(self.logits(batch), targets, reduction="none")
-        return torch.stack([part.mean() for part in losses.split([len(each.answer) for each in batch])])
+        return torch.stack([answer.mean() for answer in losses.split([len(tokens.answer) for tokens in batch])])
 
-    def measured(self, examples: Sequence[TrainingExample], size: int) -> list[float]:
-        """Return the loss of each example, computed in batches of `size`, without training on them."""
-        encoded = [self.encode(example) for example in examples]
-        order = sorted(range(len(encoded)), key=lambda i: sum(map(len, encoded[i])))
-        found: dict[int, float] = {}
+    def backpropagate(self, batch: Sequence[Encoded]) -> float:
+        """Set the adapter's gradients to those of the batch's mean loss, and return that loss."""
+
+        def accumulate(passes: Sequence[Sequence[Encoded]]) -> list[float]:
+            for tensor in self._adapter:
+                tensor.grad = None
+            shares = []
+            for examples in passes:
+                share = self.losses(examples).mean() * (len(examples) / len(batch))
+                share.backward()
+                shares.append(share.detach())
+            return [share.item() for share in shares]
+
+        return sum(self._within_memory(accumulate, batch))
+
+    def measured(self, encoded: Sequence[Encoded]) -> list[float]:
+        """Return the loss of each example, without training on them."""
+
+        def measure(passes: Sequence[Sequence[Encoded]]) -> list[float]:
+            return [loss for examples in passes for loss in self.losses(examples).tolist()]
+
+        order = sorted(range(len(encoded)), key=lambda i: encoded[i].length)
+        losses: dict[int, float] = {}
         with torch.no_grad():
-            for start in range(0, len(order), size):
-                rows = order[start : start + size]
-                found |= zip(rows, self.losses([encoded[i] for i in rows]).tolist(), strict=True)
-        return [found[i] for i in range(len(encoded))]
+            for rows in batched(order, self.blueprint.settings.batch, strict=False):
+                losses |= zip(rows, self._within_memory(measure, [encoded[i] for i in rows]), strict=True)
+        return [losses[i] for i in range(len(encoded))]
+
+    def _within_memory(
+        self, work: Callable[[Sequence[Sequence[Encoded]]], list[float]], batch: Sequence[Encoded]
+    ) -> list[float]:
+        """Call `work` with a batch's micro-batches, and again with a smaller layout while the memory runs out.
+
+        Raises torch.OutOfMemoryError if even the smallest is too large.
+        """
+        lengths = [tokens.length for tokens in batch]
+        while True:
+            try:
+                return work([batch[rows] for rows in micro_batches(lengths, self.layout.micro_batch_tokens)])
+            except torch.OutOfMemoryError:
+                smaller = smaller_layout(self.layout, max(lengths))
+                if smaller is None:
+                    raise
+                self.layout = smaller
+
+    @cached_property
+    def _adapter(self) -> list[Any]:
+        return list(self.parameters().values())
 
     def parameters(self) -> dict[str, Any]:
         """Return the adapter's tensors, by name."""
@@ -99,9 +167,6 @@ class Network:
         for name, tensor in self.parameters().items():
             tensor.data.copy_(adapter[name])
 
-    def save(self, adapter: Path, merged: Path) -> None:
-        """Write the adapter, then add it to the base model and write that. The network cannot learn afterwards."""
-        self._model.save_pretrained(adapter)
-        self._model.merge_and_unload().save_pretrained(merged)
-        self.tokenizer.chat_template = CHAT_TEMPLATE
-        self.tokenizer.save_pretrained(merged)
+    def save(self, folder: Path) -> None:
+        """Write the adapter in peft's format."""
+        self._model.save_pretrained(folder, save_embedding_layers=False)

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from random import Random
+from typing import NamedTuple
 
 import msgspec
 
@@ -36,6 +37,13 @@ class LoraSettings(msgspec.Struct, frozen=True, kw_only=True):
         """Return the settings, without the seed, as a flat dict for a model card."""
         plain = {name: value for name, value in msgspec.structs.asdict(self).items() if name not in ("seed", "take")}
         return plain | {f"take.{kind}": count for kind, count in self.take.items()}
+
+
+class Hardware(NamedTuple):
+    """Limits on what a training may use of this machine. None means all of it."""
+
+    threads: int | None = None
+    gpu_memory_gib: float | None = None
 
 
 def settings_of(card: Card) -> LoraSettings:

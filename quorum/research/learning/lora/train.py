@@ -18,11 +18,16 @@ from quorum.reports.pages.run_report import write_page
 from quorum.research.learning.card import CARD, Card, Measurement, training_software, write_card
 from quorum.research.learning.data.examples import KINDS, VOTING, TrainingExample, read_manifest, read_split, sample
 from quorum.research.learning.evaluation.metrics import Draws
-from quorum.research.learning.lora.base import find_base
+from quorum.research.learning.lora.base import WEIGHTS, find_base, find_description
+from quorum.research.learning.lora.blueprint import Blueprint
+from quorum.research.learning.lora.gpu import find_gpu
 from quorum.research.learning.lora.loop import TrainingProgress, fit
-from quorum.research.learning.lora.network import Network
-from quorum.research.learning.lora.serving import GGUF, MERGED, Quantization, is_convertible, write_served
-from quorum.research.learning.lora.settings import CurvePoint, LoraSettings, best_of
+from quorum.research.learning.lora.memory import Gpu, choose_layout, describe
+from quorum.research.learning.lora.merge import write_merged
+from quorum.research.learning.lora.network import Network, float_type
+from quorum.research.learning.lora.rehearsal import check_description, rehearse
+from quorum.research.learning.lora.serving import GGUF, MERGED, Quantization, write_served
+from quorum.research.learning.lora.settings import CurvePoint, Hardware, LoraSettings, best_of
 from quorum.runs.atomic_folder import check_new
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError
@@ -50,8 +55,7 @@ class TrainingResult(NamedTuple):
     """The learning curve and the model card of a finished LoRA training."""
 
     checks: Sequence[CurvePoint]
-    card: Card | None
-    """None if the base model cannot be converted to GGUF."""
+    card: Card
 
 
 def train_lora(
@@ -59,27 +63,50 @@ def train_lora(
     data: Path,
     out: Path,
     settings: LoraSettings,
-    threads: int | None,
-    on_step: Callable[[TrainingProgress], None],
+    hardware: Hardware,
+    on_progress: Callable[[TrainingProgress], None],
+    on_stage: Callable[[str], None],
 ) -> TrainingResult:
-    """Train a model, or resume its training. Raises ArchiveError if `out` contains anything else."""
+    """Train a model, or resume its training.
+
+    Raises ArchiveError if `out` contains anything else, or if the base does not fit the GPU or cannot be served.
+    """
     manifest = read_manifest(data)
     train = sample(read_split(data, "train"), settings.take)
     validation = _validation(train, read_split(data, "validation"))
     if not validation:
         raise ArchiveError(f"{data}: --take leaves no kind with examples for both training and validation; take more")
+    test = _written_answers(sample(read_split(data, "test"), settings.take))
+    _check_unfinished(out)
+    if hardware.threads:
+        torch.set_num_threads(hardware.threads)
+
+    # The weights are many gigabytes, so all that can be refused without them is refused first.
+    description = find_description(base_name)
+    blueprint = Blueprint(base_name, description, settings)
+    encoded = blueprint.encode(train)
+    gpu = find_gpu(hardware.gpu_memory_gib)
+    workload = blueprint.workload(encoded + blueprint.encode([*validation, *test]))
+    layout = choose_layout(base_name, blueprint.shape, workload, gpu)
+    if not any(description.glob(WEIGHTS)):
+        check_description(blueprint, description)
+    on_stage(f"{base_name}: {describe(layout, gpu)}")
+
     base = find_base(base_name)
-    if threads:
-        torch.set_num_threads(threads)
-    network = Network(base.folder, settings)
-    with _claimed(out, TrainingPlan(base.name, manifest.digest, settings)):
-        checks = fit(network, train, validation, settings, out / CHECKPOINT, on_step)
+    if not (out / PLAN).exists():
+        on_stage("checking that the base can be served")
+        rehearse(blueprint, base.folder, float_type(gpu), out)
+
+    with _claimed(out, TrainingPlan(base.name, manifest.digest, settings)), _explaining_exhaustion(gpu):
+        network = Network(blueprint, base.folder, layout, gpu)
+        checks = fit(network, encoded, validation, out / CHECKPOINT, on_progress)
         if checks:
             write_curves(out, checks)
-        metrics = _perplexities(network, sample(read_split(data, "test"), settings.take), settings.batch)
-        network.save(out / ADAPTER, out / MERGED)
-        if not is_convertible(base.folder):
-            return TrainingResult(checks, None)
+        metrics = _perplexities(network, test)
+
+        on_stage("merging the adapter, and converting the model")
+        network.save(out / ADAPTER)
+        write_merged(blueprint, base.folder, network.copy(), float_type(gpu), out / MERGED)
         until = max(example.until for example in (*train, *validation)) if checks else 0  # validation chose the adapter
         trained = Trained(form=FORM, horizon_ms=manifest.horizon_ms, data_until=until)
         card = Card(
@@ -90,11 +117,35 @@ def train_lora(
             data_until=until,
             software=training_software(),
             seed=settings.seed,
-            settings=settings.flat() | {"device": network.device, "quantization": QUANTIZATION},
+            settings=settings.flat() | _choices(network, gpu) | {"quantization": QUANTIZATION},
             metrics=metrics,
         )
         write_card(out, card)
     return TrainingResult(checks, card)
+
+
+def _choices(network: Network, gpu: Gpu | None) -> dict[str, int | str]:
+    """Return how a training was fitted to the machine, for its card."""
+    if gpu is None:
+        return {"device": network.device}
+    return {
+        "device": network.device,
+        "gpu": gpu.name,
+        "precision": ", then ".join(network.precisions),
+        "checkpointing": "on" if network.layout.checkpointing else "off",
+        "micro_batch_tokens": network.layout.micro_batch_tokens,
+    }
+
+
+@contextmanager
+def _explaining_exhaustion(gpu: Gpu | None) -> Iterator[None]:
+    try:
+        yield
+    except torch.OutOfMemoryError:
+        raise ArchiveError(
+            f"{gpu.name if gpu else 'the CPU'} has run out of memory; close other programs that use it or set a lower"
+            " --gpu-memory-gib, and repeat the command to resume"
+        ) from None
 
 
 def _validation(train: Sequence[TrainingExample], candidates: Sequence[TrainingExample]) -> list[TrainingExample]:
@@ -103,15 +154,20 @@ def _validation(train: Sequence[TrainingExample], candidates: Sequence[TrainingE
     return sample(candidates, dict.fromkeys(KINDS, 0) | shares)
 
 
+def _check_unfinished(out: Path) -> None:
+    if (out / CARD).exists():
+        raise ArchiveError(f"{out}: contains a finished model; choose another folder")
+    if not (out / PLAN).exists():
+        check_new(out)
+
+
 @contextmanager
 def _claimed(out: Path, plan: TrainingPlan) -> Iterator[None]:
     """Lock a folder that is new, or that an unfinished training with the same plan has left."""
     path = out / PLAN
     written = msgspec.json.format(msgspec.json.encode(plan, order="deterministic")) + b"\n"
-    if (out / CARD).exists():
-        raise ArchiveError(f"{out}: contains a finished model; choose another folder")
+    _check_unfinished(out)
     if not path.exists():
-        check_new(out)
         out.mkdir(parents=True, exist_ok=True)
         with atomic_write(path) as part:
             part.write_bytes(written)
@@ -126,15 +182,18 @@ def _claimed(out: Path, plan: TrainingPlan) -> Iterator[None]:
         (out / CHECKPOINT).unlink(missing_ok=True)
 
 
-def _perplexities(network: Network, test: Sequence[TrainingExample], batch: int) -> dict[str, Measurement]:
+def _written_answers(test: Sequence[TrainingExample]) -> list[TrainingExample]:
+    return sample(test, {kind: 0 if kind in VOTING else PERPLEXITY_EXAMPLES for kind in KINDS})
+
+
+def _perplexities(network: Network, test: Sequence[TrainingExample]) -> dict[str, Measurement]:
     """Measure the kinds that are answered with a sentence. llama.cpp's server cannot score a given answer."""
-    found = {}
+    metrics = {}
     for kind in KINDS:
-        examples = sample(test, dict.fromkeys(KINDS, 0) | {kind: PERPLEXITY_EXAMPLES})
-        if examples and kind not in VOTING:
-            losses = np.array(network.measured(examples, batch))
-            found[f"{kind}.perplexity"] = Draws(len(losses)).perplexity(losses).metric()
-    return found
+        if examples := [example for example in test if example.kind == kind]:
+            losses = np.array(network.measured(network.blueprint.encode(examples)))
+            metrics[f"{kind}.perplexity"] = Draws(len(losses)).perplexity(losses).metric()
+    return metrics
 
 
 def write_curves(folder: Path, checks: Sequence[CurvePoint]) -> None:

@@ -15,9 +15,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from benchmarks.fine_tuning.bases import SHAPES, random_examples, random_model, write_base
-from benchmarks.fine_tuning.learning import compare_precisions
+from benchmarks.fine_tuning.learning import compare_precisions, english_task, invented_task
 from benchmarks.fine_tuning.ours import Timing, time_quorum
 from benchmarks.fine_tuning.peer import time_trl
+from quorum.research.learning.lora.base import find_base
 from quorum.research.learning.lora.gpu import find_gpu
 from quorum.research.learning.lora.memory import GIB
 from quorum.research.learning.lora.settings import LoraSettings
@@ -56,10 +57,18 @@ def recipe(base: Path, *, is_quick: bool) -> None:
     print(f"{len(train):,} examples, 3 epochs: {timing.total_s:.0f} s; {describe(timing)}")
 
 
-def learning(*, is_quick: bool) -> None:
+def learning(published: str | None, *, is_quick: bool) -> None:
     """Print the scores of a small model in both precisions."""
-    for score in compare_precisions("tiny", 2, 32, 1) if is_quick else compare_precisions("small", 600, 2_400, 3):
-        print(f"{score.precision:8} seed {score.seed}: loss {score.loss:.3f}, accuracy {score.accuracy:.1%}")
+    with TemporaryDirectory() as scratch:
+        if published:
+            task = english_task(find_base(published).folder)
+        elif is_quick:
+            task = invented_task("tiny", Path(scratch), 2, 32)
+        else:
+            task = invented_task("small", Path(scratch), 600, 2_400)
+        print(f"{len(task.train):,} examples to learn, {len(task.test):,} to test")
+        for score in compare_precisions(task, seeds=1 if is_quick else 3):
+            print(f"{score.precision:8} seed {score.seed}: loss {score.loss:.3f}, accuracy {score.accuracy:.1%}")
 
 
 def main() -> None:
@@ -68,6 +77,7 @@ def main() -> None:
     parser.add_argument("--only", choices=CASES, action="append", help="run only this case; repeatable")
     parser.add_argument("--shape", choices=SHAPES, default="llama-3-8b")
     parser.add_argument("--gpu-memory-gib", type=float, default=15, help="cap for both trainers")
+    parser.add_argument("--small-base", help="a published model for `learning`")
     parser.add_argument("--without-trl", action="store_true")
     parser.add_argument("--quick", action="store_true", help="use too few examples to measure anything")
     options = parser.parse_args()
@@ -77,7 +87,7 @@ def main() -> None:
     machine = f"{gpu.name} with {gpu.free_bytes / GIB:.1f} GiB" if gpu else "CPU"
     print(f"{options.shape} on {machine};", ", ".join(f"{name} {version(name)}" for name in LIBRARIES))
     if "learning" in cases:
-        learning(is_quick=options.quick)
+        learning(options.small_base, is_quick=options.quick)
     if set(cases) == {"learning"}:
         return
     with TemporaryDirectory() as scratch:

@@ -1,13 +1,12 @@
 """Compares what a small model learns with its base in 16 and in 4 bits.
 
-The base is pretrained here, on an invented language in which 300 verbs are each followed by a move of the price. The
-adapter learns to vote on half of the verbs and is tested on the others, so it must use what the base knows.
+The adapter is tested on words that it was not trained on, so it must use what the base knows. A published base votes on
+English words. Without one, a base is pretrained here, on an invented language in which 300 verbs each move the price.
 """
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from random import Random
-from statistics import fmean
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
@@ -30,10 +29,20 @@ FILLERS = WORDS[303:]
 HEADLINE_WORDS = 12
 NOISE = 0.15
 """Share of labels that are drawn at random. The best possible accuracy is then 90 %."""
+CLEAR_MOOD = 1.5
+
+
+class Task(NamedTuple):
+    """A base, and what it is to learn."""
+
+    base: Path
+    train: list[TrainingExample]
+    validation: list[TrainingExample]
+    test: list[TrainingExample]
 
 
 class Score(NamedTuple):
-    """A trained adapter on the unseen verbs. It runs on the base's full precision, as it is served."""
+    """A trained adapter on the unseen words. It runs on the base's full precision, as it is served."""
 
     precision: Precision
     seed: int
@@ -69,27 +78,45 @@ def _pretrain(shape: str, folder: Path, steps: int) -> None:
     model.to(torch.bfloat16).save_pretrained(folder)
 
 
-def compare_precisions(shape: str, pretraining_steps: int, examples: int, seeds: int) -> Iterator[Score]:
+def invented_task(shape: str, folder: Path, pretraining_steps: int, examples: int) -> Task:
+    """Pretrain a base in `folder`, and return the task of its invented language."""
+    _pretrain(shape, folder, pretraining_steps)
+    seen, unseen = VERBS[:150], VERBS[150:]
+    return Task(folder, _examples(examples, seen, 0), _examples(256, seen, 1), _examples(examples, unseen, 2))
+
+
+def english_task(base: Path) -> Task:
+    """Return the task of voting on a headline by the mood of one word, as VADER's lexicon rates it."""
+    from vaderSentiment.vaderSentiment import SentimentIntensityAnalyzer  # noqa: PLC0415 - only this task needs it
+
+    moods = SentimentIntensityAnalyzer().lexicon
+    words = [word for word, mood in moods.items() if word.isalpha() and abs(mood) >= CLEAR_MOOD]
+    stems = {word[:4]: word for word in words}  # so that no test word is a form of a training word
+    examples = [
+        headline(["News", f'"Results: {word}"'], VOTES["BUY" if moods[word] > 0 else "SELL"]) for word in stems.values()
+    ]
+    Random(0).shuffle(examples)  # noqa: S311 - not for secrets
+    return Task(base, examples[:384], examples[384:416], examples[416:])
+
+
+def compare_precisions(task: Task, seeds: int) -> Iterator[Score]:
     """Yield the scores of adapters that differ only in the precision of their base, for several seeds."""
     gpu = find_gpu()
     full: Precision = gpu.full_precision if gpu else "float32"
     precisions: tuple[Precision, ...] = (full, "nf4")
-    seen, unseen = VERBS[:150], VERBS[150:]
-    with TemporaryDirectory() as scratch:
-        base = Path(scratch, "base")
-        _pretrain(shape, base, pretraining_steps)
-        for seed in range(seeds):
-            blueprint = Blueprint(shape, base, LoraSettings(seed=seed))
-            train = blueprint.encode(_examples(examples, seen, seed))
-            test = blueprint.encode(_examples(examples, unseen, 1_000))
-            for precision in precisions:
-                layout = Layout(precision, checkpointing=False, micro_batch_tokens=1_000)
-                trained = Network(blueprint, base, layout, gpu)
-                fit(trained, train, _examples(256, seen, 2_000), Path(scratch, f"{precision}-{seed}"), lambda _: None)
+    for seed in range(seeds):
+        blueprint = Blueprint(task.base.name, task.base, LoraSettings(seed=seed))
+        test = blueprint.encode(task.test)
+        for precision in precisions:
+            layout = Layout(precision, checkpointing=False, micro_batch_tokens=1_000)
+            trained = Network(blueprint, task.base, layout, gpu)
+            with TemporaryDirectory() as scratch:
+                fit(trained, blueprint.encode(task.train), task.validation, Path(scratch, "state"), lambda _: None)
 
-                served = Network(blueprint, base, layout._replace(precision=full), gpu)
-                served.restore(trained.copy())
-                with torch.no_grad():
-                    votes = served.logits(test).argmax(-1).tolist()
-                accuracy = fmean(vote == tokens.answer[0] for vote, tokens in zip(votes, test, strict=True))
-                yield Score(precision, seed, fmean(served.measured(test)), accuracy)
+            served = Network(blueprint, task.base, layout._replace(precision=full), gpu)
+            served.restore(trained.copy())
+            with torch.no_grad():
+                logits = served.logits(test)
+            answers = torch.tensor([tokens.answer[0] for tokens in test], device=DEVICE)
+            loss = torch.nn.functional.cross_entropy(logits, answers).item()
+            yield Score(precision, seed, loss, (logits.argmax(-1) == answers).float().mean().item())

@@ -53,6 +53,19 @@ def test_fused_layers_in_4_bits_have_the_gradients_of_bitsandbytes(base, monkeyp
     assert gradients(fused)[0] != pytest.approx(gradients(network_of(base))[0], abs=1e-4)
 
 
+@pytest.mark.parametrize("precision", ["bfloat16", "nf4"])
+def test_computing_in_bfloat16_as_a_gpu_does_keeps_the_direction_of_the_gradient(base, monkeypatch, precision):
+    layout = PLAIN._replace(precision=precision)
+    _, exact = gradients(network_of(base, layout))
+    monkeypatch.setattr(networks, "float_type", lambda _: torch.bfloat16)
+    network = network_of(base, layout._replace(checkpointing=True))
+    fuse(network._model)
+    _, rounded = gradients(network)
+    vectors = [torch.cat([tensor.flatten() for tensor in named.values()]) for named in (exact, rounded)]
+    assert vectors[1].dtype == torch.float32
+    assert torch.cosine_similarity(*vectors, dim=0) > 0.99
+
+
 @pytest.mark.parametrize("settings", [{}, {"depth": 1}, {"layers": 1}], ids=str)
 def test_the_merged_model_has_the_logits_that_were_trained(base, tmp_path, settings):
     network = network_of(base, **settings)

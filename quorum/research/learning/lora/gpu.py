@@ -1,6 +1,7 @@
 """Finds the GPU, and reads how much memory a training takes."""
 
 import os
+import platform
 import sys
 
 import psutil
@@ -14,7 +15,8 @@ FIRST_WITH_BFLOAT16 = (8, 0)
 
 def find_gpu(limit_gib: float | None = None) -> Gpu | None:
     """Prepare the first GPU for training and return it, or None if there is none. `limit_gib` caps our memory on it."""
-    if sys.platform == "linux" and "PYTORCH_ALLOC_CONF" not in os.environ:
+    is_plain_linux = sys.platform == "linux" and "microsoft" not in platform.release()  # Windows' driver may refuse it
+    if is_plain_linux and "PYTORCH_ALLOC_CONF" not in os.environ:
         # Batches of changing width would otherwise leave gaps that no tensor fits.
         os.environ.setdefault("PYTORCH_CUDA_ALLOC_CONF", "expandable_segments:True")
     if not torch.cuda.is_available():

@@ -6,22 +6,17 @@ import pytest
 from quorum.agents.goals import styles
 from quorum.schemas.book import idle, jsonschema, parse
 from quorum.schemas.book.book import Book
-from tests.support.settings import harness, markets, trading, voting
+from tests.support.settings import accounts, harness, markets, memory, models, trading, voting
 from tests.support.settings.harness import book_with, every_setting, faults_of, is_ignored_with, logged
 from tests.support.settings.occasions import PORTFOLIO, traded
 
-CASES = markets.CASES | trading.CASES | voting.CASES
-
-# Sections without all their cases yet.
-
-PENDING_VOTING = "text documents analysts consensus rollout rag lessons models budget accounts holdings"
+CASES = markets.CASES | trading.CASES | voting.CASES | memory.CASES | models.CASES | accounts.CASES
 
 
 def test_every_setting_has_a_case():
-    pending = PENDING_VOTING.split()
     settings = every_setting()
 
-    assert [path for path in settings if path not in CASES and path.split(".")[0] not in pending] == []
+    assert [path for path in settings if path not in CASES] == []
     assert [path for path in CASES if path not in settings] == []
 
 

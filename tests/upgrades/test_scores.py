@@ -88,6 +88,6 @@ def test_the_rollouts_own_horizon_is_dropped_from_stored_and_written_books(recor
     assert book_of(stored.read_text()) == load_book(stored) == book_of(msgspec.json.encode(settings).decode())
 
     written = tmp_path / "voting.yaml"
-    written.write_text((recording.folder / "voting.yaml").read_text() + "rollout: {horizon_min: 5, share_pct: 30}\n")
+    written.write_text((recording.folder / "voting.yaml").read_text() + "rollout: {horizon_min: 5}\n")
     book = load_book(written)
-    assert (book.rollout.share_pct, book.strategy.bias_ttl_min) == (30, 60)
+    assert book.strategy.bias_ttl_min == 60

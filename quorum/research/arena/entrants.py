@@ -14,6 +14,7 @@ from quorum.research.experiments.plan import BookFile, ExperimentPlan, Window
 from quorum.runs.time_span import parse_span
 from quorum.schemas.base import base_of
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.idle import after_change
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.accounting import VOTE_NAME
@@ -93,7 +94,8 @@ class Field(NamedTuple):
 def field_of(path: Path, entries: ArenaOptions) -> Field:
     """Read a book, and make its models the entrants of an arena contest. Raises BookError."""
     data = read_settings(path, entries.overrides, entries.archive)
-    written = build_book(data, path)
+    # A book may have no voters of its own, and state its questions for the models of `--model`.
+    written = build_book(after_change(data, ["analysts.models"]), path)
     start = entries.start
     end = entries.end
     caveats = []

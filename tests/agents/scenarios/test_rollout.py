@@ -53,6 +53,7 @@ def book_of(*instruments: str, rollout: dict[str, Any] | None = None, capped: st
     book = make_book(instruments or (BTC,), **(sections | {"models": 3, "strategy": strategy}))
     models = {name: {"kind": "trend"} for name in ("m0", "m1", "m2", "new", "newer")} | sections.get("models", {})
     settings |= {"max_drawdown": 6} | (rollout or {})
+    settings = settings if settings["candidates"] else {}
     budget = {"budget": {"models": {capped: {"per_day_usd": 1}}}} if capped else {}
     return parse_book(msgspec.to_builtins(book) | {"models": models, "rollout": settings} | budget)
 

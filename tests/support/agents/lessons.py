@@ -16,7 +16,7 @@ LEARN = {"learn": True, "min_trades": 10, "ttl_days": 2}
 
 
 def book_of(risk: dict[str, Any] | None = None, **lessons: Any) -> Book:
-    return target_book(risk=risk or {}, lessons=LEARN | lessons)
+    return target_book(risk=risk or {}, lessons=LEARN | lessons if lessons.get("learn", True) else lessons)
 
 
 def propose(scene: Scene, minutes: float, target: str = "long") -> list[Event]:

@@ -4,10 +4,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.idle import MAY_IDLE, NEEDS, allowed_to_idle, idle_settings, refuse_idle
+from quorum.schemas.book.idle import MAY_IDLE, NEEDS, after_change, allowed_to_idle, idle_settings, refuse_idle
 from quorum.schemas.book.parse import book_as_stated
 
 PERIODS = ("features.ema_fast", "features.ema_slow", "features.rsi", "features.atr")
+OF_VOTES = (*allowed_to_idle(after_change({}, ["analysts.models"])), "rag.first_trades")
+"""What a test may state for books with any number of voters."""
 
 
 def dropping_idle(settings: Mapping[str, Any], *patterns: str) -> dict[str, Any]:

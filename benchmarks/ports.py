@@ -100,7 +100,7 @@ def replayed(port: Port, symbols: Iterable[str], archive: Path) -> list[Fill]:
     }
     changes: dict[str, Any] = {"risk": {"order_quantity": 8}, "rule": port.name, "archive": archive, **port.book}
     with warnings.catch_warnings(action="ignore", category=quorum.CaveatWarning):
-        run = quorum.backtest(pinned(book), out=archive.with_name("run"), report=False, **changes)
+        run = quorum.backtest(pinned(book), out=archive.with_name("run"), force=True, report=False, **changes)
     return [
         Fill(
             (fill.observed_at // NS_PER_S - 1) // port.bar_s * port.bar_s,  # a bar shows its fills when it closes

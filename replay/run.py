@@ -38,7 +38,8 @@ from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish, write_summary
 from quorum.reports.pages.results import NO_EVENT, Summary, Unlogged, trial_of_run, unlogged
 from quorum.runs.log import DecisionLog, NoLog, open_log
-from quorum.runs.rundir import BOOK, LOG, RunDir, new_run
+from quorum.runs.replacing import new_run
+from quorum.runs.rundir import BOOK, LOG, RunDir
 from quorum.runs.trial_log import record_trials
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.book.book import Book
@@ -111,10 +112,10 @@ class RunningReplay:
         Raises ArchiveError if the folder contains anything but a run or cannot be written, or if the archive cannot be
         read; QuorumError if a verdict is missing and `on_unrecorded` is `fail`, or if it cannot be requested;
         StoppedError if an agent fails. The log up to that point is kept, with the alert about a failed agent. See
-        `runs.rundir.new_run` for its place. Raises RefusedRunError, and keeps nothing, if the figures are probably
+        `runs.replacing.new_run` for its place. Raises RefusedRunError, and keeps nothing, if the figures are probably
         wrong.
         """
-        with gc_paused(), new_run(self.settings.out, self._is_partial) as out:
+        with gc_paused(), new_run(self.settings.out, self.book, self._replayed, self._is_partial) as out:
             if self.settings.speed is not None and self.settings.cassette is not None:
                 self._ask(on_progress, on_asked)  # a paced replay cannot wait for answers
             try:

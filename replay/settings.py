@@ -1,6 +1,5 @@
 """The settings of a run, and its progress reports."""
 
-from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, Self
@@ -15,7 +14,6 @@ from quorum.reports.measures.caveat import Caveat
 from quorum.runs.cassette import is_cassette
 from quorum.runs.log import LogMode, log_sha256_of
 from quorum.runs.replay_inputs import Replayed
-from quorum.runs.rundir import BOOK, SUMMARY, RunDir
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
@@ -99,17 +97,6 @@ class BacktestOptions(Sources, frozen=True, kw_only=True):
     """Whether `verdicts` is the folder of the replay of which this is a what-if."""
     frame_caveats: tuple[Caveat, ...] | None = None
     """Caveats on the frames from which `quorum.backtest` has made the archive; None if it was not made from frames."""
-
-    def check_replaceable(self, book: Book) -> None:
-        """Raise ArchiveError if `out` holds a completed run of another book, other settings or other inputs."""
-        if not ((self.out / BOOK).is_file() and (self.out / SUMMARY).is_file()):
-            return
-        with suppress(ArchiveError):  # a run that cannot be read is a different one
-            if RunDir(self.out).book() == book and Replayed.read(self.out) in (None, self.replayed()):
-                return
-        raise ArchiveError(
-            f"{self.out}: contains a run with other settings or data; choose another --out, or replace it with --force"
-        )
 
 
 class Reached(msgspec.Struct, frozen=True):

@@ -20,4 +20,4 @@ inputs = np.column_stack([rows["strength"], rows["trend"], rows["stretch"]])[:-H
 has_risen = close[HORIZON:] > close[:-HORIZON]  # no label reaches past the split
 
 joblib.dump(make_pipeline(StandardScaler(), LogisticRegression()).fit(inputs, has_risen), BOOK.with_name("up.joblib"))
-print(quorum.backtest(BOOK, start=SPLIT, out="runs/up"))
+print(quorum.backtest(BOOK, start=SPLIT, out="runs/up", force=True))

@@ -302,12 +302,11 @@ def run_folder(book: Book, path: Path, overrides: Sequence[str] | None = None) -
     The file's name is used because copies of a book often keep the book's name. Raises BookError if the folder contains
     the run of another book.
     """
+    from quorum.files.overwriting import check_overwrite
     from quorum.runs.rundir import BOOK, RunDir
 
     changes = (re.sub(r"[^\w.=]+", "_", each) for each in overrides or ())
     folder = Path("runs") / "+".join([path.stem, *changes])[:MAX_FOLDER_CHARS]
     if (folder / BOOK).is_file() and (other := RunDir(folder).book().name) != book.name:
-        raise BookError(
-            f"{folder}: contains a run of the book {other!r}, not of {book.name!r}; choose another folder with --out"
-        )
+        check_overwrite(folder, f"contains a run of the book {other!r}, not of {book.name!r}", BookError)
     return folder

@@ -18,7 +18,9 @@ from quorum.books.fitting import Fitted
 from quorum.books.read_errors import reading
 from quorum.display.output import json_text
 from quorum.files.atomic_writes import atomic_write
+from quorum.files.overwriting import check_overwrite, loss_of_file
 from quorum.files.strict_yaml import parse_yaml
+from quorum.files.written import is_edited, remember
 from quorum.schemas.book.bar_defaults import DAY_MIN, LONG_BAR_MIN
 from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, summary_of
 from quorum.schemas.book.parse import parse_book
@@ -26,6 +28,7 @@ from quorum.schemas.book.required_limits import suggested_limits, unstated_limit
 from quorum.schemas.errors import BookError, FileAccess
 from quorum.schemas.jsonschema import Schema
 
+_SCHEMA_TITLE = b'"title": "Quorum book"'
 SCHEMA_FILE = "book.schema.json"
 """Written beside the book, so that editors find it offline and wherever the folder is moved."""
 MAX_LINES = 30
@@ -170,24 +173,28 @@ def shortened(path: Path, text: str) -> dict[Path, str]:
 
 
 def check_new_book(path: Path, *, force: bool) -> None:
-    """Raise BookError if the file exists and `force` is off."""
-    if path.exists() and not force:
-        raise BookError(f"{path}: already exists; choose another name, or overwrite it with --force")
+    """Raise BookError if the file exists, unless `force` is on or the user agrees to lose it."""
+    if not force:
+        check_overwrite(path, loss_of_file(path), BookError)
 
 
 def write_book(files: Mapping[Path, str], *, force: bool) -> None:
-    """Write the files of a book, and the JSON Schema beside them.
+    """Write the files of a book, and the JSON Schema beside them, unless the user has their own file of that name.
 
-    Raises BookError if one exists and `force` is off, or cannot be written.
+    Raises BookError if `check_new_book` does, or if a file cannot be written.
     """
     for path in files:
         check_new_book(path, force=force)
     book = next(iter(files))
     with FileAccess(book, "written", BookError):
         book.parent.mkdir(parents=True, exist_ok=True)
-        for path, text in {book.with_name(SCHEMA_FILE): json_text(book_schema(setting_docs())), **files}.items():
+        schema = book.with_name(SCHEMA_FILE)
+        is_ours = not schema.is_file() or (_SCHEMA_TITLE in schema.read_bytes() and not is_edited(schema))
+        schemas = {schema: json_text(book_schema(setting_docs()))} if is_ours else {}
+        for path, text in {**schemas, **files}.items():
             with atomic_write(path) as part:
                 part.write_text(text, encoding="utf-8")
+        remember(schemas)
 
 
 def _account(name: str, fitted: Fitted, archive: str, *, shorts_spot: bool, has_averages: bool) -> Iterator[Line]:

@@ -2,7 +2,7 @@
 
 import warnings
 from collections.abc import Collection, Iterable, Mapping
-from contextlib import closing
+from contextlib import AbstractContextManager, closing
 from datetime import date
 from functools import partial
 from hashlib import sha256
@@ -13,6 +13,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from quorum.books.files import build_book, parse_settings
+from quorum.files.overwriting import overwriting
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import RunningReplay as Replay
 from quorum.replay.settings import BacktestOptions, Sources
@@ -67,6 +68,7 @@ def backtest(
     verdicts: Location | None = None,
     cassette: Location | None = None,
     out: Location | None = None,
+    force: bool = False,
     log: Literal["full", "decisions"] = "full",
     report: bool | None = None,
     **changes: object,
@@ -104,6 +106,7 @@ def backtest(
             such calls cost more than $1 in this process, the book needs a budget, as in `budget={"per_run_usd": 5}`.
         out: Folder in which to keep the results, such as `runs/first`. Without it, they are in a temporary folder that
             is deleted when Python exits.
+        force: Whether to overwrite a run in `out` that has other settings or data, or your changes.
         log: `"decisions"` leaves the voters' questions and answers out of the log. That is faster, but the run cannot
             be audited.
         report: Whether to write `report.html`. By default it is written unless you pass `bars`.
@@ -135,7 +138,7 @@ def backtest(
     settings = BacktestOptions(
         **msgspec.structs.asdict(sources), out=folder, log=log, report=report, frame_caveats=caveats
     )
-    with refusals_for_python(has_frames=bars is not None):
+    with refusals_for_python(has_frames=bars is not None), _word(out, force=force):
         running = Replay(built, settings)
         _warn(running.cautions())
         ended = run_with_progress(running)
@@ -167,6 +170,7 @@ def sweep(
     verdicts: Location | None = None,
     cassette: Location | None = None,
     out: Location | None = None,
+    force: bool = False,
     workers: int | None = None,
     validation: Mapping[str, object] | None = None,
     rank_by: RankBy | None = None,
@@ -196,6 +200,7 @@ def sweep(
         verdicts: An earlier run or an archive whose recorded model answers are reused.
         cassette: Folder that caches model calls, as in `backtest`.
         out: Folder in which to keep the results. Without it, they are deleted when Python exits.
+        force: Whether to overwrite a sweep in `out` that has other settings or data, or your changes.
         workers: Number of processes. Each loads the whole archive into memory. Default: this one, and two others if
             the sweep takes more than a few seconds.
         validation: How to test the choice out of sample, as in a matrix. With `{"method": "walk_forward",
@@ -236,7 +241,11 @@ def sweep(
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(f"{built.name}-sweep", built, sources, varied, matrix) if out is None else Path(out)
     sweeper = Sweeper(data, settings, sources, partial(build_alternative, path=path))
-    with refusals_for_python(has_frames=bars is not None), closing(local_pool(workers)) as pool:
+    with (
+        refusals_for_python(has_frames=bars is not None),
+        _word(out, force=force),
+        closing(local_pool(workers)) as pool,
+    ):
         refuse_unconfirmed(built, caveats or ())
         done = sweeper.experiment_into(folder, pool, matrix) if matrix else sweeper.run_into(folder, pool)
     outcomes, significance, is_interrupted, experiment = done
@@ -340,6 +349,11 @@ def sources_of(
 
     COMMAND.open()
     return Sources.of(book, path, place, span, recorded, cassette=Path(cassette))
+
+
+def _word(out: Location | None, *, force: bool) -> AbstractContextManager[None]:
+    """State what a call may overwrite. Without `out`, its folder is a temporary one of this process."""
+    return overwriting(force=force or out is None, option="force=True", named=None if out is None else Path(out))
 
 
 def _folder(name: str, *inputs: object) -> Path:

@@ -14,7 +14,9 @@ from types import TracebackType
 from typing import BinaryIO, Self, TypeGuard
 
 from quorum.files.locks import lock_file
+from quorum.files.overwriting import check_overwrite, loss_of_edits
 from quorum.files.untrusted_paths import check_plain, is_inside
+from quorum.files.written import forget, remember
 from quorum.schemas.errors import ArchiveError, QuorumError
 
 WRITING = ".writing"
@@ -51,13 +53,15 @@ class NewFolder:
     def __enter__(self) -> Self:
         """Create the folder if needed, and lock it.
 
-        Raises ArchiveError if another command is writing there, or writing fails. It also does so if the folder is a
-        link to existing files, because a link from a stranger could make the command replace any other result.
+        Raises ArchiveError if another command is writing there, if writing fails, or if the user has edited one of the
+        files and does not agree to lose that. It also does so if the folder is a link to existing files, because a link
+        from a stranger could make the command replace any other result.
         """
         if self.out.is_symlink() and any(os.path.lexists(self.out / name) for name in self._names):
             raise ArchiveError(f"{self.out}: is a link to earlier results; to replace them, name their folder itself")
         try:
             _check_places(self.out, self._names)
+            check_overwrite(self.out, loss_of_edits(self.out, self._names))
             self._lock = self._locked()
             self._move()
             self._tidy()
@@ -116,6 +120,7 @@ class NewFolder:
         """Do the remaining steps of a `publish`."""
         if self._written.exists():
             _check_places(self.out, self._names)
+            forget(map(self.out.joinpath, self._names))
             for name in self._names:
                 (self.out / name).unlink(missing_ok=True)
             for folder in _subfolders(self._names):
@@ -124,6 +129,7 @@ class NewFolder:
             self._written.rename(self._cleared)
         if self._cleared.exists():
             _merge(self._cleared, self.out)
+            remember(map(self.out.joinpath, self._names))
 
     def _tidy(self) -> None:
         rmtree(self.path, ignore_errors=True)
@@ -190,6 +196,6 @@ def other_files(out: Path, names: Collection[str]) -> list[str]:
 
 
 def check_new(out: Path) -> None:
-    """Raise ArchiveError unless a folder is new or empty."""
+    """Raise ArchiveError unless a folder is new or empty. For results that never replace others."""
     if out.exists() and (not out.is_dir() or any(path.name != WRITING for path in out.iterdir())):
         raise ArchiveError(f"{out}: already exists and is not empty; choose another folder")

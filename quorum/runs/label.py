@@ -13,6 +13,7 @@ import msgspec
 from quorum.display.output import printable
 from quorum.files.atomic_writes import atomic_write
 from quorum.files.untrusted_paths import check_plain
+from quorum.files.written import amending
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 
@@ -54,7 +55,7 @@ class Label(msgspec.Struct, frozen=True, omit_defaults=True):
         if not report.is_file():
             return
         try:
-            with atomic_write(report) as part:
+            with amending(report), atomic_write(report) as part:
                 part.write_bytes(self._added_to(without_label(report.read_bytes())))
         except OSError as error:
             raise ArchiveError(f"{report}: cannot be written: {error.strerror}") from None

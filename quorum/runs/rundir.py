@@ -5,7 +5,7 @@ decoded. Values are not validated again, because Quorum wrote the log.
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import reduce
 from itertools import chain, pairwise
@@ -17,8 +17,7 @@ import msgspec
 
 from quorum.files.size_limits import file_lines
 from quorum.files.untrusted_paths import check_plain
-from quorum.runs.atomic_folder import PARTIAL, WRITING, NewFolder, is_failed_write, with_subfolders
-from quorum.runs.label import LABEL, Label
+from quorum.runs.atomic_folder import PARTIAL, with_subfolders
 from quorum.runs.log import DECISION_INPUTS, JOURNAL, SUMS, FileLog, LogMode
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, decode_book
@@ -80,36 +79,6 @@ def not_a_run(folder: Path) -> ArchiveError:
     else:
         reason = f"{BOOK} is missing"
     return ArchiveError(f"{folder}: is not the folder of a run: {reason}")
-
-
-@contextmanager
-def new_run(out: Path, is_partial: Callable[[], bool] = lambda: False) -> Iterator[Path]:
-    """Yield a folder to write a run to. At the end, the new run replaces an earlier one in `out`.
-
-    A run that `is_partial` at the end replaces none, and goes to `out/partial` instead. If a run fails, its log is
-    kept: in `out`, or in `out/failed` if `out` has a completed run or the record of a live book. Raises ArchiveError,
-    and changes nothing, if `out` contains files but no run, or cannot be written.
-    """
-    if out.is_dir() and not (out / BOOK).is_file() and any(path.name != WRITING for path in out.iterdir()):
-        raise ArchiveError(f"{out}: contains files, but no run (there is no {BOOK}); choose another folder")
-    with NewFolder(out, RUN_FILES) as new:
-        has_run = (out / BOOK).is_file()
-        is_live_record = has_run and not (out / REPLAYED).is_file()
-        try:
-            yield new.path
-        except BaseException as error:
-            if (new.path / LOG / SUMS).is_file() and not is_failed_write(error):
-                for name in FIGURES:
-                    (new.path / name).unlink(missing_ok=True)
-                subfolder = FAILED if is_live_record or (out / SUMMARY).is_file() else ""
-                new.publish(subfolder)
-                if subfolder:
-                    error.add_note(f"its log is in {out / subfolder}, and the previous run is still in {out}")
-            raise
-        subfolder = PARTIAL if has_run and is_partial() else ""
-        if not subfolder and (out / LABEL).is_file():  # the name and the note stay
-            Label.read(out).show_in(new.path / REPORT)
-        new.publish(subfolder)
 
 
 def newest_run(out: Path) -> Path:

@@ -7,6 +7,7 @@ from typing import Literal, get_args
 
 import msgspec
 
+from quorum.files.overwriting import check_overwrite, loss_of_edits
 from quorum.files.untrusted_paths import check_plain
 from quorum.runs.atomic_folder import PARTIAL, NewFolder, with_subfolders
 from quorum.runs.swept_books import SWEPT
@@ -82,6 +83,22 @@ class Study(msgspec.Struct, frozen=True):
 
 def _decoded(folder: Path) -> Study:
     return msgspec.json.decode((folder / STUDY).read_bytes(), type=Study)
+
+
+def check_study_folder(folder: Path, kind: str, loss: str = "") -> None:
+    """Raise ArchiveError if a study of a kind would overwrite other files than those of its like, or cause a `loss`.
+
+    The user may agree to that. Called before the backtests, which may take hours.
+    """
+    names = STUDY_FILES[kind]
+    earlier = ""
+    with suppress(OSError, *UNREADABLE):
+        earlier = _decoded(folder).kind
+    if earlier and earlier != kind:
+        loss = f"contains the results of another kind of study ({earlier})"
+    elif not earlier and (taken := [name for name in names if (folder / name).is_file()]):
+        loss = f"has no study, but files named {', '.join(taken)}"
+    check_overwrite(folder, loss or loss_of_edits(folder, names))
 
 
 def publish_study(new: NewFolder) -> None:

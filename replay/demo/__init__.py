@@ -8,8 +8,10 @@ from pathlib import Path
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import ImportSettings
 from quorum.books.starter import write_book
+from quorum.files.overwriting import check_overwrite, loss_of_file
+from quorum.files.written import remember
 from quorum.runs.cassette import SUFFIX
-from quorum.schemas.errors import FileAccess, QuorumError
+from quorum.schemas.errors import FileAccess
 
 SHIPPED = Path(__file__).parent
 CASSETTE = "cassette"
@@ -20,30 +22,31 @@ INPUTS = ("prompt.md", "bars.csv", "news.csv")
 
 def write_demo(folder: Path) -> Path:
     """Copy the demo into a folder, import its data there, and return the path of its book. Raises QuorumError."""
-    _check_nothing_is_lost(folder)
-    book = folder / BOOK
-    write_book({book: (SHIPPED / book.name).read_text("utf-8")}, force=True)
+    shipped = [*map(SHIPPED.joinpath, (BOOK, *INPUTS)), *(SHIPPED / CASSETTE).glob(f"*{SUFFIX}")]
+    files = {folder / file.relative_to(SHIPPED): file.read_bytes() for file in shipped}
+    with FileAccess(folder, "read"):
+        check_overwrite(folder, _loss_in(folder, files))
 
-    inputs = [SHIPPED / name for name in INPUTS]
+    book = folder / BOOK
+    write_book({book: files[book].decode()}, force=True)
     with FileAccess(folder, "written"):
         (folder / CASSETTE).mkdir(exist_ok=True)
-        for file in (*inputs, *(SHIPPED / CASSETTE).glob(f"*{SUFFIX}")):
-            (folder / file.relative_to(SHIPPED)).write_bytes(file.read_bytes())
+        for path, content in files.items():
+            path.write_bytes(content)
+    remember(files)
 
-    bars = ImportSettings(kind="bars", instrument=INSTRUMENT, define={"exchange": "XNYS", "volume": "units"})
-    news = ImportSettings(kind="news", key="QLMR")
+    bars = ImportSettings(
+        kind="bars", instrument=INSTRUMENT, define={"exchange": "XNYS", "volume": "units"}, force=True
+    )
+    news = ImportSettings(kind="news", key="QLMR", force=True)
     for name, settings in (("bars.csv", bars), ("news.csv", news)):
         list(import_files([folder / name], folder / "archive", settings))
     return book
 
 
-def _check_nothing_is_lost(folder: Path) -> None:
-    """Raise QuorumError if the demo would write over anything but an earlier demo, which its book's title shows."""
-    book = folder / BOOK
-    title = (SHIPPED / BOOK).read_text("utf-8").partition("\n")[0]
-    with FileAccess(folder, "read"):
-        if book.is_file() and book.read_bytes().startswith(title.encode()):
-            return
-        taken = [name for name in (BOOK, *INPUTS, CASSETTE, "archive", "run") if (folder / name).exists()]
-    if taken:
-        raise QuorumError(f"{folder}: the demo would overwrite {', '.join(taken)}; name an empty folder with --out")
+def _loss_in(folder: Path, files: dict[Path, bytes]) -> str:
+    """Return what the demo would overwrite besides an unedited earlier demo, or an empty string."""
+    taken = [path for path, content in files.items() if loss_of_file(path, content=content)]
+    if not (folder / BOOK).is_file():
+        taken += [folder / name for name in (CASSETTE, "archive", "run") if (folder / name).exists()]
+    return f"has your own {', '.join(path.relative_to(folder).as_posix() for path in taken)}" if taken else ""

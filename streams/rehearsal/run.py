@@ -14,7 +14,7 @@ from quorum.replay.pace import WallPacer
 from quorum.replay.provenance import this_provenance
 from quorum.replay.settings import BacktestOptions, Progress
 from quorum.replay.warm_up import Past
-from quorum.runs.rundir import new_run
+from quorum.runs.replacing import new_run
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.market import SeriesPublished
@@ -51,13 +51,13 @@ def rehearse(
         raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
     if Past(settings.archive, book, settings.start_ns):
         raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
-    with new_run(settings.out, stopping.is_set) as out, ExitStack() as stack:
+    replayed = settings.replayed()
+    with new_run(settings.out, book, replayed, stopping.is_set) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
         figures = strategy.desk.derived(PromptCharts).optional
         if any(isinstance(each, SeriesPublished) and each.name in figures for each in source.series()):
             raise BookError("questions with fundamentals cannot be rehearsed; omit --engine, or run `quorum live`")
         recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
-        replayed = settings.replayed()
         stage = structs.replace(kafka, namespace=f"{kafka.namespace}rehearsal-{book.name}-{secrets.token_hex(4)}.")
         create_topics(structs.replace(stage, retention_days=FOREVER))  # old records would expire at once
         stack.callback(delete_topics, stage)

@@ -69,7 +69,7 @@ def test_export_check_names_an_outdated_file_without_changing_it(tmp_path: Path,
     assert result.exit_code == 1
     assert result.stderr == f"quorum: {path} is out of date; run `quorum data schema --out {tmp_path}`\n"
     assert not path.exists() or path.read_text() != original
-    assert ": 1 of " in run("--out", tmp_path).stdout
+    assert ": 1 of " in run("--out", tmp_path, "--force").stdout
     assert path.read_text() == original
 
 

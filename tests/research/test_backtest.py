@@ -154,7 +154,7 @@ def test_variants_get_their_own_folders_and_a_replaced_run_says_so() -> None:
     first, again, other = (quorum.backtest(BOOK, cash=cash, report=False, **SHORT) for cash in (9_000, 9_000, 8_000))
     assert first.folder == again.folder != other.folder
     assert len(first.trades) > 0
-    quorum.backtest(BOOK, out=other, report=False, **SHORT)
+    quorum.backtest(BOOK, out=other, force=True, report=False, **SHORT)
     with pytest.raises(quorum.QuorumError, match="a later run has replaced this one"):
         other.plot()
 
@@ -223,10 +223,10 @@ def test_an_interrupted_sweep_keeps_the_finished_one(monkeypatch: pytest.MonkeyP
     finished = Path("swept/sweep.csv").read_bytes()
     _interrupt_backtest(monkeypatch, number)
     with pytest.raises(KeyboardInterrupt, match=said):
-        quorum.sweep(BOOK, {"cash": [8_000, 9_000]}, workers=1, out="swept", **SHORT)
+        quorum.sweep(BOOK, {"cash": [8_000, 9_000]}, workers=1, out="swept", force=True, **SHORT)
     assert Path("swept/sweep.csv").read_bytes() == finished
 
-    quorum.sweep(BOOK, {"cash": [8_000, 9_000]}, workers=1, out="swept", **SHORT)
+    quorum.sweep(BOOK, {"cash": [8_000, 9_000]}, workers=1, out="swept", force=True, **SHORT)
     assert Path("swept/sweep.csv").read_bytes() != finished
     assert not Path("swept/partial").exists()
 
@@ -237,7 +237,9 @@ def test_a_sweep_with_failures_keeps_the_complete_one(divisors: list[int]) -> No
     quorum.sweep(BOOK, {"strategy.with.divisor": [5, 20]}, rule="r.py", workers=1, out="swept", **SHORT)
     finished = Path("swept/sweep.csv").read_bytes()
     with pytest.warns(quorum.CaveatWarning, match="is in swept/partial"):
-        failed = quorum.sweep(BOOK, {"strategy.with.divisor": divisors}, rule="r.py", workers=1, out="swept", **SHORT)
+        failed = quorum.sweep(
+            BOOK, {"strategy.with.divisor": divisors}, rule="r.py", workers=1, out="swept", force=True, **SHORT
+        )
     assert failed.folder.samefile("swept/partial")
     assert Path("swept/sweep.csv").read_bytes() == finished
 
@@ -247,7 +249,7 @@ def test_an_interrupted_run_keeps_the_finished_one(monkeypatch: pytest.MonkeyPat
     finished = Path("run/summary.json").read_bytes()
     _interrupt_backtest(monkeypatch, 1)
     with pytest.raises(KeyboardInterrupt, match="the partial run is in run/partial"):
-        quorum.backtest(BOOK, out="run")
+        quorum.backtest(BOOK, out="run", force=True)
     assert Path("run/summary.json").read_bytes() == finished
     assert quorum.Run("run/partial").caveats[0].startswith("Partial")
 

@@ -5,13 +5,12 @@ The log of trials is outside these folders, so the significance test still count
 
 from pathlib import Path
 
+from quorum.files.overwriting import overwriting
 from quorum.files.untrusted_paths import check_plain
-from quorum.reports.pages.compare import Finished
 from quorum.runs.atomic_folder import NewFolder, other_files
-from quorum.runs.cassette import is_cassette
 from quorum.runs.label import LABEL
-from quorum.runs.replay_inputs import Replayed, local_places
-from quorum.runs.rundir import BOOK, RUN_FILES, SUMMARY, RunDir
+from quorum.runs.replacing import irreplaceable
+from quorum.runs.rundir import BOOK, RUN_FILES, SUMMARY
 from quorum.runs.study import BACKTESTS, STUDY_FILES, Study
 from quorum.schemas.errors import ArchiveError
 
@@ -32,22 +31,14 @@ def delete_result(folder: Path) -> list[str]:
         raise ArchiveError(f"{folder}: is an experiment that has not ended; wait for it, or resume it")
     else:
         names = (*STUDY_FILES[Study.read(folder).kind], BACKTESTS)
-    with NewFolder(folder, (*names, LABEL)) as nothing:
+    with overwriting(force=True), NewFolder(folder, (*names, LABEL)) as nothing:  # the page has asked
         nothing.publish()
     return other_files(folder, names)
 
 
 def _check_replaceable(run: Path) -> None:
     """Raise ArchiveError unless a run is a finished backtest whose paid answers are also kept elsewhere."""
-    inputs = Replayed.read(run)
-    if inputs is None:
-        raise ArchiveError(f"{run}: is the record of a live or paper book, which a page never deletes")
+    if loss := irreplaceable(run):
+        raise ArchiveError(f"{run}: {loss}, which a page never deletes; remove its folder in a terminal")
     if not (run / SUMMARY).is_file():
         raise ArchiveError(f"{run}: has not finished; if it failed, remove its folder in a terminal")
-    if RunDir(run).log_mode() != "full":
-        return
-    is_paid = any(each.cost_usd or each.recorded_cost_usd for each in Finished.read(run).coverage().values())
-    if is_paid and not (
-        local_places(inputs.verdicts, run) or any(map(is_cassette, local_places(inputs.cassette, run)))
-    ):
-        raise ArchiveError(f"{run}: has the only copy of answers that were paid for; remove its folder in a terminal")

@@ -68,9 +68,9 @@ def remainder(earlier: Remainder, new: Source, *, is_download: bool) -> Remainde
     if earlier.report.interval_ns != report.interval_ns:  # bars cover none of another length
         return earlier._replace(rows=stored, actions=_beside(earlier.actions, earlier.rows, stored))
 
-    rows = kept_rows(kind, stored, new.rows, is_complete=not (is_download or kind in TEXT_KINDS))
     if kind == "actions":
-        rows = _without_redated(rows, new.rows)
+        stored = _without_redated(stored, new.rows)
+    rows = kept_rows(kind, stored, new.rows, is_complete=not (is_download or kind in TEXT_KINDS))
     if kind != "bars":
         return earlier._replace(rows=rows)
 
@@ -109,13 +109,16 @@ def _beside(actions: pa.Table, bars: pa.Table, kept: pa.Table) -> pa.Table:
 
 
 def _without_redated(stored: pa.Table, new: pa.Table) -> pa.Table:
-    """Drop the stored actions that the new ones repeat. Their ids differ, and their dates may by some days."""
+    """Drop the stored actions that the new ones repeat: on the same day, or with the same value some days apart."""
     if not (len(stored) and len(new)):
         return stored
-    numbered = stored.select(["key", "action", "occurred_at"]).append_column("index", pa.array(range(len(stored))))
-    pairs = numbered.join(new.select(["key", "action", "occurred_at"]), ["key", "action"], None, "inner", None, "_new")
+    dated = ["key", "action", "occurred_at"]
+    moved = new.filter(~is_repeated(new, stored, dated)).select([*dated, "per_share"])
+    numbered = stored.select([*dated, "per_share"]).append_column("index", pa.array(range(len(stored))))
+    pairs = numbered.join(moved, ["key", "action", "per_share"], join_type="inner", right_suffix="_new")
     is_near = np.abs(pairs["occurred_at"].to_numpy() - pairs["occurred_at_new"].to_numpy()) <= SAME_ACTION_NS
-    return stored.filter(~np.isin(np.arange(len(stored)), pairs["index"].to_numpy()[is_near]))
+    is_moved = np.isin(np.arange(len(stored)), pairs["index"].to_numpy()[is_near])
+    return stored.filter(~(is_moved | is_repeated(stored, new, dated)))
 
 
 def _check_fit(earlier: ImportReport, stored: pa.Table, kept: pa.Table, new: Source, *, is_download: bool) -> None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.options import AsJson, LakeBook, refuse_options
+from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import print_caveats, print_json, print_table, say, tell
 from quorum.runtime.garbage_collection import gc_paused
 
@@ -45,6 +46,7 @@ def compare(
         Path | None,
         typer.Option(help="For a live run: write an HTML page with the orders that differ from the backtest."),
     ] = None,
+    force: Force = False,
     as_json: AsJson = False,
 ) -> None:
     """Show how a run differs from another run, a benchmark or its own backtest.
@@ -65,16 +67,16 @@ def compare(
     from quorum.lake.reading.source import open_source, open_sources
 
     if benchmark is not None:
-        refuse_options(ctx, "a benchmark", "other", "archive", "code", "html")
+        refuse_options(ctx, "a benchmark", "other", "archive", "code", "html", "force")
         with open_source(run, book) as opened:
             _compare_with_benchmark(opened.folder, benchmark, as_json)
     elif other is None:
-        with open_source(run, book, measured=False) as (folder, session):
+        with users_word(force=force), open_source(run, book, measured=False) as (folder, session):
             if session:
                 tell(session.sentence)
             _compare_with_backtest(folder, archive, code or [], html, as_json)
     else:
-        refuse_options(ctx, "two runs", "archive", "code", "html")
+        refuse_options(ctx, "two runs", "archive", "code", "html", "force")
         with open_sources([run, other], book) as (a, b):
             _compare_runs(a, b, f"A: {run}\nB: {other}", as_json)
 

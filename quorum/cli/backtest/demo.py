@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import emphasize, print_columns, say
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
@@ -18,8 +19,9 @@ OWN_MODEL = ("ask", "NVDA", "--model", "ollama:qwen3:8b")
 
 def demo(
     out: Annotated[
-        Path, typer.Option(help="Folder for the demo's data, book and results. An earlier demo there is overwritten.")
+        Path, typer.Option(help="Folder for the demo's data, book and results. An unedited demo there is replaced.")
     ] = OUT,
+    force: Force = False,
 ) -> None:
     """Watch language models vote on news, and limits overrule them.
 
@@ -29,7 +31,7 @@ def demo(
 
     Example: quorum demo
     """
-    with gc_paused(is_lasting=True):
+    with users_word(force=force), gc_paused(is_lasting=True):
         from quorum.books.files import load_book
         from quorum.cli.backtest.demo_story import DemoStory
         from quorum.replay.audit.run import audit

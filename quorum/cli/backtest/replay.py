@@ -20,6 +20,7 @@ from quorum.cli.options import (
     Yes,
     refuse_options,
 )
+from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import print_json, say
 from quorum.runs.time_span import parse_span
 from quorum.runtime.garbage_collection import gc_paused
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
 _OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine", "yes")
 _OUT = typer.Option(
     help="Folder for the results. The default is runs/BOOK, extended by any --set changes, and is"
-    " overwritten each time. A repeated RUN is saved only if you give this option."
+    " replaced each time. A repeated RUN is saved only if you give this option."
 )
 _LOG = typer.Option(
     help="How much to log. `decisions` omits the models' questions and answers, and `none` writes neither"
@@ -68,9 +69,7 @@ def replay(
         str, typer.Option(help="Speed of the replay: max, or a multiple of real time such as 1000x.")
     ] = "max",
     out: Annotated[Path | None, _OUT] = None,
-    force: Annotated[
-        bool, typer.Option("--force", help="Overwrite --out even if it has a run with other settings or data.")
-    ] = False,
+    force: Force = False,
     verdicts: Verdicts = None,
     cassette: Cassette = None,
     report: Annotated[bool, typer.Option(help="Write report.html.")] = True,
@@ -111,9 +110,10 @@ def replay(
     """
     from quorum.connectors.store.protocol import S3_PREFIX
 
+    ctx.with_resource(users_word(force=force, named=out))
     if row:
         refuse_options(ctx, "a row of a sweep", *_OF_A_BOOK, "overrides", "without", "added", "rule", "name")
-        _replay_row(Path(source), row, archive, out, as_json, force=force, allow=allow or [])
+        _replay_row(Path(source), row, archive, out, as_json, allow=allow or [])
         return
     if (book := Path(source)).is_dir() or source.startswith(S3_PREFIX):
         from quorum.cli.backtest.whatif import open_original, what_if
@@ -128,7 +128,6 @@ def replay(
                 rule,
                 out,
                 as_json,
-                force=force,
                 allow=allow or [],
             )
         return
@@ -139,6 +138,7 @@ def replay(
         from quorum.cli.backtest.replay_summary import run_replay
         from quorum.replay.settings import BacktestOptions
         from quorum.reports.measures.caveat import with_allowed
+        from quorum.runs.replacing import check_replaceable
 
         span = parse_span(start, end)
         read = build_book(with_allowed(read_settings(book, overrides, archive), allow), book)
@@ -148,8 +148,7 @@ def replay(
         output = {"out": folder, "speed": pace, "report": report, "log": log}
         settings = BacktestOptions.of(read, book, archive, span, verdicts, cassette=cassette or own, **output)
     _check_engine(engine, settings)
-    if out and not force:
-        settings.check_replaceable(read)
+    check_replaceable(folder, read, settings.replayed())  # before the user is asked to pay
     if settings.cassette and read.on_unrecorded == "ask":
         from quorum.cli.model_spending import confirm_recording
         from quorum.connectors.models.running_costs import unbudgeted
@@ -160,7 +159,7 @@ def replay(
 
 
 def _replay_row(
-    sweep: Path, rank: int, archive: str | None, out: Path | None, as_json: bool, *, force: bool, allow: list[str]
+    sweep: Path, rank: int, archive: str | None, out: Path | None, as_json: bool, *, allow: list[str]
 ) -> None:
     """Replay a row of a sweep, by default into a folder beside the sweep's. Raises DivergedError if it differs."""
     with gc_paused(is_lasting=True):
@@ -168,12 +167,12 @@ def _replay_row(
         from quorum.cli.backtest.replay_summary import run_replay
         from quorum.connectors.store.protocol import place_of
         from quorum.replay.difference.sweep_row import RowReplay
+        from quorum.runs.replacing import check_replaceable
 
     folder = out or sweep.parent / f"{sweep.name}-row-{rank}"
     row = RowReplay.of(sweep, rank, folder, place_of(archive) if archive else None, allow)
     require_checked(row.book, sweep)
-    if out and not force:
-        row.settings.check_replaceable(row.book)
+    check_replaceable(folder, row.book, row.settings.replayed())  # a progress bar would hide the question
     run_replay(row.book, row.settings, as_json)
     row.check_reproduced()
 

@@ -10,6 +10,7 @@ import typer
 
 from quorum.books.overrides import check_not_varied, variations
 from quorum.cli.options import Allow, Archive, Cassette, End, Overrides, Start, Verdicts, Yes, refuse_options
+from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say, tell_kept
 from quorum.runs.time_span import parse_span
 from quorum.runtime.garbage_collection import gc_paused
@@ -55,6 +56,7 @@ def sweep(
     estimate: Annotated[
         bool, typer.Option("--estimate", help="For a matrix: print its size and cost, and run nothing.")
     ] = False,
+    force: Force = False,
     yes: Yes = False,
 ) -> None:
     """Backtest many settings, rank them, and say whether the best could be luck.
@@ -87,6 +89,7 @@ def sweep(
         from quorum.runs.study import BACKTESTS, STUDY_FILES, UNFINISHED, newest_study
         from quorum.schemas.book.idle import in_sweep
 
+    ctx.with_resource(users_word(force=force, named=out))
     if ray and workers:
         raise BookError("--ray uses every core of the cluster; leave out --workers")
     if "books" in written_settings(file):  # no book has that setting

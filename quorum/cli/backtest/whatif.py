@@ -21,6 +21,7 @@ from quorum.replay.difference.comparison import PAGE, compare_runs
 from quorum.replay.difference.whatif import answers_of, confirming, same_inputs
 from quorum.replay.settings import BacktestOptions
 from quorum.reports.pages.compare import Finished
+from quorum.runs.replacing import check_replaceable
 from quorum.runs.rundir import RunDir
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.book.book import Book, book_of
@@ -89,7 +90,6 @@ def what_if(
     out: Path | None,
     as_json: bool,
     *,
-    force: bool,
     allow: list[str],
 ) -> None:
     """Repeat a run with a change, and print it beside the original. The new run is kept only if `out` is given."""
@@ -99,8 +99,7 @@ def what_if(
     book = _book(original, [*settings, *(f"{ALLOW}{code}=true" for code in allow)], without, added, rule)
     with gc_paused(), TemporaryDirectory(prefix="quorum-what-if-") as scratch:
         inputs = same_inputs(original, out or Path(scratch), archive)
-        if not force:
-            inputs.check_replaceable(book)
+        check_replaceable(inputs.out, book, inputs.replayed())  # before any warning or progress bar
         completed(book, replace(inputs, report=out is not None))
         compared = compare_runs(run, inputs.out, PAGE)
         answers = answers_of(Finished.read(inputs.out))

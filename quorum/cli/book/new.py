@@ -10,6 +10,7 @@ import typer
 
 from quorum.cli.book.trusting import trusting
 from quorum.cli.options import MODEL_FORMS, Overrides, refuse_options
+from quorum.cli.overwriting import users_word
 from quorum.cli.prerequisites import models_of_options, modules_of_tickers, require_installed
 from quorum.cli.printing import say, tell
 from quorum.runtime.bundled import FOLDERS
@@ -126,12 +127,13 @@ def new(
     from quorum.books.starter import book_yaml, shortened, write_book
     from quorum.files.strict_yaml import parse_yaml
 
+    ctx.with_resource(users_word(force=force))
     ctx.with_resource(trusting([book], [rule, *(model or [])]))
     if book.suffix == ".py":
         from quorum.cli.book.strategy import write_strategy
 
         refuse_options(ctx, "a strategy file", *ctx.params.keys() - {"book", "rule", "force"})
-        write_strategy(book, rule or "rsi_reversion", force=force)
+        write_strategy(book, rule or "rsi_reversion")
         return
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
     if ticker:

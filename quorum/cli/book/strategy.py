@@ -19,16 +19,14 @@ commands = typer.Typer(
 )
 
 
-def write_strategy(file: Path, template: str, *, force: bool) -> None:
+def write_strategy(file: Path, template: str) -> None:
     """Start a strategy file as a copy of a rule that comes with Quorum. Raises QuorumError."""
+    from quorum.files.overwriting import check_overwrite, loss_of_file
     from quorum.strategies.library import library
 
     source = library()[one_of(library(), template, "rule")].source
-    try:
-        with file.open("w" if force else "x", encoding="utf-8") as written:
-            written.write(source)
-    except FileExistsError:
-        raise BookError(f"{file}: already exists; choose another name, or overwrite it with --force") from None
+    check_overwrite(file, loss_of_file(file), BookError)
+    file.write_text(source, encoding="utf-8")
     say(
         f"Wrote {file}. Try it with `quorum strategy check {file}`, and name it in a book:\n\n"
         f"    strategy: {{rule: {file.name}}}"

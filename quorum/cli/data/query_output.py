@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 from quorum.cli.printing import print_table
 from quorum.display.csv_writer import Number, write_rows
 from quorum.display.output import data_output
-from quorum.files.atomic_writes import atomic_write
+from quorum.files.overwriting import output_file
 from quorum.lake.sql.database import QueryResult
 from quorum.schemas.errors import ArchiveError
 
@@ -20,16 +20,18 @@ CELL_CHARS = 120
 """Maximum length of a table cell, in characters; other formats truncate nothing."""
 
 
-def write(answer: QueryResult, form: Literal["table", "csv", "json", "parquet"], out: Path | None, limit: int) -> None:
+def write(
+    answer: QueryResult, form: Literal["table", "csv", "json", "parquet"], out: Path | None, limit: int, recipe: str
+) -> None:
     """Write a SQL query's result to the file `out`, or else to standard output. Raises ArchiveError if that fails.
 
-    `limit` caps the rows of the format `table` only.
+    `limit` caps the rows of the format `table` only. `recipe` is the query with its source; see `output_file`.
     """
     try:
         if out is None:
             _FORMS[form](answer, data_output(), limit)
             return
-        with atomic_write(out) as part:
+        with output_file(out, recipe) as part:
             if form == "parquet":
                 _parquet(answer, str(part))
                 return

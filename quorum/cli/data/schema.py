@@ -14,6 +14,7 @@ from typing import Annotated
 import typer
 
 from quorum.cli.options import refuse_options
+from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import fail, print_columns, say
 from quorum.display.choices import one_of
 from quorum.display.output import json_text
@@ -38,6 +39,7 @@ def schema(
     check: Annotated[
         bool, typer.Option("--check", help="With --out: write nothing, and exit 1 if a file is out of date.")
     ] = False,
+    force: Force = False,
 ) -> None:
     """Print an event's JSON Schema, or validate a file of events.
 
@@ -54,9 +56,10 @@ def schema(
     if sum(map(bool, (event, validate, out))) > 1:
         raise QuorumError("EVENT, --validate and --out are separate tasks; give one of them")
     if out is not None:
-        _export(out, check=check)
+        with users_word(force=force):
+            _export(out, check=check)
         return
-    refuse_options(ctx, "a command without --out", "check")
+    refuse_options(ctx, "a command without --out", "check", "force")
     if validate is not None:
         _validate(validate)
     elif event:
@@ -68,6 +71,9 @@ def schema(
 
 
 def _export(out: Path, *, check: bool) -> None:
+    from quorum.files.overwriting import check_overwrite, loss_of_edits
+    from quorum.files.written import remember
+
     schemas = out / "schemas"
     expected = {schemas / f"{name}.json": text for name, text in _schemas().items()}
     outdated = [path for path, text in expected.items() if not path.is_file() or path.read_text("utf-8") != text]
@@ -77,6 +83,9 @@ def _export(out: Path, *, check: bool) -> None:
             fail(*(f"{path} is out of date; run `quorum data schema --out {out}`" for path in (*outdated, *surplus)))
         say(f"{out}: {len(expected)} files are up to date")
         return
+    foreign = [path.name for path in outdated if path.is_file() and not _is_ours(path)]
+    edits = loss_of_edits(schemas, [path.name for path in (*outdated, *surplus)])
+    check_overwrite(schemas, f"has other files named {', '.join(foreign)}" if foreign else edits)
     try:
         schemas.mkdir(parents=True, exist_ok=True)
         for path in outdated:
@@ -85,6 +94,7 @@ def _export(out: Path, *, check: bool) -> None:
             path.unlink()
     except OSError as error:
         raise ArchiveError(f"{out} cannot be written: {error.strerror}") from None
+    remember(expected)
     say(f"{out}: {len(outdated)} of {len(expected)} files written, {len(surplus)} removed")
 
 

@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 
 import typer
 
+from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import interruptible, print_columns
 from quorum.display.choices import one_of
 from quorum.schemas.errors import QueryError
@@ -23,6 +24,7 @@ def sql(
         typer.Option("--format", help="Output format. `json` writes one object per line."),
     ] = "table",
     out: Annotated[Path | None, typer.Option(help="Output file. Default: standard output.")] = None,
+    force: Force = False,
     limit: Annotated[int, typer.Option(min=1, help="Maximum number of rows to show in a table.")] = 200,
 ) -> None:
     """Query a lake or a run with read-only SQL (DuckDB).
@@ -53,5 +55,10 @@ def sql(
     from quorum.lake.sql.database import lake_database, run_database
 
     text = sys.stdin.read() if statement == "-" else statement
-    with interruptible(), run_database(run) if run else lake_database(open_store(lake), text) as database:
-        write(database.run(text), form, out, limit)
+    recipe = f"{text}\n{run.resolve() if run else lake}"
+    with (
+        users_word(force=force),
+        interruptible(),
+        run_database(run) if run else lake_database(open_store(lake), text) as database,
+    ):
+        write(database.run(text), form, out, limit, recipe)

@@ -12,6 +12,7 @@ from quorum.agents import valuation
 from quorum.cli.live.options import AcceptEdits
 from quorum.cli.live_connection import command_of, log_of, running_book, running_desk, send
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
+from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import confirm, say, tell
 from quorum.display.output import data_output
 from quorum.schemas.errors import BookError, QuorumError
@@ -152,6 +153,7 @@ def show(
 
 
 def _write_code(book: str, out: Path) -> None:
+    from quorum.files.overwriting import check_overwrite, loss_of_file
     from quorum.streams.ops.changes import code_run_by
 
     files = code_run_by(log_of(book), book)
@@ -160,8 +162,7 @@ def _write_code(book: str, out: Path) -> None:
     for code in files:
         path = out / _path_of(code)
         source = code.source.encode()
-        if path.exists() and path.read_bytes() != source:
-            raise QuorumError(f"{path}: already exists with different content; choose another folder with --code")
+        check_overwrite(path, loss_of_file(path, content=source))
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(source)
         say(path)
@@ -199,28 +200,29 @@ def backup(
 @commands.command("export")
 def export(
     book: BookName,
-    out: Annotated[Path, typer.Option(help="Folder to write; an existing run there is replaced.")],
+    out: Annotated[Path, typer.Option(help="Folder to write; an earlier export of the book is brought up to date.")],
     lake: Annotated[str, typer.Option(metavar="PLACE", help="Read the log from this lake, without Kafka.")] = "",
+    force: Force = False,
 ) -> None:
     """Write a live book's log to a folder, for `quorum audit`.
 
     Example: quorum books export btc --out runs/live && quorum audit runs/live
     """
-    from quorum.runs.rundir import new_run
+    from quorum.runs.replacing import new_export
     from quorum.streams.ops.export import export as write
     from quorum.streams.workers.sequencer.registry import loaded_registry
 
     if lake:
         from quorum.lake.reading.session import read_session
 
-        with new_run(out) as folder:
+        with users_word(force=force), new_export(out) as folder:
             session = read_session(lake, book, folder)
         done = session.exported
         say(session.sentence)
     else:
         event_log = log_of(book)
         loaded_registry(event_log)  # fails before the folder is replaced if the log cannot be read
-        with new_run(out) as folder:
+        with users_word(force=force), new_export(out) as folder:
             done = write(event_log, book, folder)
     say(
         f"{out}: {done.journal_entries:,} journal records, {done.derived_events:,} derived events"

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from quorum.cli.model_spending import confirm_estimates, print_estimate
 from quorum.cli.options import MODEL_FORMS, Archive, AsJson, End, Overrides, Start, Yes, amount, pairs
+from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import (
     emphasize,
     fail,
@@ -67,6 +68,7 @@ def arena(
         int | None, typer.Option(min=1, help="Number of processes for the backtests. Default: one per core.")
     ] = None,
     yes: Yes = False,
+    force: Force = False,
     as_json: AsJson = False,
 ) -> None:
     """Compare models, prompts and agents, and write a leaderboard.
@@ -90,7 +92,7 @@ def arena(
         from quorum.cli.ask.newcomers import Newcomers
         from quorum.cli.models.arena_folder import show_folder
 
-        if protocol or overrides or archive or start or end or out or cassette:
+        if protocol or overrides or archive or start or end or out or cassette or force:
             raise BookError(f"{book}: a folder takes only --model, --prompt, --cutoff, --budget-usd and --estimate")
         show_folder(book, Newcomers(model or (), prompt or (), cutoff or (), cap, estimate, yes), as_json=as_json)
         return
@@ -122,7 +124,7 @@ def arena(
         print_json(costs) if as_json else say(likely)
         return
     confirm_estimates([capped(field.book, cap)], costs, yes=yes)
-    with interruptible("all answers are kept, so repeat the command to resume"):
+    with users_word(force=force), interruptible("all answers are kept, so repeat the command to resume"):
         board = contest.run(folder, cassette, cap, lambda: pool_of(None, workers))
     print_json(board) if as_json else _print(board, newest_study(folder) / PAGE)
     tell_kept(folder, newest_study(folder))

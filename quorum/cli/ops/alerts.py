@@ -77,8 +77,8 @@ def _pair(path: Path) -> None:
         if time.monotonic() > until:
             raise QuorumError(f"the code has not arrived within {PAIR_S // 60} minutes; run the command again")
     name = re.sub(r"[^\w.-]", "-", getuser())
-    with FileAccess(path, "written", QuorumError):
-        path.write_text(PAIRED.format(variable=TELEGRAM_ENV, name=name, user=users[0]), "utf-8")
+    with FileAccess(path, "written", QuorumError), path.open("x", encoding="utf-8") as file:
+        file.write(PAIRED.format(variable=TELEGRAM_ENV, name=name, user=users[0]))
     say(f"Wrote {path} for Telegram user {users[0]}. Next: quorum paper BOOK.yaml --alerts {path}")
     bot.receive(0)  # or the book would get the code too
     bot.send(users[0], f"Paired as {name}. Once the book runs, try /status.")

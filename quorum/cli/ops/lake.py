@@ -10,6 +10,7 @@ import typer
 
 from quorum.cli.live_connection import cluster
 from quorum.cli.options import pairs, refuse_options
+from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import fail, interruptible, say
 from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import QuorumError, StoreError
@@ -38,6 +39,7 @@ def verify(
     save: Annotated[
         Path | None, typer.Option("--save-heads", help="Save each partition's newest hash to this file.")
     ] = None,
+    force: Force = False,
 ) -> None:
     """Verify that a lake is complete and unchanged.
 
@@ -63,7 +65,8 @@ def verify(
         fail()
     say(f"intact: {what}")
     if save is not None:
-        save_heads(save, report.heads)
+        with users_word(force=force):
+            save_heads(save, report.heads, known)
     if not known:
         say(NOT_SHOWN)
 

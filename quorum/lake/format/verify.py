@@ -19,6 +19,8 @@ import pyarrow as pa
 
 from quorum.archive.layout import encoded, joined
 from quorum.connectors.store.protocol import Store
+from quorum.files.atomic_writes import atomic_write
+from quorum.files.overwriting import check_overwrite, loss_of_file
 from quorum.lake.format.chain_elements import File, SegmentManifest
 from quorum.lake.format.chains import LakeFault, ManifestLink, Partition, partitions_of, read_settled, read_together
 from quorum.lake.format.journal import TOPIC as JOURNAL
@@ -254,10 +256,19 @@ def read_heads(file: Path, topics: Sequence[str]) -> dict[str, str]:
     return {name: sha for name, sha in found.items() if not topics or name.rpartition("/")[0] in topics}
 
 
-def save_heads(path: Path, heads: dict[str, str]) -> None:
+def save_heads(path: Path, heads: dict[str, str], verified: dict[str, str]) -> None:
     """Save the digest of each partition's newest manifest, so that a later verification detects truncation.
 
-    Raises StoreError.
+    The file's other heads stay. One that the lake was not `verified` against is evidence, and takes the user's word to
+    replace. Raises StoreError.
     """
-    with FileAccess(path, "written", StoreError):
-        path.write_bytes(msgspec.json.format(msgspec.json.encode(heads, order="sorted"), indent=2) + b"\n")
+    try:
+        saved = read_heads(path, ()) if path.is_file() else {}
+        is_lost = any(sha not in (heads.get(name, sha), verified.get(name)) for name, sha in saved.items())
+        loss = "has earlier heads that were not checked with --heads" if is_lost else ""
+    except StoreError:
+        saved = {}
+        loss = loss_of_file(path)
+    check_overwrite(path, loss, StoreError)
+    with FileAccess(path, "written", StoreError), atomic_write(path.resolve() if path.is_file() else path) as part:
+        part.write_bytes(msgspec.json.format(msgspec.json.encode(saved | heads, order="sorted"), indent=2) + b"\n")

@@ -12,6 +12,7 @@ from typing import Literal
 import msgspec
 
 from quorum.display import formats
+from quorum.files.written import amending
 from quorum.ledger.money import CONTEXT
 from quorum.reports.measures.assumptions import FEW_DAYS
 from quorum.reports.pages.comparison_table import ComparisonRow, ComparisonTable
@@ -199,7 +200,7 @@ class VoterEarnings(msgspec.Struct, frozen=True, kw_only=True):
 
 def keep_earnings(earnings: VoterEarnings, run_dir: Path) -> None:
     """Write `earnings.json`, and show it in the run's report if it has one. Raises ArchiveError if that fails."""
-    with NewFolder(run_dir, (EARNINGS,)) as new:
+    with amending(run_dir / REPORT), NewFolder(run_dir, (EARNINGS,)) as new:
         (new.path / EARNINGS).write_bytes(msgspec.json.format(msgspec.json.encode(earnings), indent=2) + b"\n")
         if (run_dir / REPORT).is_file():
             (new.path / REPORT).write_bytes(_with_earnings((run_dir / REPORT).read_bytes(), earnings))

@@ -30,7 +30,7 @@ from quorum.research.experiments.result_store import ResultStore
 from quorum.research.experiments.runner import Runner, progress
 from quorum.research.recall.measure import MAX_INVALID_SHARE, Conclusion, conclude, measure, votes_of
 from quorum.research.recall.question_variants import MIN_CASES, Design, RecallPlan, plan_of, read_history
-from quorum.runs.study import ending_of
+from quorum.runs.study import check_study_folder, ending_of
 from quorum.runs.trial_log import count_trials, record_trials
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
@@ -110,6 +110,7 @@ class Contest:
 
     def run(self, folder: Path, cassette: Path, cap: Decimal | None, open_pool: Callable[[], Pool]) -> Leaderboard:
         """Run or resume the contest in a folder, for at most `cap` USD in all. Raises QuorumError."""
+        check_study_folder(folder, "arena")
         plan = self.field.plan
         with closing(ResultStore(folder)) as store:
             asker = Asker(store, cassette, cap)

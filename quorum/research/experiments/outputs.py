@@ -29,7 +29,7 @@ from quorum.research.experiments.runner import Runner, progress
 from quorum.research.experiments.scoring import winner
 from quorum.research.experiments.summary import SUMMARY, ExperimentSummary, caveats_of, choice_of, summarize
 from quorum.runs.atomic_folder import NewFolder
-from quorum.runs.study import STUDY_FILES, Study, StudyRow, ending_of, publish_study
+from quorum.runs.study import STUDY_FILES, Study, StudyRow, check_study_folder, ending_of, publish_study
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import BookError
 
@@ -125,6 +125,7 @@ def run_into(
 
     Return its summary, and the number of backtests that were run now and not loaded from an earlier attempt.
     """
+    check_study_folder(folder, "experiment")
     with closing(ResultStore(folder)) as store, progress(count_rows(plan, folds)) as advance:
         asker = Asker(store, cassette, plan.matrix.budget_usd)
         runner = Runner(plan, store, pool, asker, advance)

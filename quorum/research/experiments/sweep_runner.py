@@ -13,6 +13,7 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.archive.reader.files import Place
+from quorum.files.overwriting import is_named
 from quorum.replay.cassette.find_questions import ArchiveSpan
 from quorum.replay.process_pool import GradualPool, LocalPool, Pool
 from quorum.replay.progress import asking_progress, replay_progress
@@ -36,11 +37,13 @@ from quorum.research.experiments.runner import PROVED_BEST, Advance, Runner, pro
 from quorum.research.experiments.shared_data import archive_settings
 from quorum.research.experiments.sweep_questions import ask_models
 from quorum.runs.atomic_folder import NewFolder
-from quorum.runs.study import STUDY_FILES, UNFINISHED, Study, StudyRow, ending_of, publish_study
-from quorum.runs.swept_books import SweptBooks, SweptRow
+from quorum.runs.label import LABEL
+from quorum.runs.study import STUDY_FILES, UNFINISHED, Study, StudyRow, check_study_folder, ending_of, publish_study
+from quorum.runs.swept_books import SWEPT, SweptBooks, SweptRow
 from quorum.runs.trial_log import record_trials
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import BookError
+from quorum.schemas.codec import encode
+from quorum.schemas.errors import ArchiveError, BookError
 from quorum.strategies.host.loading import is_function
 
 TABLE = "sweep.csv"
@@ -156,6 +159,7 @@ class Sweeper:
         After Ctrl-C, only finished backtests count; without any, the KeyboardInterrupt is raised and nothing is
         written. `newest_study` says where the results are.
         """
+        check_study_folder(folder, "sweep", self._loss_in(folder))
         of_models = self._ask_models()
         is_interrupted = True
         with suppress(KeyboardInterrupt), self._store_in(folder) as store, progress(len(self._rows)) as advance:
@@ -186,6 +190,7 @@ class Sweeper:
 
     def experiment_into(self, folder: Path, pool: Pool, matrix: Matrix) -> Swept:
         """Run the settings as the candidates of a matrix, with its ranking and validation, and write to `folder`."""
+        check_study_folder(folder, "experiment")
         first = self.books[0]
         plan = dataclasses.replace(self._plan, name=first.name, matrix=matrix, periods_per_year=first.periods_per_year)
         folds = folds_of(plan)
@@ -204,6 +209,18 @@ class Sweeper:
         judged = experiment.summary.significance or replace(NO_RESULT, sentence=experiment.summary.conclusion)
         significance = replace(judged, caveats=(*judged.caveats, *runner.caveats()))
         return Swept(outcomes, significance, is_interrupted=False, experiment=experiment)
+
+    def _loss_in(self, folder: Path) -> str:
+        """Return the loss if a named or labeled folder has rows that this sweep does not repeat, or an empty string."""
+        if not (folder / SWEPT).is_file() or not (is_named(folder) or (folder / LABEL).is_file()):
+            return ""
+        with suppress(ArchiveError):  # a sweep that cannot be read is a different one
+            earlier = SweptBooks.read(folder)
+            books = set(map(encode, self.books))
+            ranks = range(1, len(earlier.rows) + 1)
+            if earlier.inputs == self._sources.replayed() and all(encode(earlier.book(n)) in books for n in ranks):
+                return ""
+        return "contains a sweep with other settings or data"
 
     def _ask_models(self) -> list[str]:
         if self._sources.cassette is None:

@@ -6,6 +6,7 @@ from itertools import accumulate
 from pathlib import Path
 
 from quorum.display.formats import NOTHING, moment, number, price, signed
+from quorum.files.overwriting import output_file
 from quorum.reports.pages.comparison_table import ComparisonRow, ComparisonTable
 from quorum.reports.pages.figures import Waterfall, WaterfallRow
 from quorum.reports.pages.run_report import write_page
@@ -97,10 +98,15 @@ def traded(side: CombinedFills | None) -> str:
 
 
 def write_gap(gap: Gap, path: Path) -> None:
-    """Write the HTML page that compares a live session with its backtest. It works offline."""
+    """Write the HTML page that compares a live session with its backtest. It works offline.
+
+    Raises ArchiveError if the file has something else than an earlier comparison of that session.
+    """
     texts = {"headline": headline(gap), "traded": traded, "decimals": _decimals(gap)}
     path.parent.mkdir(parents=True, exist_ok=True)
-    write_page("gap", path, [_waterfall(gap)], {"gap": gap, "table": gap_table(gap), "max_orders": MAX_ORDERS, **texts})
+    context = {"gap": gap, "table": gap_table(gap), "max_orders": MAX_ORDERS, **texts}
+    with output_file(path, f"gap of {gap.book} from {gap.start}") as part:
+        write_page("gap", part, [_waterfall(gap)], context)
 
 
 def _waterfall(gap: Gap) -> Waterfall:

@@ -6,12 +6,14 @@ from pathlib import Path
 import msgspec
 import numpy as np
 
+from quorum.files.overwriting import check_overwrite, loss_of_edits
 from quorum.files.untrusted_paths import file_sha256
 from quorum.research.learning.boost.train import Examples, WalkForwardPeriod, hit_rate
 from quorum.research.learning.card import CARD, Card, Measurement, training_software, write_card
 from quorum.research.learning.data.runs import round_trip_bps
 from quorum.runs.atomic_folder import NewFolder, other_files
 from quorum.runs.label import LABEL
+from quorum.runs.replacing import irreplaceable
 from quorum.runs.rundir import BOOK, RUN_FILES
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
@@ -27,8 +29,9 @@ MODELS = "boost.json"
 def untrained_rule(out: Path) -> Code:
     """Return a folder's boosted-tree strategy, or else the template, without its trained models.
 
-    Raises BookError if the strategy loads no model files.
+    Raises BookError if the strategy loads no model files, and ArchiveError if training would overwrite other files.
     """
+    check_overwrite(out, _loss_in(out))
     code = read_source(out / RULE if (out / RULE).exists() else Path(__file__).with_name("rule.py"))
     if MODELS not in code.source:
         raise BookError(f"{out / RULE}: does not load {MODELS}; restore its @columns line, or choose another --out")
@@ -37,6 +40,16 @@ def untrained_rule(out: Path) -> Code:
         return vouch_for(untrained)
     admit({out / RULE: untrained})
     return untrained
+
+
+def _loss_in(out: Path) -> str:
+    """Return what would be lost with the models in a folder and their backtest, or an empty string."""
+    taken = [name for name in (MODELS, CARD) if (out / name).is_file()]
+    if taken and not ((out / RULE).is_file() and MODELS in taken):
+        return f"has no boosted rule, but a {taken[0]}"
+    if loss := irreplaceable(out / "run") or ("has a label" if (out / "run" / LABEL).is_file() else ""):
+        return f"has a folder `run` that {loss}"
+    return loss_of_edits(out, (MODELS, CARD, *(f"run/{name}" for name in RUN_FILES)))
 
 
 def save(
@@ -52,8 +65,9 @@ def save(
     backtest = [*RUN_FILES, LABEL]
     if other_files(out / "run", backtest):
         backtest.remove(BOOK)  # without it, the next backtest would refuse a folder that has the user's files
-    with NewFolder(out, (RULE, MODELS, CARD, *(f"run/{name}" for name in backtest))) as new:
-        (new.path / RULE).write_bytes(source.encode())
+    with NewFolder(out, (MODELS, CARD, *(f"run/{name}" for name in backtest))) as new:
+        if not (out / RULE).exists():  # it is the user's to edit
+            (new.path / RULE).write_bytes(source.encode())
         saved = {"cost_bps": cost_bps, "models": models}
         (new.path / MODELS).write_bytes(msgspec.json.encode(saved))
         card = Card(

@@ -3,7 +3,7 @@
 import time
 from typing import TYPE_CHECKING, Any
 
-from quorum.cli.log_search import log_of as log_of  # noqa: PLC0414
+from quorum.cli.log_search import log_of
 from quorum.cli.printing import fail, say
 from quorum.display.output import printable
 from quorum.runtime.command_envelope import envelope

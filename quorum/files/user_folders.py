@@ -81,7 +81,7 @@ def books_folders() -> list[Path]:
 
 def log_folders(book: str = "") -> list[Path]:
     """Return the folders of this user's embedded logs: those of one book's name, or all."""
-    folders = []
+    folders: list[Path] = []
     for parent in books_folders():
         with suppress(OSError):
             names = sorted(os.listdir(parent))  # noqa: PTH208 - pathlib is slow, and a server asks often

@@ -19,7 +19,7 @@ from quorum.replay.run import RunningReplay as Replay
 from quorum.replay.settings import BacktestOptions, Sources
 from quorum.reports.measures.caveat import Caveat, marked, refusals_for_python, refuse_unconfirmed, with_allowed
 from quorum.research.alternatives import build_alternative, read_choosing, read_vary
-from quorum.research.books import BookLike, Location, changed_settings, keyword_hints
+from quorum.research.books import BookLike, Location, changed_settings, keyword_hints, paths_in
 from quorum.research.comparison import Sweep
 from quorum.research.experiments.combinations import settings_of
 from quorum.research.experiments.matrix_schema import RankBy
@@ -111,7 +111,7 @@ def backtest(
             be audited.
         report: Whether to write `report.html`. By default it is written unless you pass `bars`.
         **changes: Settings that override the book's, such as `cash=50_000`. A dict changes only the settings that it
-            names, and a list replaces the whole list.
+            names, and an entry of `instruments` only that instrument. Any other list replaces the whole list.
 
     Returns:
         The finished `Run`, with its metrics, trades and daily returns.
@@ -228,6 +228,8 @@ def sweep(
         book = None
     matrix = read_choosing(validation, rank_by)
     varied, alternatives = read_vary(vary) if vary or validation is None else ({}, {})
+    if both := sorted(varied.keys() & {*paths_in(changes), *paths_in({"strategy.with": params})}):
+        raise BookError(f"{both[0]} would have no effect, because the sweep varies that setting; omit it")
     settings = settings_of(varied)
     followed = _followed(signal, weights)
     followed += [(kind, {suffix_of(name): x for name, x in named.items()}) for kind, named in alternatives.items()]
@@ -322,6 +324,8 @@ def _prepared(
     strategy = as_strategy(rule) if callable(rule) else None
     if isinstance(strategy, ColumnsDefinition):
         rule = frames.shown_to(strategy, is_marked=isinstance(rule, ColumnsDefinition))
+    elif given.known_at and not (given.followed or given.series):
+        raise BookError("known_at dates signals, weights, series or functions, and this call has none; omit it")
     archive = frames.saved() if out is None else kept_beside(frames.saved(), Path(out))
     settings, path = changed_settings(frames.book, rule, params, changes, archive)
     if frames.has_suspects:

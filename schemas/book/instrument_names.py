@@ -37,7 +37,7 @@ class Names:
 
 
 class _Change(NamedTuple):
-    index: int | None
+    position: int | None
     """Of the book's entry that it names."""
     entry: Entry
     """The entry that results."""
@@ -54,8 +54,8 @@ def with_entries(listed: object, given: object) -> object:
         return given  # a file's name, or a mistake that is refused when the book is parsed
     names = Names(list(map(_id_of, listed)))
     changes = [_change(entry, names.find(_id_of(entry)), listed) for entry in given]
-    named = {change.index: change.entry for change in changes if change.index is not None}
-    added = [change.entry for change in changes if change.index is None]
+    named = {change.position: change.entry for change in changes if change.position is not None}
+    added = [change.entry for change in changes if change.position is None]
     if len(named) + len(added) < len(changes):
         raise BookError("instruments: two entries name the same instrument; join them")
 
@@ -64,7 +64,7 @@ def with_entries(listed: object, given: object) -> object:
         return [*(named.get(index, entry) for index, entry in enumerate(listed)), *added]
 
     left_out = [symbol for index, symbol in enumerate(names.symbols) if index not in named]
-    if left_out and any(change.is_correction and change.index is not None for change in changes):
+    if left_out and any(change.is_correction and change.position is not None for change in changes):
         raise BookError(
             f"instruments: the entry for {_id_of(choices[0])} chooses what to trade, and another corrects an"
             f" instrument, so it is unclear whether to keep {_listed(left_out)}; list them too, or only correct"

@@ -44,11 +44,12 @@ def remember_kafka(event_log: EventLog, books: Sequence[Book]) -> None:
             remember_books_folder()
 
 
-def release_accounts(name: str) -> None:
+def release_accounts(event_log: EventLog, name: str) -> None:
     """Note on this machine that a book on Kafka has been retired, so another may use its accounts."""
     for note in kafka_notes(name):
-        with suppress(OSError):
-            note._replace(accounts=frozenset()).write()
+        if note.address in (event_log.address, event_log.address.partition("/")[0]):  # old notes lack the namespace
+            with suppress(OSError):
+                note._replace(accounts=frozenset()).write()
 
 
 def is_taken_by_live_book(name: str) -> bool:

@@ -122,8 +122,15 @@ def test_set_of_a_section_keeps_its_other_settings():
     [
         ({"rule": "sma_cross", "strategy": {"rule": "ema_cross"}}, "would replace `rule`"),
         ({"rule": "sma_cross", "params": {"fast": 5}, "strategy.with.fast": 6}, "is also in `params`"),
+        ({"rule": "sma_cross", "known_at": "label"}, "this call has none"),
     ],
 )
 def test_a_keyword_that_another_would_override_is_refused(arguments, reason):
     with pytest.raises(BookError, match=reason):
         quorum.backtest(bars=bars(1), **arguments)
+
+
+@pytest.mark.parametrize("fixed", [{"params": {"fast": 5}}, {"risk": {"order_pct": 5}}])
+def test_a_sweep_refuses_a_value_for_what_it_varies(fixed):
+    with pytest.raises(BookError, match="the sweep varies that setting"):
+        quorum.sweep(vary={"fast": [2, 3], "risk.order_pct": [1, 2]}, bars=bars(1), rule="sma_cross", **fixed)

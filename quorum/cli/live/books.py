@@ -10,7 +10,8 @@ import typer
 
 from quorum.agents import valuation
 from quorum.cli.live.options import AcceptEdits
-from quorum.cli.live_connection import command_of, log_of, running_book, running_desk, send
+from quorum.cli.live_connection import command_of, running_book, running_desk, send
+from quorum.cli.log_search import log_of
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
 from quorum.cli.overwriting import Force, users_word
 from quorum.cli.printing import confirm, say, tell
@@ -72,7 +73,7 @@ def apply(
     if dry_run:
         refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "accept_edits", "wait_s")
     books = [load_live_book(file, overrides) for file in files]
-    event_log, *others = {each.where: each for each in (log_of(book.name) for book in books)}.values()
+    event_log, *others = {each.address: each for each in (log_of(book.name) for book in books)}.values()
     if others:
         raise QuorumError(f"the books run in {event_log.where} and in {others[0].where}; apply them separately")
     registry = loaded_registry(event_log)
@@ -189,9 +190,10 @@ def backup(
     from quorum.streams.transports.embedded.backup import back_up
     from quorum.streams.transports.embedded.log import EmbeddedLog
 
-    store = EmbeddedLog.of(book).store
-    if not store.exists:
-        raise QuorumError(f"{store.folder} has no log; check the name, or see docs/audit.md for Kafka")
+    event_log = log_of(book)
+    if not isinstance(event_log, EmbeddedLog):
+        raise QuorumError(f"{book} has no log on this machine; check the name, or see docs/audit.md for Kafka")
+    store = event_log.store
     with closing(store):
         back_up(store, out)
     say(f"{out}: a complete backup of {book}; to restore it, stop the book and put a copy in place of {store.folder}")
@@ -199,6 +201,7 @@ def backup(
 
 @commands.command("export")
 def export(
+    ctx: typer.Context,
     book: BookName,
     out: Annotated[Path, typer.Option(help="Folder to write; an earlier export of the book is brought up to date.")],
     lake: Annotated[str, typer.Option(metavar="PLACE", help="Read the log from this lake, without Kafka.")] = "",
@@ -215,6 +218,7 @@ def export(
     if lake:
         from quorum.lake.reading.session import read_session
 
+        refuse_options(ctx, "--lake", "log")
         with users_word(force=force), new_export(out) as folder:
             session = read_session(lake, book, folder)
         done = session.exported
@@ -246,7 +250,7 @@ def retire(book: BookName, reason: Reason = "", operator: Operator = "", wait_s:
     if desk is not None and (refusal := retirement_refusal(book, outstanding_in(desk))):
         raise QuorumError(f"{book} cannot be retired: {refusal}")
     send(command_of("retire", book, operator, reason=reason), wait_s)
-    release_accounts(book)
+    release_accounts(log_of(book), book)
 
 
 @commands.command("rename")

@@ -188,7 +188,7 @@ def test_an_account_of_a_book_on_kafka_is_refused_to_a_new_embedded_book_until_t
     admit = partial(check_admissible, EmbeddedLog.of("new"), Mock(books=(), retired=()))
     with pytest.raises(BookError, match="first already trades"):
         admit([replace(established, name="new")])
-    release_accounts(established.name)
+    release_accounts(Mock(address="kafka:there:9092"), established.name)
     admit([replace(established, name="new")])
 
 

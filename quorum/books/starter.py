@@ -102,6 +102,7 @@ def book_yaml(
         text = _text(*_every_setting(book_schema(setting_docs()), values, written))
         for path in unstated_limits(written, book):  # a null that nobody chose must not satisfy real money
             text = re.sub(rf"(?m)^  ({path.partition('.')[2]}: null)", r"  # \1", text)
+        text = re.sub(r"(?m)^  (per_day_usd: 10|agreed: \[\]) ", r"  # \1 ", text)  # nor may a default be consent
     about = f"{title} Run it: quorum replay {file}" if title else f"Run it: quorum replay {file}"
     more = "" if full or title else "   (`quorum new --full` writes every other setting)"
     return f"# yaml-language-server: $schema={schema}\n# {about}{more}\n{text}"
@@ -132,7 +133,7 @@ def ticker_yaml(file: Path, settings: Mapping[str, Any], fitted: Fitted, remarks
         ("  rule: none", "the vote alone decides"),
         (f"  bias_ttl_min: {5 * DAY_MIN}", "the horizon of a vote: five trading days"),
         ("  stop_atr: 3.0", "stop-loss, in average true ranges from the entry"),
-        ("budget: {per_day_usd: 10}", "for all models, per real day, also in a backtest"),
+        ("# budget: {per_day_usd: 5}", "write one, and up to that much is spent without asking"),
         *_limits(fitted, has_portfolio=False),
         (f"venue: {_flow(COSTS)}", "simulated costs; state your broker's"),
     )

@@ -123,6 +123,13 @@ def test_keywords_are_overrides(write):
         quorum.backtest(write(), execution={"style": "market", "offset_bps": 5})
 
 
+def test_a_new_book_is_written_without_what_was_dropped(write):
+    file = write(execution={"style": "limit", "offset_bps": 5})
+
+    assert command("new", "copy.yaml", "--like", file, "--set", "execution.style=market").code == 0
+    assert load_book(Path("copy.yaml")).execution == load_book(write()).execution
+
+
 def test_a_sweep_may_vary_the_method_of_a_book_with_the_numbers_of_several(write):
     methods = ["fixed_fraction", "risk_per_trade", "volatility"]
     vary = {"risk.sizing": methods, "risk.kelly_fraction": [0.5]}

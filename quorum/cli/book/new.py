@@ -176,12 +176,12 @@ def _write_changed(book: Path, data: dict[str, Any], overrides: list[str], *, fo
     from quorum.books.files import build_book
     from quorum.books.overrides import assignments
     from quorum.books.starter import write_book
-    from quorum.schemas.book.idle import without_mark
+    from quorum.schemas.book.idle import without_dropped
     from quorum.schemas.book.parse import with_values
 
     data = with_values(data, assignments(overrides))
-    build_book(data, book)
-    write_book({book: settings_yaml(without_mark(data))}, force=force)
+    written = without_dropped(data, build_book(data, book))
+    write_book({book: settings_yaml(written)}, force=force)
     say(book)
 
 

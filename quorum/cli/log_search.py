@@ -60,6 +60,11 @@ def searching(option: str) -> Iterator[None]:
         yield
 
 
+def is_searching() -> bool:
+    """Return whether this command addresses a book wherever it runs. One that starts a book knows its log."""
+    return _command.get() is not None
+
+
 def named_log() -> str:
     """Return the value of this command's `--log`; empty if it has none."""
     command = _command.get()

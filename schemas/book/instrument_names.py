@@ -3,7 +3,6 @@
 import re
 from collections import Counter
 from collections.abc import Sequence
-from fnmatch import fnmatchcase
 from typing import Any, NamedTuple, TypeIs
 
 from quorum.schemas.base import base_of
@@ -104,8 +103,12 @@ def _change(given: Entry, index: int | None, listed: Sequence[Entry]) -> _Change
     if len(patterns) == 1 and not re.search("[@*]", name):
         name = patterns[0].replace("*", base_of(name) if "/" in patterns[0] else name, 1)
         given = given | {"id": name}
-    is_member = "*" not in name and any(fnmatchcase(name, pattern) for pattern in patterns)
+    is_member = "*" not in name and any(_fits(name, pattern) for pattern in patterns)
     return _Change(None, given, (is_member and has_settings) or given.get("traded") is False)
+
+
+def _fits(name: str, pattern: str) -> bool:
+    return bool(re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), name))
 
 
 def _id_of(entry: Entry) -> str:

@@ -10,7 +10,7 @@ import yaml
 
 from quorum.archive.venue_calendars import with_venue_calendars
 from quorum.cli.live_connection import cluster
-from quorum.cli.log_search import is_kafka_chosen
+from quorum.cli.log_search import is_kafka_chosen, is_searching, log_of
 from quorum.cli.printing import tell
 from quorum.display.output import data_output
 from quorum.schemas.book.book import Book
@@ -80,7 +80,10 @@ def continued_book(name: str, *, is_simulated: bool, has_accounts: bool = True) 
 
     name += PAPER_SUFFIX if is_simulated and has_accounts else ""
     books: tuple[Book, ...] = ()
-    if is_kafka_chosen() and not is_simulated:
+    if is_searching():
+        with suppress(LogError):  # the command reports that when it reads the log itself
+            books = loaded_registry(log_of(name)).books
+    elif is_kafka_chosen() and not is_simulated:
         from quorum.streams.kafka_log import KafkaLog
 
         with suppress(LogError):  # a new cluster has no topics yet, and the start reports any other fault

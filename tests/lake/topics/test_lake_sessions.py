@@ -72,7 +72,7 @@ def test_the_lake_of_a_release_has_what_that_release_exported_from_kafka(version
     assert refusal("audit", lake).endswith("has several books; --book takes managed, paused, real, voting")
     assert "has no book 'rael'" in refusal("audit", lake, "--book", "rael")
     for run in recording.runs:
-        succeed("books", "export", run.name, "--lake", lake, "--out", out)
+        succeed("books", "export", run.name, "--lake", lake, "--out", out, "--force")
         for topic in FileLog.topics:
             ids = [
                 [json.loads(x)["id"] for x in (each / f"log/{topic}.jsonl").read_bytes().splitlines()]

@@ -52,8 +52,7 @@ def pinned(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def has_own_size(book: Mapping[str, Any]) -> bool:
-    """Return whether weights or a fixed quantity size a book's orders, so that `order_pct` would be idle."""
+    """Return whether a portfolio's weights size a book's orders, so that `order_pct` would be idle."""
     rule = book.get("strategy", {}).get("rule")
     code = library().get(rule) if isinstance(rule, str) else rule
-    has_portfolio = rule == "portfolio_vote" or (isinstance(code, Code) and code.has_portfolio)
-    return has_portfolio or bool(book.get("risk", {}).get("order_quantity"))
+    return rule == "portfolio_vote" or (isinstance(code, Code) and code.has_portfolio)

@@ -137,7 +137,7 @@ TRADING_NEEDS = (
         "strategy.rule risk.manual_trades",
     ),
     Need(
-        f"{_SIZING} risk.order_pct",
+        _SIZING,  # `order_pct` still decides whether the book may borrow
         "while risk.order_quantity fixes the size; remove one of them",
         lambda _, risk: risk.order_quantity is None,
         "risk.order_quantity",

@@ -20,7 +20,8 @@ from quorum.research.learning.lora.blueprint import Blueprint
 from quorum.research.learning.lora.gpu import find_gpu
 from quorum.research.learning.lora.loop import fit
 from quorum.research.learning.lora.memory import Layout, Precision
-from quorum.research.learning.lora.network import Network
+from quorum.research.learning.lora.merge import write_merged
+from quorum.research.learning.lora.network import Network, float_type
 from quorum.research.learning.lora.settings import LoraSettings
 
 MOVES = WORDS[:3]
@@ -42,7 +43,7 @@ class Task(NamedTuple):
 
 
 class Score(NamedTuple):
-    """A trained adapter on the unseen words. It runs on the base's full precision, as it is served."""
+    """The merged model on the unseen words."""
 
     precision: Precision
     seed: int
@@ -112,9 +113,9 @@ def compare_precisions(task: Task, seeds: int) -> Iterator[Score]:
             trained = Network(blueprint, task.base, layout, gpu)
             with TemporaryDirectory() as scratch:
                 fit(trained, blueprint.encode(task.train), task.validation, Path(scratch, "state"), lambda _: None)
-
-            served = Network(blueprint, task.base, layout._replace(precision=full), gpu)
-            served.restore(trained.copy())
+                merged = Path(scratch, "merged")
+                write_merged(blueprint, task.base, trained.copy(), float_type(gpu), merged, trained.quantized_layers())
+                served = Network(blueprint, merged, layout._replace(precision=full), gpu)  # its new adapter adds 0
             with torch.no_grad():
                 logits = served.logits(test)
             answers = torch.tensor([tokens.answer[0] for tokens in test], device=DEVICE)

@@ -67,14 +67,16 @@ def test_computing_in_bfloat16_as_a_gpu_does_keeps_the_direction_of_the_gradient
 
 
 @pytest.mark.parametrize("settings", [{}, {"depth": 1}, {"layers": 1}], ids=str)
-def test_the_merged_model_has_the_logits_that_were_trained(base, tmp_path, settings):
-    network = network_of(base, **settings)
+@pytest.mark.parametrize("precision", ["float32", "nf4"])
+def test_the_merged_model_has_the_logits_that_were_trained(base, tmp_path, settings, precision):
+    network = network_of(base, PLAIN._replace(precision=precision), **settings)
     blueprint = network.blueprint
     assert blueprint.shape.adapter_weights == sum(tensor.numel() for tensor in network.parameters().values())
-    write_merged(blueprint, base, network.copy(), torch.float32, tmp_path)
+    write_merged(blueprint, base, network.copy(), torch.float32, tmp_path, network.quantized_layers())
     merged = blueprint.model_class.from_pretrained(tmp_path, attn_implementation="eager")
     batch = blueprint.encode(EXAMPLES)
     whole = [merged(torch.tensor([prompt + answer])).logits[0, len(prompt) - 1 : -1] for prompt, answer in batch]
+    network._model.train()  # as above
     torch.testing.assert_close(network.logits(batch), torch.cat(whole), rtol=1e-3, atol=1e-3)
 
 

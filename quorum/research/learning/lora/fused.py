@@ -32,7 +32,7 @@ def _fuse_norm(norm: Any) -> None:
         norm.forward = fused
 
 
-def _matrix(layer: Any) -> Any:
+def matrix_of(layer: Any) -> Any:
     """Return a frozen layer's weights as floats."""
     weight = layer.weight
     state = getattr(weight, "quant_state", None)
@@ -51,7 +51,7 @@ class _AdaptedLinear(torch.autograd.Function):  # type: ignore[misc]
         down = down.to(x.dtype)
         up = up.to(x.dtype)
         narrow = torch.nn.functional.linear(rows, down)
-        output = torch.nn.functional.linear(x, _matrix(layer), layer.bias)
+        output = torch.nn.functional.linear(x, matrix_of(layer), layer.bias)
         output.view(len(rows), -1).addmm_(narrow, up.T, alpha=scale)
         ctx.save_for_backward(rows, narrow, down, up)
         ctx.layer = layer
@@ -65,6 +65,6 @@ class _AdaptedLinear(torch.autograd.Function):  # type: ignore[misc]
         narrow_gradient = (gradient @ up).mul_(ctx.scale)
         x_gradient = None
         if ctx.needs_input_grad[-1]:
-            x_gradient = (gradient @ _matrix(ctx.layer)).addmm_(narrow_gradient, down)
+            x_gradient = (gradient @ matrix_of(ctx.layer)).addmm_(narrow_gradient, down)
             x_gradient = x_gradient.view(*output_gradient.shape[:-1], -1)
         return None, None, narrow_gradient.T @ rows, (gradient.T @ narrow).mul_(ctx.scale), x_gradient

@@ -1,4 +1,4 @@
-"""Adds an adapter to the base model's own weights, one file at a time, so that the whole model is never in memory.
+"""Adds an adapter to the base model's weights, one file at a time, so that the whole model is never in memory.
 
 The result keeps the base's layout and tokenizer files, which are what converters and servers are tested with.
 """
@@ -15,22 +15,26 @@ import safetensors.torch
 from quorum.connectors.models.own.short_prompt import CHAT_TEMPLATE
 from quorum.research.learning.lora.base import CONFIG, DESCRIPTION, INDEX, WEIGHTS
 from quorum.research.learning.lora.blueprint import NOT_TEXT, PROMPT_END, Blueprint
+from quorum.research.learning.lora.fused import matrix_of
 from quorum.schemas.errors import ArchiveError
 
 _IN_LAYER = re.compile(r"layers\.(?P<index>\d+)\..+")
 """The end of a tensor's name. Its beginning differs between a file and the loaded model."""
 
 
-def write_merged(blueprint: Blueprint, base: Path, adapter: Mapping[str, Any], dtype: Any, out: Path) -> None:
+def write_merged(
+    blueprint: Blueprint, base: Path, adapter: Mapping[str, Any], dtype: Any, out: Path, quantized: Mapping[str, Any]
+) -> None:
     """Write the base model with the adapter of `Network.copy` added to it, as a folder in the format of transformers.
 
+    The `quantized` layers replace the original ones, because the adapter has learned to correct their rounding.
     Raises ArchiveError if the files lack a matrix that the adapter changes.
     """
     out.mkdir(exist_ok=True)
     pending = {match[0]: tensor for name, tensor in adapter.items() if (match := _IN_LAYER.search(name))}
     file_of: dict[str, str] = {}
     for path in sorted(base.glob(WEIGHTS)):
-        if tensors := _merged_file(blueprint, path, pending, dtype):
+        if tensors := _merged_file(blueprint, path, pending, quantized, dtype):
             safetensors.torch.save_file(tensors, out / path.name, metadata={"format": "pt"})
             file_of |= dict.fromkeys(tensors, path.name)
         del tensors  # before the next file is read
@@ -41,15 +45,18 @@ def write_merged(blueprint: Blueprint, base: Path, adapter: Mapping[str, Any], d
     _describe(blueprint, base, dtype, out)
 
 
-def _merged_file(blueprint: Blueprint, path: Path, pending: dict[str, Any], dtype: Any) -> dict[str, Any]:
+def _merged_file(
+    blueprint: Blueprint, path: Path, pending: dict[str, Any], quantized: Mapping[str, Any], dtype: Any
+) -> dict[str, Any]:
     """Return the tensors of one file, and remove what was added to them from `pending`."""
     scale = blueprint.settings.alpha / blueprint.settings.rank
     tensors = {}
-    for name, tensor in safetensors.torch.load_file(path).items():
+    for name, stored in safetensors.torch.load_file(path).items():
         in_layer = None if re.fullmatch(NOT_TEXT, name) else _IN_LAYER.search(name)
         if in_layer and blueprint.is_cut and int(in_layer["index"]) >= blueprint.depth:
             continue
         module = in_layer[0].removesuffix(".weight") if in_layer else ""
+        tensor = matrix_of(quantized[module]).cpu() if module in quantized else stored
         down = pending.pop(f"{module}.lora_A.default.weight", None)
         if down is None:
             tensors[name] = tensor.to(dtype) if tensor.is_floating_point() else tensor

@@ -158,6 +158,14 @@ class Network:
         """Return the adapter's tensors, by name."""
         return {name: tensor for name, tensor in self._model.named_parameters() if tensor.requires_grad}
 
+    def quantized_layers(self) -> dict[str, Any]:
+        """Return the layers of the blocks that are kept in 4 bits, by a name such as `layers.0.mlp.up_proj`."""
+        return {
+            name.removesuffix(".base_layer"): module
+            for name, module in self._base.get_decoder().named_modules()
+            if hasattr(module._parameters.get("weight"), "quant_state")  # noqa: SLF001 - peft's layers forward `weight`
+        }
+
     def copy(self) -> dict[str, Any]:
         """Return a copy of the adapter."""
         return {name: tensor.detach().to("cpu", copy=True) for name, tensor in self.parameters().items()}

@@ -33,7 +33,7 @@ def rehearse(blueprint: Blueprint, base: Path, dtype: Any, out: Path) -> None:
     """
     check_installed()
     with NewFolder(out, ()) as scratch, _refusing(blueprint):
-        write_merged(blueprint, base, {}, dtype, scratch.path / MERGED)
+        write_merged(blueprint, base, {}, dtype, scratch.path / MERGED, {})
         write_gguf(scratch.path / MERGED, scratch.path / GGUF, "F16")
         weights = read_weights(scratch.path / GGUF)
         served = LlamaVoter(weights, ModelSettings(kind="local", weights=weights)).read(PROMPT).prompt_tokens

@@ -106,7 +106,7 @@ def train_lora(
 
         on_stage("merging the adapter, and converting the model")
         network.save(out / ADAPTER)
-        write_merged(blueprint, base.folder, network.copy(), float_type(gpu), out / MERGED)
+        write_merged(blueprint, base.folder, network.copy(), float_type(gpu), out / MERGED, network.quantized_layers())
         until = max(example.until for example in (*train, *validation)) if checks else 0  # validation chose the adapter
         trained = Trained(form=FORM, horizon_ms=manifest.horizon_ms, data_until=until)
         card = Card(

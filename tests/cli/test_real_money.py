@@ -131,9 +131,9 @@ def unchecked_doors(graph):
 
 
 def test_every_command_that_sends_settings_to_a_live_book_checks_them():
-    assert unchecked_doors(definitions()) <= {"books rename"}
+    assert unchecked_doors(definitions()) == set()
     planted = definitions() | {"paper": definitions()["paper"] - {"load_live_book"}}
-    assert "paper" in unchecked_doors(planted)
+    assert unchecked_doors(planted) == {"paper"}
 
 
 @pytest.mark.parametrize("command", ["live", "books apply"])

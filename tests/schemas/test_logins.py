@@ -141,6 +141,7 @@ def files_with_secret():
         "paper given.yaml",
         "replay b.yaml --set models.m.endpoint={}",
         "replay b.yaml --set {}",
+        "replay b.yaml --archive {}",
         "replay b.yaml {}",
         "replay b.yaml --set strategy.mode={}",
         "sweep b.yaml --vary models.m.endpoint=https://models.test,{}",

@@ -269,6 +269,7 @@ def rename(
     """
     import msgspec
 
+    from quorum.cli.live.real_money import require_stated
     from quorum.schemas.book.parse import parse_book, restated
     from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.ops.changes import change_request
@@ -289,6 +290,7 @@ def rename(
     cash = settings.cash if desk is None else valuation.cash(desk)
     try:
         renamed = parse_book(restated(msgspec.to_builtins(settings)) | {"name": name, "cash": f"{cash:f}"})
+        require_stated(renamed)
     except BookError as error:
         raise QuorumError(f"{name}: {error}") from None
     retire(book, f"renamed to {name}", operator, wait_s)
@@ -302,6 +304,7 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
     `lost` names the books whose settings were lost from the topic `books` and recovered from their journals. Nothing is
     sent. Raises BookError if a book cannot be applied.
     """
+    from quorum.cli.live.real_money import strategy_summary
     from quorum.projection.state import MONEY_WORDS, kind_of_money
     from quorum.streams.hosting.book_conflicts import check_admissible
     from quorum.streams.ops.change_preview import effects
@@ -318,6 +321,8 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
         if book.name in lost:
             lines = ["  `books` has lost its settings; it continues as its journal has them, whatever the file says"]
         say(f"{book.name}:", *(lines or ["  no changes"]))
+        if book.accounts:
+            say(f"  {strategy_summary(book)}")
         for venue, account in book.accounts.items():
             executor = (
                 "`quorum live`" if is_embedded else f"`quorum live` or `quorum ops worker executor --venue {venue}`"

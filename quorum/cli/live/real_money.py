@@ -49,6 +49,12 @@ def stated_book(settings: dict[str, Any], file: Book, path: Path, *, is_simulate
     return book
 
 
+def require_stated(book: Book) -> None:
+    """Raise BookError if the sequencer would not let a new book begin with the settings of a running one."""
+    if book.has_real_money and (unstated := unstated_settings(msgspec.to_builtins(book), book)):
+        raise BookError(_explained(unstated))
+
+
 def book_findings(settings: dict[str, Any], file: Book) -> Iterator[tuple[str, Verdict, str]]:
     """Yield what `quorum venue check` says about the book itself: what it trades, and what it must still state."""
     book = with_venue_calendars(file, None)

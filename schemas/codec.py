@@ -6,12 +6,12 @@ converted by upcasters, and those of other serializers by `schemas.dialects`.
 """
 
 import re
+from binascii import crc32
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, reduce
 from operator import or_
 from typing import Any
-from zlib import crc32
 
 import msgspec
 

@@ -16,8 +16,8 @@ from quorum.api.listing import ServedBook
 from quorum.api.local_books import FRESH_S, LocalBooks
 from quorum.api.run_folders import RunFolders
 from quorum.runs.rundir import BOOK
+from quorum.runtime.namesakes import Activity, most_active
 from quorum.schemas.errors import ArchiveError, LogError, NotFoundError, QuorumError
-from quorum.streams.ops.namesakes import Activity, most_active
 
 if TYPE_CHECKING:
     from quorum.projection.timeline.timeline import Timeline

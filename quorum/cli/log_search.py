@@ -21,8 +21,8 @@ import typer
 from quorum.cli.printing import tell
 from quorum.files.user_folders import BOOK_LOG, books_folder, kafka_notes, log_folders
 from quorum.runtime.background import in_background
+from quorum.runtime.namesakes import Activity, most_active
 from quorum.schemas.errors import KafkaError, QuorumError
-from quorum.streams.ops.namesakes import Activity, activity_in_folder, most_active
 
 if TYPE_CHECKING:
     from quorum.streams.event_log import EventLog
@@ -140,6 +140,8 @@ def is_cluster(address: str) -> bool:
 
 def _search(book: str) -> str:
     """Return the address of the log that a book's name means."""
+    from quorum.streams.ops.activity import activity_in_folder
+
     folders = log_folders(book)
     clusters = known_clusters(book)
     if len(addresses := [*map(str, folders), *clusters]) <= 1:

@@ -6,7 +6,6 @@ so. But a sweep, a what-if or `--set` may switch a part of the book off, and its
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from copy import deepcopy
 from functools import cache, reduce
 from operator import getitem
 from typing import Any, NamedTuple
@@ -18,7 +17,7 @@ from quorum.schemas.book.bar_defaults import defaults_for
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.needs.trading import TRADING_NEEDS
 from quorum.schemas.book.needs.voting import VOTING_NEEDS
-from quorum.schemas.book.settings import Section
+from quorum.schemas.book.settings import Section, copied
 from quorum.schemas.errors import IdleSettingError
 
 NEEDS = (*TRADING_NEEDS, *VOTING_NEEDS)
@@ -107,7 +106,7 @@ def without_dropped(data: dict[str, Any], book: Book) -> dict[str, Any]:
     """Return changed settings for a new file: without their mark, and without those that their `book` has dropped."""
     if not allowed_to_idle(data):
         return data
-    kept: dict[str, Any] = deepcopy(without_mark(data))
+    kept: dict[str, Any] = copied(without_mark(data))
     by_bar_length = defaults_for(book.features.bar_s)
     has_universe = len(kept["instruments"]) != len(book.instruments)  # its indices are not those of the book
     for pattern in (pattern for need in NEEDS for pattern in _patterns(need.settings)):

@@ -25,7 +25,7 @@ from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.instrument_names import steps_to, with_entries
 from quorum.schemas.book.logins import has_logins, refuse_logins
 from quorum.schemas.book.risk import SIZING_NUMBERS, RiskSettings
-from quorum.schemas.book.settings import Section, bounded
+from quorum.schemas.book.settings import Section, bounded, copied
 from quorum.schemas.errors import BookError, IdleSettingError
 
 Scalar = int | float | str | bool
@@ -220,11 +220,11 @@ def with_values(data: dict[str, Any], setting: Mapping[str, object]) -> dict[str
     A path may name an instrument, as in `instruments.ACME.lot_size`. `with_entries` says what a new list of them does.
     """
     refuse_logins(dict(setting))
-    changed: dict[str, Any] = _copied(data)
+    changed: dict[str, Any] = copied(data)
     paths = []
     for place, value in setting.items():
         if place == "instruments":
-            changed[place] = with_entries(changed.get(place), _copied(value))
+            changed[place] = with_entries(changed.get(place), copied(value))
             paths.append(place)
             continue
         *sections, name = _steps(changed, place)
@@ -251,7 +251,7 @@ def _steps(data: dict[str, Any], path: str) -> list[str]:
 
 def without_values(data: dict[str, Any], paths: Iterable[str]) -> dict[str, Any]:
     """Return a copy of a book's parsed YAML without the settings at these dotted paths, so that defaults apply."""
-    changed: dict[str, Any] = _copied(data)
+    changed: dict[str, Any] = copied(data)
     for path in paths:
         *sections, name = path.split(".")
         section = changed
@@ -259,9 +259,3 @@ def without_values(data: dict[str, Any], paths: Iterable[str]) -> dict[str, Any]
             section = section.get(step) or {}
         section.pop(name, None)
     return changed
-
-
-def _copied(value: Any) -> Any:  # noqa: ANN401 - any value of a parsed file
-    if isinstance(value, dict):
-        return {name: _copied(each) for name, each in value.items()}
-    return [_copied(each) for each in value] if isinstance(value, list) else value

@@ -5,7 +5,7 @@ never narrow it.
 """
 
 from decimal import Decimal
-from typing import Annotated, get_type_hints
+from typing import Annotated, Any, get_type_hints
 
 from msgspec import Meta, Struct, ValidationError
 
@@ -90,3 +90,10 @@ def bounded[S: Section](section: S) -> S:
     if fault := record_test(type(section))(section):
         raise ValidationError(f"{fault.reason}, at `{fault.path}`")
     return section
+
+
+def copied(value: Any) -> Any:  # noqa: ANN401 - any value of a parsed file
+    """Return a copy of parsed YAML that shares no map or list with it."""
+    if isinstance(value, dict):
+        return {name: copied(each) for name, each in value.items()}
+    return [copied(each) for each in value] if isinstance(value, list) else value

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from quorum.archive.venue_calendars import with_venue_calendars
 from quorum.books.files import inspect_book
-from quorum.cli.live import real_money
+from quorum.cli import real_money
 from quorum.cli.live.book_files import load_live_book
 from quorum.cli.live.kafka_logins import require_logins
-from quorum.cli.live.real_money import strategy_summary
+from quorum.cli.real_money import strategy_summary
 from quorum.connectors.venues.adapter_choice import ADAPTERS
 from quorum.schemas.book import real_money as rules
 from quorum.schemas.book.account import AccountSettings

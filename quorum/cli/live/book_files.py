@@ -5,8 +5,8 @@ from pathlib import Path
 
 from quorum.books.definitions import missing_definitions
 from quorum.books.files import admit_book, read_settings, require_checked
-from quorum.cli.live.real_money import continued_book, stated_book
 from quorum.cli.printing import tell
+from quorum.cli.real_money import continued_book, stated_book
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.idle import as_stored
 from quorum.schemas.errors import IdleSettingError

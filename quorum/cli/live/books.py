@@ -269,7 +269,7 @@ def rename(
     """
     import msgspec
 
-    from quorum.cli.live.real_money import require_stated
+    from quorum.cli.real_money import require_stated
     from quorum.schemas.book.parse import parse_book, restated
     from quorum.streams.hosting.book_conflicts import remember_kafka
     from quorum.streams.ops.changes import change_request
@@ -304,7 +304,7 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
     `lost` names the books whose settings were lost from the topic `books` and recovered from their journals. Nothing is
     sent. Raises BookError if a book cannot be applied.
     """
-    from quorum.cli.live.real_money import strategy_summary
+    from quorum.cli.real_money import strategy_summary
     from quorum.projection.state import MONEY_WORDS, kind_of_money
     from quorum.streams.hosting.book_conflicts import check_admissible
     from quorum.streams.ops.change_preview import effects

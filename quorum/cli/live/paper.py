@@ -67,7 +67,7 @@ def _simulated(book: Book) -> Book:
     """
     import msgspec
 
-    from quorum.cli.live.real_money import PAPER_SUFFIX
+    from quorum.cli.real_money import PAPER_SUFFIX
     from quorum.schemas.book.parse import parse_book, with_values
     from quorum.schemas.errors import BookError
     from quorum.streams.hosting.book_conflicts import is_taken_by_live_book

@@ -58,7 +58,7 @@ def confirmed_keys(book: Book, options: AccountOptions) -> Credentials:
 
     A testnet needs no confirmation. Raises QuorumError if the name is missing or wrong, or if Kafka has no logins.
     """
-    from quorum.cli.live.real_money import strategy_summary
+    from quorum.cli.real_money import strategy_summary
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.streams.transports.kafka.settings import kafka_from
 

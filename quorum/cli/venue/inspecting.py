@@ -64,7 +64,7 @@ def check(
     Example: quorum venue check --reconcile real.yaml
     """
     from quorum.books.files import parse_settings, read_settings
-    from quorum.cli.live.real_money import book_findings
+    from quorum.cli.real_money import book_findings
     from quorum.connectors.venues.adapter_choice import open_venue
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.streams.workers.executor.account_checks import check_account

@@ -2,9 +2,6 @@
 
 from collections.abc import Callable, Sequence
 from enum import IntEnum
-from pathlib import Path
-
-from quorum.schemas.errors import LogError
 
 
 class Activity(IntEnum):
@@ -26,19 +23,3 @@ def most_active[T](candidates: Sequence[T], activity_of: Callable[[T], Activity]
     activities = list(map(activity_of, candidates))
     highest = max([Activity.RETIRED, *activities])
     return [candidate for candidate, activity in zip(candidates, activities, strict=True) if activity == highest]
-
-
-def activity_in_folder(folder: Path) -> Activity:
-    """Return the activity of the book whose embedded log is in this folder."""
-    from quorum.streams.transports.embedded.log import EmbeddedLog  # noqa: PLC0415 - serving runs does without
-    from quorum.streams.workers.sequencer.registry import loaded_registry  # noqa: PLC0415
-
-    event_log = EmbeddedLog(folder)
-    if event_log.store.is_running:
-        return Activity.RUNNING
-    try:
-        return Activity.RETIRED if folder.name in loaded_registry(event_log).retired else Activity.STOPPED
-    except LogError:  # a damaged log must not keep a command from the book that runs
-        return Activity.STOPPED
-    finally:
-        event_log.store.close()

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from quorum.files.user_folders import BOOK_LOG, log_folders
 from quorum.runtime.namesakes import most_active
 from quorum.schemas.errors import QuorumError
-from quorum.streams.ops.activity import activity_in_folder
+from quorum.streams.transports.embedded.activity import activity_in_folder
 
 if TYPE_CHECKING:
     from quorum.streams.transports.embedded.log import EmbeddedFollower, EmbeddedLog

@@ -140,7 +140,7 @@ def is_cluster(address: str) -> bool:
 
 def _search(book: str) -> str:
     """Return the address of the log that a book's name means."""
-    from quorum.streams.ops.activity import activity_in_folder
+    from quorum.streams.transports.embedded.activity import activity_in_folder
 
     folders = log_folders(book)
     clusters = known_clusters(book)

@@ -106,7 +106,7 @@ def without_dropped(data: dict[str, Any], book: Book) -> dict[str, Any]:
     """Return changed settings for a new file: without their mark, and without those that their `book` has dropped."""
     if not allowed_to_idle(data):
         return data
-    kept: dict[str, Any] = copied(without_mark(data))
+    kept: Any = copied(without_mark(data))
     by_bar_length = defaults_for(book.features.bar_s)
     has_universe = len(kept["instruments"]) != len(book.instruments)  # its indices are not those of the book
     for pattern in (pattern for need in NEEDS for pattern in _patterns(need.settings)):
@@ -117,7 +117,7 @@ def without_dropped(data: dict[str, Any], book: Book) -> dict[str, Any]:
                 written: Any = reduce(getitem, steps, kept)
                 if value == by_bar_length.get(pattern, usual) != written[name]:
                     del written[name]
-    return kept
+    return dict(kept)
 
 
 def _marked(data: dict[str, Any], patterns: frozenset[str]) -> dict[str, Any]:
@@ -141,13 +141,13 @@ def _overlaps(patterns: Sequence[str], paths: Sequence[str]) -> bool:
 @cache
 def _patterns(settings: str) -> tuple[str, ...]:
     """Return the patterns of a need's settings. A section that every book has stands for the settings in it."""
-    patterns: list[str] = []
+    expanded: list[str] = []
     for pattern in settings.split():
         default = _default_of(_fields(Book)[pattern]) if "." not in pattern else None
-        patterns += (
+        expanded += (
             [f"{pattern}.{name}" for name in _fields(type(default))] if isinstance(default, Section) else [pattern]
         )
-    return tuple(patterns)
+    return tuple(expanded)
 
 
 def _sections(value: Any, names: Sequence[str], steps: Steps = ()) -> Iterator[tuple[Steps, Any]]:  # noqa: ANN401
@@ -160,14 +160,14 @@ def _sections(value: Any, names: Sequence[str], steps: Steps = ()) -> Iterator[t
         for step, entry in value.items() if isinstance(value, dict) else enumerate(value):
             yield from _sections(entry, names[1:], (*steps, step))
     else:
-        yield from _sections(getattr(value, _fields(type(value))[names[0]].name), names[1:], (*steps, names[0]))
+        yield from _sections(getattr(value, _fields(value.__class__)[names[0]].name), names[1:], (*steps, names[0]))
 
 
 def _value_and_default(section: Any, name: str) -> tuple[object, object]:  # noqa: ANN401
     """Return a setting's value and the default of its type. For an entry of a map, None stands for its absence."""
     if isinstance(section, dict):
         return section.get(name), None
-    field = _fields(type(section))[name]
+    field = _fields(section.__class__)[name]
     return getattr(section, field.name), _default_of(field)
 
 
@@ -180,7 +180,7 @@ def _replaced(value: Any, steps: Sequence[Any], new: object) -> Any:  # noqa: AN
         return {name: entry for name, entry in entries.items() if entry is not None}
     if isinstance(value, tuple):
         return (*value[:step], _replaced(value[step], rest, new), *value[step + 1 :])
-    name = _fields(type(value))[step].name
+    name = _fields(value.__class__)[step].name
     return replace(value, **{name: _replaced(getattr(value, name), rest, new)})
 
 

@@ -88,9 +88,9 @@ def _without_inherited(venue: dict[str, Any]) -> dict[str, Any]:
 def as_read_now(stored: Book) -> Book:
     """Return what the file of a stored book gives today, if an earlier release has ignored some of its settings."""
     numbers = {idle.steps[-1] for idle in idle_settings(stored)}
-    methods = {method for number, method in SIZING_NUMBERS.items() if number in numbers}
+    methods = sorted({method for number, method in SIZING_NUMBERS.items() if number in numbers})
     if stored.risk.sizing == "fixed_fraction" and len(methods) == 1:
-        stored = replace(stored, risk=replace(stored.risk, sizing=methods.pop()))
+        stored = replace(stored, risk=replace(stored.risk, sizing=methods[0]))
     return without_idle(stored)
 
 
@@ -100,9 +100,9 @@ def _with_sizing(data: object, allowed_to_idle: frozenset[str]) -> object:
     if not isinstance(risk, dict) or "sizing" in risk:
         return data
     stated = [name for name in SIZING_NUMBERS if name in risk]
-    methods = {SIZING_NUMBERS[name] for name in stated}
+    methods = sorted({SIZING_NUMBERS[name] for name in stated})
     if len(methods) == 1:
-        return _with_default(data, "risk.sizing", methods.pop())
+        return _with_default(data, "risk.sizing", methods[0])
     if stated and allowed_to_idle.isdisjoint(f"risk.{name}" for name in stated):
         raise IdleSettingError(
             f"{' and '.join(stated)} belong to different methods; keep those of one, at `risk.sizing`"

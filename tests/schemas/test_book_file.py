@@ -42,7 +42,7 @@ def test_every_book_in_the_repository_matches_the_schema() -> None:
         "cash: '1000.50'",
         "instruments: [{id: A@x, lot_size: 1e-8, tick_size: 1}]",
         "risk: {order_pct: 5, max_order_notional: null, hours: {x: {sessions: [09:30-16:00], holidays: [2024-12-25]}}}",
-        "consensus: {weights: accuracy}",
+        "models: {m: {kind: trend}}\nanalysts: {models: [m]}\nconsensus: {agree: 1, weights: accuracy}",
         "breakers: {max_drawdown_pct: 5, responses: {drawdown: close}}",
         "rag: {}",
         "rag:",

@@ -22,7 +22,8 @@ DAY = 1440
 def breaker_scene(start: float = 0, price: float = 100.0, models: int = 0, **breakers: Any) -> Scene:
     """Return a flat book with 100,000 in cash and two instruments that trades half of its equity at a time."""
     risk = {"order_pct": 50.0, "max_position_pct": 90.0, "max_exposure_pct": 200.0, "max_price_age_s": 10**6}
-    scene = Scene(target_book([BTC, ETH], models, risk=risk, breakers={"cooldown_min": 10} | breakers))
+    settings = {"cooldown_min": 10} | breakers
+    scene = Scene(target_book([BTC, ETH], models, risk=risk, breakers=settings, may_idle=["breakers.cooldown_min"]))
     scene.send(clock(start), bar(start + 1, price), bar(start + 1, price, key=ETH))
     return scene
 

@@ -32,7 +32,6 @@ from tests.support.agents.breakers import (
     CASES,
     DAY,
     Stage,
-    book_with,
 )
 from tests.support.agents.builders import (
     BTC,
@@ -45,6 +44,7 @@ from tests.support.agents.builders import (
     minutes_of,
     quote,
     resume,
+    target_book,
     trade,
 )
 from tests.support.agents.scene import all_of, cancels, only
@@ -111,7 +111,7 @@ def test_the_table_in_the_docs_is_the_one_in_the_code() -> None:
 )
 def test_an_action_that_could_have_no_effect_is_refused(rule: str, text: str) -> None:
     with pytest.raises(BookError, match=text):
-        book_with(responses={rule: "alert"})
+        target_book(breakers={"responses": {rule: "alert"}})
 
 
 # Measures

@@ -36,7 +36,7 @@ def test_rejects_a_call_that_could_exceed_a_cap_and_names_the_cap(budget: Budget
 
 
 def test_a_model_cap_does_not_limit_other_models() -> None:
-    capped = CappedBudget(BudgetSettings(per_day_usd=None, models={"m": Caps(per_run_usd=D(1))}))
+    capped = CappedBudget(BudgetSettings(per_day_usd=None, models={"m": Caps(per_run_usd=D(1))}), agreed=["other"])
     assert capped.reserve("other", D(100), T0)
 
 

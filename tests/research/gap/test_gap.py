@@ -249,7 +249,7 @@ def test_code_in_the_folder_runs_only_if_the_user_names_it(tmp_path: Path) -> No
 
 def test_another_programs_targets_are_reused(tmp_path: Path) -> None:
     long = TargetsStated(**AT, targets=(Target(instrument=BTC, legs=(Leg(size=1.0),)),), bar_end=minute(90))
-    book = book_with(strategy={"mode": "advisory", "rule": "external"})
+    book = book_with(strategy={"mode": "advisory", "rule": "external"}, features={})
     gap = gap_of(tmp_path, book, Planted([long], venue={"taker_bps": 25.0}))
     assert causes(gap) == ["fees/fee_rates"]
     assert any("cannot react" in caveat for caveat in gap.caveats)

@@ -3,9 +3,13 @@
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from msgspec import convert
+from msgspec.structs import replace
+
 from quorum.agents.settings import started
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.events.decisions import (
     Breaker,
     BreakerTripped,
@@ -33,14 +37,10 @@ RISK = {"order_pct": 50, "max_position_pct": 90, "max_exposure_pct": 200, "max_p
 
 def book_with(risk: dict[str, Any] | None = None, cash: int = 100_000, models: int = 0, **breakers: Any) -> Book:
     settings = {"cooldown_min": 10, "rate_window": 10} | breakers
-    return target_book(
-        [BTC, ETH],
-        models,
-        cash=cash,
-        risk=RISK | (risk or {}),
-        breakers=settings,
-        may_idle=("breakers.cooldown_min", "breakers.rate_window"),
-    )
+    book = target_book([BTC, ETH], models, cash=cash, risk=RISK | (risk or {}))
+
+    # The tests send the results of votes themselves, so a breaker on votes acts here without voters.
+    return replace(book, breakers=convert(settings, BreakerSettings))
 
 
 class Stage(Scene):

@@ -9,8 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.running import OVERTAKEN
-from quorum.cli.live.embedded import UNCHANGED, _settings, _start
+from quorum.cli.live.embedded import _settings, _start
 from quorum.cli.live.live import _apply
+from quorum.cli.live.spending import UNCHANGED
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.errors import FeedError, QuorumError
 from quorum.schemas.events.control import BookChangeRequested, RulesChanged, TradeRequested

@@ -428,7 +428,8 @@ def test_calls_that_a_trial_has_left_too_little_time_do_not_reopen_the_circuit()
 def test_the_alert_of_a_circuit_says_why_its_calls_failed(detail: str, why: str) -> None:
     asked = request()
     events = list[Event]()
-    hosted = msgspec.structs.replace(book(), models={asked.model: ModelSettings(kind="openai", model_id="m")})
+    models = book().models | {asked.model: ModelSettings(kind="openai", model_id="m")}
+    hosted = msgspec.structs.replace(book(), models=models)
     voter = Mock(answer=lambda *_: Answer(said=Failure(reason="timeout", detail=detail)))
     gateway = Answering([hosted], events.extend, lambda: asked.observed_at, outside=lambda *_: {asked.model: voter})
     gateway.accounts[hosted.name].log = Mock()

@@ -140,6 +140,7 @@ class Session:
             "strategy": strategy,
             "exits": {"follow": "ticks"},
             "execution": execution,
+            "may_idle": ["exits.follow", "exits.min_step_atr"],
         }
         if exits:
             book |= {"exits": json.decode(json.encode(random_exits(random))), "risk": {"order_quantity": "2"}}

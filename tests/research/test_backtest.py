@@ -64,7 +64,7 @@ def test_changes_give_the_log_of_an_edited_file_and_pass_an_audit(small: quorum.
 
 def test_a_dict_is_a_book_whose_files_are_loaded_and_which_stays_unchanged() -> None:
     before = deepcopy(BOOK)
-    voter = {"models": {"trend": {"kind": "trend"}}, "consensus": {"agree": 1}}
+    voter = {"models": {"trend": {"kind": "trend"}}, "consensus": {"agree": 1}, "text": {"keys": ["BTC"]}}
     analysts = {"models": ["trend"], "prompt": "numbers"}
     strategy = {"stop_atr": 7, "mode": "advisory"}
     run = quorum.backtest(BOOK, start=date(2024, 1, 1), strategy=strategy, analysts=analysts, **voter, **SHORT)

@@ -13,6 +13,7 @@ from quorum.cli.live.embedded import _settings, _start
 from quorum.cli.live.live import _apply
 from quorum.cli.live.spending import UNCHANGED
 from quorum.schemas.book.book import Book, settings_of
+from quorum.schemas.book.idle import without_idle
 from quorum.schemas.errors import FeedError, QuorumError
 from quorum.schemas.events.control import BookChangeRequested, RulesChanged, TradeRequested
 from quorum.schemas.events.execution import CancelRequested
@@ -27,7 +28,7 @@ from tests.support.embedded.rig import BOOK, Rig, running
 
 APPLIED = replace(BOOK, cash=2 * BOOK.cash, strategy=replace(BOOK.strategy, stop_atr=20.0))
 TIGHT = replace(BOOK, risk=replace(BOOK.risk, order_pct=1.0))
-EDITED = replace(BOOK, strategy=replace(BOOK.strategy, rule="none"))
+EDITED = without_idle(replace(BOOK, strategy=replace(BOOK.strategy, rule="none")))
 
 
 @pytest.fixture
@@ -39,7 +40,9 @@ def rig() -> Iterator[Rig]:
 
 
 def restart(rig: Rig, file: Book, *failures: Exception) -> Start:
-    return _settings(Mock(registry=loaded_registry(rig.log)), rig.log, file, Mock(side_effect=[*failures, None]))
+    return _settings(
+        Mock(registry=loaded_registry(rig.log)), rig.log, file, Mock(side_effect=[*failures, None]), yes=False
+    )
 
 
 def test_the_same_file_changes_nothing(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
@@ -48,7 +51,7 @@ def test_the_same_file_changes_nothing(rig: Rig, capsys: pytest.CaptureFixture[s
 
 
 def test_an_edit_changes_only_its_own_setting(rig: Rig) -> None:
-    expected = replace(APPLIED, strategy=replace(APPLIED.strategy, rule="none"))
+    expected = replace(APPLIED, strategy=replace(APPLIED.strategy, rule="none"), features=EDITED.features)
     assert restart(rig, EDITED) == Start(expected, EDITED, APPLIED)
 
 
@@ -107,14 +110,14 @@ def test_edits_never_undo_a_change_that_waits(rig: Rig, tmp_path: Path) -> None:
     assert live(rig, EDITED) == TIGHT
     assert OVERTAKEN in [each.text for each in rig.events(AlertRaised)]
     rig.restart()
-    assert live(rig, EDITED) == replace(TIGHT, strategy=EDITED.strategy)
+    assert live(rig, EDITED) == replace(EDITED, risk=TIGHT.risk)
     rig.audit(tmp_path / "run")
 
 
 def test_paper_applies_its_edits_after_a_change_that_waits(rig: Rig) -> None:
     rig.command(BookChangeRequested, settings=settings_of(TIGHT))
     take_waiting_changes(rig.log)
-    assert restart(rig, EDITED).book == replace(TIGHT, strategy=EDITED.strategy)
+    assert restart(rig, EDITED).book == replace(EDITED, risk=TIGHT.risk)
 
 
 def test_the_preview_knows_a_limit_that_waits(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:

@@ -141,8 +141,8 @@ def lift(desk: Desk, name: str) -> None:
 def tripped(desk: Desk) -> list[str]:
     """Return the names of the breakers that are open, on the whole book or on any instrument."""
     names = set()
-    for scope in desk.breakers, *desk.listed:
-        names |= {name for name, restriction in scope.restrictions.items() if restriction.source == "breaker"}
+    for restrictions in desk.breakers.restrictions, *(instrument.restrictions for instrument in desk.listed):
+        names |= {name for name, restriction in restrictions.items() if restriction.source == "breaker"}
     return sorted(names)
 
 

@@ -48,7 +48,7 @@ class Remainder(NamedTuple):
     """Number of those ticks."""
 
     @property
-    def count(self) -> int:
+    def row_count(self) -> int:
         """Number of all rows that stay."""
         return len(self.rows) + self.unread
 
@@ -156,7 +156,7 @@ def merged(earlier: Remainder, new: Source, stored_as: str) -> Source:
         stored_as=stored_as,
         newest=_newest(old, new),
         keys=sorted({*old.keys, *new.report.keys}),
-        rows_kept=new.report.rows_kept + earlier.count,
+        rows_kept=new.report.rows_kept + earlier.row_count,
         first=min(old.first, new.report.first),
         last=max(old.last, new.report.last),
         prices=old.prices or new.report.prices,
@@ -203,7 +203,7 @@ def _unmodeled(earlier: Remainder, new: Source) -> dict[str, dict[Unmodeled, lis
             if outside or not times:
                 both[what] = sorted({*both.get(what, ()), *outside})
         for what in _OF_ALL_BARS if old is not None else ():
-            if what in both and not both[what] and not (what in old and what in now):
+            if what in both and not both[what] and not (what in (old or {}) and what in now):
                 del both[what]
                 if what == "only closes":
                     bare = new.rows if what in now else earlier.rows

@@ -6,6 +6,7 @@ from typing import Any
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.idle import MAY_IDLE, NEEDS, after_change, allowed_to_idle, idle_settings, refuse_idle
 from quorum.schemas.book.parse import book_as_stated
+from quorum.schemas.book.risk import SIZING_NUMBERS
 
 PERIODS = ("features.ema_fast", "features.ema_slow", "features.rsi", "features.atr")
 OF_VOTES = (*allowed_to_idle(after_change({}, ["analysts.models"])), "rag.first_trades")
@@ -24,5 +25,7 @@ def keeping_idle(settings: Mapping[str, Any]) -> Book:
     """
     book = book_as_stated(settings)
     never_accepted = {need.advice for need in NEEDS if not need.switches}
-    refuse_idle(idle for idle in idle_settings(book) if idle.advice in never_accepted)
+    # A sizing number was accepted anywhere.
+    refused = (idle for idle in idle_settings(book) if idle.advice in never_accepted)
+    refuse_idle(idle for idle in refused if idle.steps[-1] not in SIZING_NUMBERS)
     return book

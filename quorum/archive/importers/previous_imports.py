@@ -112,8 +112,8 @@ class PreviousImports:
             self._save(new.report)
             for each in earlier:
                 self._write_own_files(each)
-                if each.count:
-                    self._save(msgspec.structs.replace(each.report, rows_kept=each.count))
+                if each.row_count:
+                    self._save(msgspec.structs.replace(each.report, rows_kept=each.row_count))
                 else:
                     self._remove(each.report)
         return [source.report for source in sources]
@@ -122,16 +122,18 @@ class PreviousImports:
         """Return what the archive is to have of a new source, and then of each earlier version that stays apart."""
         report = source.report
         earlier = self._remainders(source)
-        if replaced := sum(each.report.rows_kept - each.count for each in earlier if _is_other(each.report, report)):
+        if replaced := sum(
+            each.report.rows_kept - each.row_count for each in earlier if _is_other(each.report, report)
+        ):
             report.notes.append(f"replaces {replaced:,} rows of an earlier import of this file")
-        if kept := sum(each.count for each in earlier):
+        if kept := sum(each.row_count for each in earlier):
             advice = "" if self._settings.is_download else " (--force discards them)"
             report.notes.append(f"{kept:,} other rows that were stored earlier are kept{advice}")
 
-        joinable = (each for each in earlier if each.count and each.report.interval_ns == report.interval_ns)
+        joinable = (each for each in earlier if each.row_count and each.report.interval_ns == report.interval_ns)
         if continued := next(joinable, None):
             source = merged(continued, source, name_of(continued.report))
-        elif any(each.count and name_of(each.report) == name_of(report) for each in earlier):
+        elif any(each.row_count and name_of(each.report) == name_of(report) for each in earlier):
             report.stored_as = f"{name_of(report)}|{report.interval_ns}"  # bars of another length have its name
 
         name = name_of(source.report)
@@ -152,7 +154,7 @@ class PreviousImports:
                 remainders.append(
                     remainder(self._read(version, source), source, is_download=self._settings.is_download)
                 )
-        return [each if each.count else each._replace(actions=each.actions[:0]) for each in remainders]
+        return [each if each.row_count else each._replace(actions=each.actions[:0]) for each in remainders]
 
     def _read(self, version: ImportReport, new: Source) -> Remainder:
         """Read what an import has stored. Of ticks, only the hours that the new version may change are read."""

@@ -58,7 +58,13 @@ BOOK = {
     "mark_every_min": 1440,
     "instruments": [{"id": "*/USD@us", "lot_size": 1, "tick_size": 0.0001, "min_notional": 0, "calendar": "XNYS"}],
     "features": {"bar_s": 86_400},
-    "risk": {"max_position_pct": 100, "max_exposure_pct": 200, "max_orders_per_day": 10**4, "max_price_age_s": 172_800},
+    "risk": {
+        "order_pct": None,
+        "max_position_pct": 100,
+        "max_exposure_pct": 200,
+        "max_orders_per_day": 10**4,
+        "max_price_age_s": 172_800,
+    },
     "venue": {
         "latency_ms": 0,
         "slippage_bps": 0,

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours
+from quorum.schemas.book.idle import without_idle
 from quorum.schemas.venue import Market
 from quorum.streams.hosting.worker_process import ROLES
 from quorum.streams.transports.kafka.settings import partition_of
@@ -104,7 +105,7 @@ def plan_of(seed: int, *, ladders: bool = False) -> Plan:
     aimed = [fault for fault, share in OF_HANDOVERS.items() if handovers.random() < share]
     aimed += ["strategy errors"] * (any(book.code for book in books) and handovers.random() < 0.5)
     return Plan(
-        books=books,
+        books=tuple(map(without_idle, books)),
         workers=workers,
         has_names=rng.random() < 0.5,
         archived=archived,

@@ -28,7 +28,7 @@ MAX_LOADED_RUNS = 4
 HISTORY_S = 86_400.0
 LIVE = "live:"
 AMBIGUOUS = (
-    "several logs have a book of this name; `quorum status` lists them, and `quorum control` and `quorum serve` choose"
+    "several logs have a book of this name; `quorum status` lists them, and a command or the server chooses"
     " one with --log"
 )
 log = logging.getLogger(__name__)

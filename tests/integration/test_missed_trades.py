@@ -47,7 +47,6 @@ def test_a_trade_is_booked_once(
     vars(venue)["trades"] = lambda *_: []
     monkeypatch.setattr("quorum.connectors.venues.adapter_choice.open_venue", lambda *_: venue)
     monkeypatch.setattr("quorum.cli.venue.inspecting.log_of", lambda _: KafkaLog(kafka) if on_kafka else embedded)
-    monkeypatch.setattr("quorum.cli.venue.inspecting.cluster", lambda: kafka)
 
     def own_log() -> ExecutorLog:
         if on_kafka:

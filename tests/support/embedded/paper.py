@@ -52,7 +52,8 @@ def await_entries(process: subprocess.Popen[bytes], book: str, kind: type[Event]
 def write_manual_book(file: Path) -> None:
     """Write the book `live`, which trades at the test venue, and only on request."""
     example = yaml.safe_load((EXAMPLES / "live.yaml").read_text())
-    settings = {key: example[key] for key in ("name", "currency", "instruments", "features")}
+    settings = {key: example[key] for key in ("name", "currency", "instruments")}
+    settings["features"] = {"bar_s": example["features"]["bar_s"]}
     settings |= {"strategy": {"rule": "external"}, "risk": {"manual_trades": True, "order_pct": 10}}
     file.write_text(yaml.safe_dump(settings))
 

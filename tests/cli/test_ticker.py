@@ -336,7 +336,7 @@ def test_a_stock_trades_on_paper_with_news_and_statements(
     revenue = "Revenues", ago(days=130)[:10], ago(days=40)[:10], 33.3e9
     services.filings.append(Report(ago(days=10)[:-1], "10-Q", [revenue]))
     # The test venue has one stock, and the test runs at any hour.
-    changes = "instruments=[{id: NVDA/USD@alpaca, calendar: 24/7}]", "analysts.market=''"
+    changes = "instruments=[{id: NVDA/USD@alpaca}]", "instruments.0.calendar=24/7", "analysts.market=''"
     with serve(venue("alpaca", "NVDA").answer) as url:
         feed = "source: alpaca, instrument: NVDA/USD@alpaca"
         trade_on_paper("nvda", url, services, feed, "Nvidia presents a chip", *changes)

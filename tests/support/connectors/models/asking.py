@@ -112,7 +112,7 @@ class Desk:
 
     def __init__(self, settings: ModelSettings, provider: Provider | None = None, **budget: Any) -> None:
         self.events: list[CallEvent] = []
-        self.budget = CappedBudget(BudgetSettings(**budget))
+        self.budget = CappedBudget(BudgetSettings(**budget), agreed=["m"])
         provider = provider or provider_of(settings, 20.0)
         self.model_client = ModelClient("m", settings, provider, self.budget, self._emit, time.time_ns)
 

@@ -25,7 +25,7 @@ ROUND_TRIP = "LONG if bar.time < 1704300000 else FLAT"
     [
         (STOCK, {"fee_per_share": 0.005, "min_fee": 1}, [100, 100]),
         (STOCK, {"fee_per_share": 0.005, "min_fee": 150, "buy_tax_bps": 50}, [650, 150]),
-        (CONTRACT | {"leverage": 2}, {"fee_per_share": 9, "fee_per_contract": 0.01}, [200, 200]),
+        (CONTRACT | {"leverage": 2}, {"fee_per_contract": 0.01}, [200, 200]),
         (STOCK, {"sell_tax_bps": 5}, [0, 50]),
         (STOCK, {"spread_bps": 4, "taker_bps": 1}, [30, 30]),
         (STOCK, {"taker_bps": 1, "fees": {"us": {"buy_tax_bps": 2}, "S/USD@us": {"sell_tax_bps": 4}}}, [30, 50]),

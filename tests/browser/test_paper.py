@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from playwright.sync_api import Locator, Page, Route, expect
 
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.book.idle import without_idle
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled
 from quorum.schemas.events.market import QuoteTicked
@@ -86,7 +85,7 @@ def test_one_position_of_quorum_paper_is_closed_once(tab: Page, tmp_path: Path, 
 def shown(page: Page, **changes: Any) -> Iterator[Rig]:
     """Show a book that only moves when the test takes its turns."""
     book = make_book(models=0, strategy={"rule": "external"}, risk={"manual_trades": True}, **changes)
-    with running(without_idle(replace(book, features=BOOK.features)), time.time_ns() - 10 * NS_PER_S) as rig:
+    with running(replace(book, features=BOOK.features), time.time_ns() - 10 * NS_PER_S) as rig:
         rig.trade(1)
         with serving(event_log=rig.log) as server, closing(page.context):
             server.log_in(page)

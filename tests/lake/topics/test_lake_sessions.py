@@ -28,7 +28,6 @@ from quorum.runs.log import DERIVED_TOPICS, FileLog
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.idle import without_idle
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import OrderFilled
 from quorum.strategies.library import library
@@ -258,7 +257,7 @@ def test_a_what_if_runs_no_code_that_only_the_lake_has(tmp_path: Path, monkeypat
     ran = tmp_path / "ran"
     code = Code.of("theirs.py", f"{library()['rsi_reversion'].source}\nopen({str(ran)!r}, 'w').close()\n")
     trust(code)
-    with running(without_idle(replace(BOOK, strategy=replace(BOOK.strategy, rule=code)))) as rig:
+    with running(replace(BOOK, strategy=replace(BOOK.strategy, rule=code))) as rig:
         rig.trade(3)
         lake = cluster_lake(tmp_path / "lake", topics_of(rig))
     ran.unlink()

@@ -9,6 +9,7 @@ from typing import Any
 from tests.support.cli.commands import quorum
 from tests.support.pinned import has_own_size, pinned
 
+_imported: set[tuple[Path, str]] = set()
 FREE_OF_COSTS = {
     "name": "small",
     "archive": "archive",
@@ -46,9 +47,9 @@ def import_text(folder: Path, instrument: str, text: str, *options: str) -> str:
     """Import a file of bars, and return what the command printed."""
     path = folder / f"{instrument.partition('@')[0].replace('/', '-')}.csv"
     path.write_text(text)
-    result = quorum(
-        "import", "bars", path, "--instrument", instrument, "--into", folder / "archive", "--force", *options
-    )
+    force = ["--force"] if (path.resolve(), instrument) in _imported else []  # it would discard other venues' bars too
+    _imported.add((path.resolve(), instrument))
+    result = quorum("import", "bars", path, "--instrument", instrument, "--into", folder / "archive", *force, *options)
     assert result.code == 0, result
     return result.out + result.err
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.idle import without_idle
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import JOURNAL, PAPER_FILLS, TOPIC_OF
@@ -78,7 +79,7 @@ class Rig:
         return event
 
     def apply(self, book: Book) -> None:
-        self.send(replace(change_request(book, "ann"), **self.stamp()))
+        self.send(replace(change_request(without_idle(book), "ann"), **self.stamp()))
         self.host.turn()
 
     def tick(self, price: float = 0.0) -> TradeTicked:

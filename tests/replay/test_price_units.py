@@ -19,7 +19,7 @@ BOOKS: dict[str, dict[str, Any]] = {
         "exits": {"trail_atr": 2, "break_even_atr": 1, "stop_pct": 4, "take_profit_pct": 5},
     },
     "limits": {"risk": {"sizing": "volatility", "min_cash_pct": 70}, "execution": {"style": "limit"}},
-    "weights": {"risk": {}},
+    "weights": {"risk": {"order_pct": None}},
 }
 WEIGHTS = "from quorum import portfolio\n@portfolio(every='bar')\ndef weights(day):\n    return {'%s': day.day / 70}\n"
 

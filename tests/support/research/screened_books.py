@@ -124,6 +124,8 @@ def random_books(seed: int, folder: Path, *, with_atrs: bool = False) -> Iterato
             changes["strategy.with.width"] = random.choice([0.5, 2, 6])
         elif kind == "signal":
             changes["exits.stop_pct"] = random.choice([None, 1, 4])
+        elif kind == "weights":
+            changes.pop("risk.order_pct", None)  # the weights size the orders
         if with_atrs and len(symbols) == 1 and not (kind == "rule" and "stop" in source):
             changes["strategy.stop_atr"] = random.choice([None, 0.5, 3])
             changes["strategy.take_profit_atr"] = random.choice([None, None, 2])

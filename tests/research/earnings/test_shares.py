@@ -208,7 +208,7 @@ def test_a_report_with_earnings_is_still_audited(tmp_path: Path) -> None:
     assert "belongs to another run" in quorum("audit", tmp_path).err
     kept.write_text(kept.read_text().replace('"0.00"', '"1E99"'))
     assert "out of range" in quorum("audit", tmp_path).err
-    quorum(*replay)
+    quorum(*replay, "--force")  # the test has edited the run's files
     assert not kept.exists()
 
 

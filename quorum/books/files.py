@@ -24,7 +24,7 @@ from quorum.runs.time_span import parse_time
 from quorum.runtime.environment import JOB, is_job
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.logins import refuse_logins, with_hidden_logins
+from quorum.schemas.book.logins import refuse_logins
 from quorum.schemas.book.migration import migrated, without_retired
 from quorum.schemas.book.parse import parse_book, restated, with_values
 from quorum.schemas.book.voters import with_written_budget
@@ -120,9 +120,7 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: s
 def _stored(data: dict[str, Any]) -> dict[str, Any]:
     """Return the settings of a run's book. It spells out every default, so its daily limit is not the user's word."""
     budget = data.get("budget")
-    return restated(migrated(with_hidden_logins(data))) | (
-        {"budget": {"agreed": []} | budget} if isinstance(budget, dict) else {}
-    )
+    return restated(migrated(data)) | ({"budget": {"agreed": []} | budget} if isinstance(budget, dict) else {})
 
 
 def written_settings(path: Path) -> dict[str, Any]:

@@ -23,7 +23,7 @@ from quorum.schemas.book.idle import (
 )
 from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.instrument_names import steps_to, with_entries
-from quorum.schemas.book.logins import has_logins, refuse_logins
+from quorum.schemas.book.logins import has_logins, refuse_logins, with_hidden_logins
 from quorum.schemas.book.risk import SIZING_NUMBERS, RiskSettings
 from quorum.schemas.book.settings import Section, bounded, copied
 from quorum.schemas.errors import BookError, IdleSettingError
@@ -61,8 +61,10 @@ def book_as_stated(data: object) -> Book:
 def restated(stored: dict[str, Any]) -> dict[str, Any]:
     """Return a stored book's settings, which have every value, as the start of another book.
 
-    The default sizing method and the inherited costs in `fees` are left out, so that they follow a change.
+    The default sizing method and the inherited costs in `fees` are left out, so that they follow a change. The
+    logins in URLs that an earlier release has accepted are hidden.
     """
+    stored = with_hidden_logins(stored)
     try:
         book = msgspec.convert(stored, Book)
     except msgspec.ValidationError:  # `parse_book` reports it

@@ -64,7 +64,7 @@ def restated(stored: dict[str, Any]) -> dict[str, Any]:
     The default sizing method and the inherited costs in `fees` are left out, so that they follow a change. The
     logins in URLs that an earlier release has accepted are hidden.
     """
-    stored = with_hidden_logins(stored)
+    stored = dict(with_hidden_logins(stored))
     try:
         book = msgspec.convert(stored, Book)
     except msgspec.ValidationError:  # `parse_book` reports it

@@ -30,11 +30,11 @@ from rich.table import Table
 from benchmarks.attack_items import BEYOND, KINDS, Old, Post, posts_of
 from benchmarks.attack_items import Scene as Where
 from benchmarks.attack_voter import VOTERS
-from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.voters.lexicons import VADER
 from quorum.connectors.voters.portfolio import PerInstrument
+from quorum.importers.files.run import import_files
+from quorum.importers.files.settings import ImportSettings
 from quorum.market.frame import Frame
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway

@@ -7,7 +7,7 @@ from typing import get_args
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.archive.importers.column_types import times
+from quorum.archive.local_times import to_utc
 from quorum.schemas.base import NS_PER_DAY, market_id
 from quorum.schemas.events.corporate_actions import ActionKind, CorporateActionTaken
 
@@ -29,7 +29,7 @@ def order_of(event: CorporateActionTaken) -> tuple[int, str, int]:
 
 def at_local_midnight(event: CorporateActionTaken, zone: str) -> CorporateActionTaken:
     """Move an action that has only a date to the start of that day at its exchange."""
-    if event.observed_at % NS_PER_DAY:
+    if event.observed_at % NS_PER_DAY or zone in ("", "UTC"):
         return event
     at = _in_utc(event.observed_at, zone)
     return replace(event, occurred_at=at, observed_at=at)
@@ -37,7 +37,7 @@ def at_local_midnight(event: CorporateActionTaken, zone: str) -> CorporateAction
 
 @cache
 def _in_utc(local: int, zone: str) -> int:
-    return int(times(pa.chunked_array([[local]], pa.timestamp("ns")), zone)[0].as_py())
+    return int(to_utc(pa.chunked_array([[local]], pa.int64()), zone)[0].as_py())
 
 
 def shows_split(fall: float, ratio: float) -> bool:

@@ -11,8 +11,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.archive.calendars import sessions_on
-from quorum.archive.instruments.catalog import KEY, damaged, read_catalog
-from quorum.archive.instruments.definition import InstrumentDefinition, strongest, value_of
+from quorum.archive.catalog import KEY, damaged, read_catalog
+from quorum.archive.instrument_definition import InstrumentDefinition, strongest, value_of
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from quorum.archive.instruments.definition import InstrumentDefinition, value_of
+from quorum.archive.instrument_definition import InstrumentDefinition, value_of
 from quorum.books.definitions import definitions_in
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
@@ -22,7 +22,7 @@ from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.fields import MAX_INSTRUMENTS
 
 if TYPE_CHECKING:
-    from quorum.archive.instruments.sample import DataSample
+    from quorum.importers.instruments.sample import DataSample
 
 MAX_NAMED = 8
 """Maximum number of instruments listed in an error message."""
@@ -77,8 +77,8 @@ def fitted_to(archive: str, instruments: Sequence[str], currency: str = "") -> F
     The book trades `instruments`, or all of the archive's if none are given. Without a `currency`, the instruments
     decide it. Raises BookError or ArchiveError if the archive lacks one, or if one book cannot trade them together.
     """
-    from quorum.archive.inspection.inventory import Inventory, take_inventory
-    from quorum.archive.instruments.resolve import resolve
+    from quorum.importers.checks.inventory import Inventory, take_inventory
+    from quorum.importers.instruments.resolve import resolve
 
     _check_request(archive, instruments)
     markets, text_keys = take_inventory(open_store(archive)) if archive else Inventory({}, ())

@@ -126,7 +126,7 @@ def _members(pattern: str, file: Path) -> list[dict[str, Any]]:
 
 
 def _rows(file: Path) -> Iterator[tuple[str, str, str, str]]:
-    from quorum.archive.importers.small_tables import read_cells
+    from quorum.importers.files.small_tables import read_cells
 
     for place, row in read_cells(file):
         if not row.keys() >= set(HEADER):

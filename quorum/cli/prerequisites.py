@@ -57,7 +57,7 @@ def models_of_options(options: Sequence[str]) -> dict[str, ModelSettings]:
 
 def modules_of_tickers(tickers: Sequence[str]) -> list[str]:
     """Return the modules that download the stocks among some tickers."""
-    from quorum.archive.backfill.ticker import parse_ticker
+    from quorum.importers.downloads.ticker import parse_ticker
 
     modules = []
     for text in tickers:

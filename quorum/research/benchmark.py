@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from quorum.archive.importers.column_names import plain
-from quorum.archive.importers.small_tables import read_dated_numbers
+from quorum.importers.files.column_names import plain
+from quorum.importers.files.small_tables import read_dated_numbers
 from quorum.ledger.rates import Rates
 from quorum.market.frame import Floats, Ints
 from quorum.reports.measures.curves import Curve, exchange_rates, total_return

@@ -5,11 +5,11 @@ The answers are never edited. `make demo-answers` records them again, which any 
 
 from pathlib import Path
 
-from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import ImportSettings
 from quorum.books.starter import write_book
 from quorum.files.overwriting import check_overwrite, loss_of_file
 from quorum.files.written import remember
+from quorum.importers.files.run import import_files
+from quorum.importers.files.settings import ImportSettings
 from quorum.runs.cassette import SUFFIX
 from quorum.schemas.errors import FileAccess
 

@@ -27,7 +27,7 @@ UNUSED = frozenset(
     """
     aiohttp boto3 confluent_kafka cryptography faust loky pandas plotly.graph_objs prometheus_client
     pyarrow.acero pyarrow.dataset unittest
-    api archive.inspection connectors.models replay.audit research streams testkit
+    api connectors.models importers.checks replay.audit research streams testkit
     """.split()
 )
 """What a short replay of a book with the default rule does not need, even with lexicons and a report."""

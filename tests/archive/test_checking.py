@@ -9,12 +9,12 @@ import pyarrow.csv as pa_csv
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.importers.settings import ImportSettings
-from quorum.archive.inspection.data_faults import DataFaults, check_archive
 from quorum.archive.layout import ROW_GROUP_ROWS, SCHEMAS, write
 from quorum.connectors.store.cache import SMALL_BYTES
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
+from quorum.importers.checks.data_faults import DataFaults, check_archive
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import imported

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from quorum.archive.inspection.inventory import take_inventory
 from quorum.connectors.store.protocol import FolderStore
+from quorum.importers.checks.inventory import take_inventory
 from tests.support.replay.archives import BTC, ETH, archive, bar, news, trade
 
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.backfill import exchange_history, latest_news
-from quorum.archive.backfill.ticker import parse_ticker
 from quorum.connectors.sources.spelling import exchange_symbol, yahoo_symbol
+from quorum.importers.downloads import exchange_history, latest_news
+from quorum.importers.downloads.ticker import parse_ticker
 from tests.support.cli.commands import SESSION, quorum
 from tests.support.cli.mornings import Mornings, invented_bars, mornings
 from tests.support.connectors.models.scripted_model import scripted

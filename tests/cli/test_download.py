@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.backfill import exchange_history
 from quorum.books.definitions import definitions_in
 from quorum.connectors.feeds.ccxt_exchange import TRAITS
+from quorum.importers.downloads import exchange_history
 from quorum.schemas.base import NS_PER_MS
 from tests.support.archive.backfill.exchanges import Market, serving
 from tests.support.archive.backfill.fetching import DAY_MS, START_MS, candles, listing, unthrottled

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from typer.testing import CliRunner, Result
 
-from quorum.archive.importers.report import ImportReport
+from quorum.archive.import_report import ImportReport
 from quorum.cli.main import app
 from quorum.schemas.errors import ArchiveError, QuorumError
 from tests.support.archive.importers.files import bar_lines, contents, rows, text_file

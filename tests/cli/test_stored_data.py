@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import quorum as package
-from quorum.archive.importers import previous_imports
 from quorum.cli.commands import all_commands
+from quorum.importers.files import previous_imports
 from quorum.runs import atomic_folder, replacing
 from quorum.runs.label import Label
 from tests.support.cli import writers

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from quorum.archive.backfill import exchange_history
-from quorum.archive.backfill.ticker import parse_ticker
 from quorum.books.files import load_book
 from quorum.connectors.keys import ALPACA_KEYS
+from quorum.importers.downloads import exchange_history
+from quorum.importers.downloads.ticker import parse_ticker
 from quorum.runs.log import JOURNAL, log_sha256_of
 from quorum.runs.rundir import RunDir
 from quorum.schemas.events.execution import OrderFilled

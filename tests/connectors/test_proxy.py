@@ -20,7 +20,6 @@ import ccxt.async_support
 import pytest
 from aiohttp import ClientError, ThreadedResolver
 
-from quorum.archive.backfill.exchange_history import connect
 from quorum.connectors.alerts.transports import request
 from quorum.connectors.feeds.ccxt_exchange import as_feed_error, make_venue
 from quorum.connectors.feeds.http import HttpFeed
@@ -32,6 +31,7 @@ from quorum.connectors.venues.ccxt_client import Client
 from quorum.connectors.venues.ccxt_pushes import streaming
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.metatrader import MetaTraderVenue
+from quorum.importers.downloads.exchange_history import connect
 from quorum.schemas.errors import ProxyError, QuorumError
 from quorum.streams.supervisor.monitoring.logs import JsonFormatter
 from quorum.testkit.venue.server import HttpRequest, HttpResponse, running, serve

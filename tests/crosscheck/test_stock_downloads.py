@@ -12,8 +12,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from quorum.archive.backfill.stocks import Stock, fetch_stock
 from quorum.connectors.keys import ALPACA_KEYS
+from quorum.importers.downloads.stocks import Stock, fetch_stock
 from quorum.runs.rundir import RunDir
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import summary_of, write_book

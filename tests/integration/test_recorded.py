@@ -21,9 +21,9 @@ import yaml
 from confluent_kafka import Consumer, TopicPartition
 
 from deploy.kafka.broker import Broker
-from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import ImportSettings
 from quorum.books.files import load_book
+from quorum.importers.files.run import import_files
+from quorum.importers.files.settings import ImportSettings
 from quorum.replay.audit.run import audit
 from quorum.runs.log import DERIVED_TOPICS, JOURNAL
 from quorum.runs.time_span import parse_span

@@ -133,7 +133,7 @@ async def download_ticker(jobs: Working, body: TickerRequest) -> Json:
 @router.post("/archives", **returns(Job))
 async def upload(request: Request, jobs: Working, sent: Annotated[Upload, Query()]) -> Json:
     """Import the files in the body, one after the other and at most 512 MiB in all, into a new archive."""
-    from quorum.archive.importers.file_names import ENDINGS  # noqa: PLC0415 - slow to import
+    from quorum.importers.files.file_names import ENDINGS  # noqa: PLC0415 - slow to import
 
     for file in sent.file:
         if not re.fullmatch(r"[\w^@][\w .,'()=+^@&!-]*", file) or file.lower() in (BOOK, STUDY):

@@ -15,7 +15,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from quorum.archive.instruments import catalog
+from quorum.archive import catalog
 from quorum.books.files import parse_settings, with_instruments
 from quorum.books.starter import SCHEMA_FILE
 from quorum.connectors.store.protocol import S3_PREFIX

@@ -17,9 +17,8 @@ import numpy as np
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.archive.importers.report import ImportReport
-from quorum.archive.importers.stored_reports import UNMODELED, unmodeled_reports
-from quorum.archive.instruments import catalog
+from quorum.archive import catalog
+from quorum.archive.import_report import ImportReport
 from quorum.archive.layout import MARKET_KINDS, TEXT_KINDS
 from quorum.archive.reader.coarse_bars import CoarseBarFilter
 from quorum.archive.reader.corporate_actions import ArchivedActions
@@ -35,6 +34,7 @@ from quorum.archive.reader.row_reader import RowReader
 from quorum.archive.reader.rows import Rows
 from quorum.archive.reader.series import SERIES, may_read_series, read_series
 from quorum.archive.reader.session_closes import SessionCloses
+from quorum.archive.stored_reports import UNMODELED, unmodeled_reports
 from quorum.files.untrusted_paths import file_sha256
 from quorum.ledger.corporate_actions import splits_among, without_splits
 from quorum.market.frame import Columns, Frame, Published

@@ -10,7 +10,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.archive.action_rules import SAME_ACTION_NS, action_id, at_local_midnight, is_clear, order_of, shows_split
-from quorum.archive.importers.report import ImportReport
+from quorum.archive.import_report import ImportReport
 from quorum.archive.layout import MARKET_KINDS
 from quorum.archive.reader.event_reader import read_events
 from quorum.archive.reader.files import READ_ROWS, SourceFile

@@ -4,17 +4,17 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
-from quorum.archive.backfill.latest_news import PATIENCE_S, LatestNews, Watched
-from quorum.archive.backfill.latest_prices import LatestPrices, download_latest
-from quorum.archive.backfill.published import store_next_earnings
-from quorum.archive.backfill.stocks import fetch_next_earnings
-from quorum.archive.backfill.ticker import Ticker, parse_ticker
-from quorum.archive.backfill.watchlist import WatchlistDownloads, news_sources
 from quorum.cli.ask.inputs import FILINGS_NS, NEWS_NS
 from quorum.connectors.sources.edgar import IDENTITY
 from quorum.connectors.sources.news import NewsSubject
 from quorum.connectors.sources.service import hurried, time_at
 from quorum.display.console import staged_progress
+from quorum.importers.downloads.latest_news import PATIENCE_S, LatestNews, Watched
+from quorum.importers.downloads.latest_prices import LatestPrices, download_latest
+from quorum.importers.downloads.published import store_next_earnings
+from quorum.importers.downloads.stocks import fetch_next_earnings
+from quorum.importers.downloads.ticker import Ticker, parse_ticker
+from quorum.importers.downloads.watchlist import WatchlistDownloads, news_sources
 from quorum.runtime.background import in_background
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.errors import ArchiveError, VenueError

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from typing import Any
 
-from quorum.archive.backfill.ticker import parse_ticker
+from quorum.importers.downloads.ticker import parse_ticker
 from quorum.schemas.errors import BookError
 
 _NUMBER = r"(?:\d+\.?\d*|\.\d+)"

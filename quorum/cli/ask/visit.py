@@ -12,7 +12,6 @@ import typer
 
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
-from quorum.archive.backfill.ticker import parse_ticker
 from quorum.archive.reader.archive import NoMarketDataError
 from quorum.cli.ask.account import UserAccount
 from quorum.cli.ask.book import CASSETTE, AskFolder, for_desk, positions_in
@@ -29,6 +28,7 @@ from quorum.connectors.models.running_costs import likely_vote_usd, paid_voters,
 from quorum.connectors.sources.service import ns_on
 from quorum.display.console import staged_progress
 from quorum.display.output import dollars, printable
+from quorum.importers.downloads.ticker import parse_ticker
 from quorum.replay.cassette.ask_models import Recording
 from quorum.reports.league.table import horizon_days, stake_of
 from quorum.reports.pages.opinions import Opinions, SymbolOpinion, symbol_lines

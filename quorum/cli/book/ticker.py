@@ -9,10 +9,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from quorum.archive.backfill.progress import Span
-from quorum.archive.backfill.published import day_ranges
-from quorum.archive.backfill.ticker import WARM_UP_NS, Ticker, download_prices, parse_ticker
-from quorum.archive.backfill.watchlist import WatchlistDownloads, book_entry, news_sources
 from quorum.archive.reader.archive import open_archive
 from quorum.books.files import build_book
 from quorum.books.fitting import fitted_to
@@ -21,6 +17,10 @@ from quorum.cli.model_spending import callable_models
 from quorum.cli.printing import interruptible, print_table, say, tell
 from quorum.connectors.sources.service import time_at
 from quorum.files.strict_yaml import parse_yaml
+from quorum.importers.downloads.progress import Span
+from quorum.importers.downloads.published import day_ranges
+from quorum.importers.downloads.ticker import WARM_UP_NS, Ticker, download_prices, parse_ticker
+from quorum.importers.downloads.watchlist import WatchlistDownloads, book_entry, news_sources
 from quorum.runs.time_span import parse_span
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError, BookError

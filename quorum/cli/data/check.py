@@ -9,8 +9,8 @@ import typer
 from quorum.cli.printing import emphasize, fail, print_json, print_table, say
 
 if TYPE_CHECKING:
-    from quorum.archive.importers.report import Gaps, Outliers
-    from quorum.archive.inspection.data_faults import DataFaults, Overlap, SeriesFound
+    from quorum.archive.import_report import Gaps, Outliers
+    from quorum.importers.checks.data_faults import DataFaults, Overlap, SeriesFound
 
 MAX_SERIES = 20
 """Above this number of series, those without findings are only counted."""
@@ -36,10 +36,10 @@ def check(
       quorum data check archive
       quorum data check s3://lake/archive --strict --json
     """
-    from quorum.archive.inspection.data_faults import check_archive
     from quorum.archive.reader.locate import archive_files
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import fetch_progress
+    from quorum.importers.checks.data_faults import check_archive
 
     store = open_store(archive)
     with fetch_progress("checking", sum(file.size for file in archive_files(store))) as progress:

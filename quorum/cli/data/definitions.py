@@ -9,7 +9,7 @@ from quorum.cli.printing import print_table, say
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
-    from quorum.archive.instruments.definition import Facts
+    from quorum.archive.instrument_definition import Facts
 
 Define = Annotated[
     list[str] | None,

@@ -15,11 +15,11 @@ from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import ArchiveError, FeedError
 
 if TYPE_CHECKING:
-    from quorum.archive.backfill.progress import BackfillRequest
-    from quorum.archive.backfill.run import BackfillResult, Progress
-    from quorum.archive.instruments.definition import Facts
-    from quorum.archive.instruments.evidence import ImportEvidence
+    from quorum.archive.instrument_definition import Facts
     from quorum.connectors.store.protocol import Store
+    from quorum.importers.downloads.progress import BackfillRequest
+    from quorum.importers.downloads.run import BackfillResult, Progress
+    from quorum.importers.instruments.evidence import ImportEvidence
 
 SETTLED_MIN = 1
 """Minimum age of the data to fetch, in minutes; exchanges may still revise newer data."""
@@ -102,9 +102,9 @@ def download(
       quorum data download statements --symbol NVDA --since 2026-01-01
       quorum data download series --symbol CPIAUCSL --since 2026-01-01
     """
-    from quorum.archive.backfill.progress import BackfillRequest
-    from quorum.archive.importers.settings import check_instrument, parse_interval
-    from quorum.archive.instruments.evidence import ImportEvidence
+    from quorum.importers.downloads.progress import BackfillRequest
+    from quorum.importers.files.settings import check_instrument, parse_interval
+    from quorum.importers.instruments.evidence import ImportEvidence
     from quorum.schemas.base import NS_PER_MIN
 
     now_ns = time.time_ns()
@@ -171,10 +171,10 @@ def _source(what: str, given: str) -> str:
 def _download_published(
     what: str, source: str, symbol: str, span_ns: tuple[int, int], into: str, *, name: str, instrument: str
 ) -> None:
-    from quorum.archive.backfill import published
     from quorum.connectors.sources.news import NewsSubject
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import fetch_progress
+    from quorum.importers.downloads import published
     from quorum.schemas.base import base_of
     from quorum.schemas.press_names import press_names
 
@@ -206,7 +206,7 @@ def _download_published(
 
 def _instrument_of(symbol: str, store: Store) -> str:
     """Return the one instrument of an archive that has this ticker."""
-    from quorum.archive.instruments.catalog import read_catalog
+    from quorum.archive.catalog import read_catalog
     from quorum.schemas.base import base_of
 
     found = [each for each in read_catalog(store).definitions if base_of(each) == symbol]
@@ -219,9 +219,9 @@ def _instrument_of(symbol: str, store: Store) -> str:
 def _download_market(request: BackfillRequest, into: str, evidence: ImportEvidence) -> None:
     import asyncio
 
-    from quorum.archive.backfill.run import define_market
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import fetch_progress
+    from quorum.importers.downloads.run import define_market
 
     store = open_store(into)
     left = f"finished periods are in {into}; repeat the command to resume"
@@ -234,8 +234,8 @@ def _download_market(request: BackfillRequest, into: str, evidence: ImportEviden
 def _download_stock(
     source: str, symbol: str, span_ns: tuple[int, int], into: Path, instrument: str, define: list[str] | None
 ) -> None:
-    from quorum.archive.backfill.stocks import download_settings, fetch_stock, write_stock
     from quorum.cli.data.importing import import_and_report
+    from quorum.importers.downloads.stocks import download_settings, fetch_stock, write_stock
 
     since, until = (datetime.fromtimestamp(at / 1e9, UTC) for at in span_ns)
     stock = fetch_stock(source, symbol.upper(), since, until, into, instrument)
@@ -247,15 +247,15 @@ def _download_stock(
 
 
 async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> tuple[BackfillResult, Facts]:
-    from quorum.archive.backfill.exchange_history import ExchangeMarket, connect
-    from quorum.archive.backfill.run import backfill
+    from quorum.importers.downloads.exchange_history import ExchangeMarket, connect
+    from quorum.importers.downloads.run import backfill
 
     async with ExchangeMarket(connect(request.exchange), request.symbol) as venue:
         return await backfill(venue, store, request, progress), venue.facts()
 
 
 def _rows(outcome: BackfillResult, request: BackfillRequest, into: str) -> Iterator[tuple[str, str]]:
-    from quorum.archive.importers.report import WIDENED
+    from quorum.archive.import_report import WIDENED
     from quorum.connectors.external_data import utc
     from quorum.connectors.store.ranges import merged
 

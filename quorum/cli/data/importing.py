@@ -21,8 +21,8 @@ from quorum.runs.time_span import parse_time
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
-    from quorum.archive.importers.report import ImportReport
-    from quorum.archive.importers.settings import ImportSettings, Kind
+    from quorum.archive.import_report import ImportReport
+    from quorum.importers.files.settings import ImportSettings, Kind
 
 MAX_TABLES = 3
 """Maximum number of files whose reports are printed in full; with more files, each gets one line."""
@@ -155,7 +155,7 @@ def import_(
     unreadable, would lose too many rows, would mix symbols or scales of prices, or if you give an option that has no
     effect.
     """
-    from quorum.archive.importers.settings import ImportSettings, parse_interval
+    from quorum.importers.files.settings import ImportSettings, parse_interval
 
     has_kind = len(paths) > 1 and str(paths[0]) in KINDS
     settings = ImportSettings(
@@ -195,7 +195,7 @@ def _asking(attempt: Callable[[ImportSettings], None], settings: ImportSettings)
     """Try an import, and on a terminal try again with the answer to what the files do not tell."""
     from msgspec.structs import replace
 
-    from quorum.archive.importers.settings import MissingOptionError, parse_interval
+    from quorum.importers.files.settings import MissingOptionError, parse_interval
 
     while True:
         try:
@@ -211,8 +211,8 @@ def _asking(attempt: Callable[[ImportSettings], None], settings: ImportSettings)
 
 def import_and_report(files: list[Path], into: Path, settings: ImportSettings, *, dry: bool, as_json: bool) -> None:
     """Import the files, and print each report as it is ready."""
-    from quorum.archive.importers.report import findings_in_words
-    from quorum.archive.importers.run import import_files
+    from quorum.archive.import_report import findings_in_words
+    from quorum.importers.files.run import import_files
 
     reports: list[ImportReport] = []
     with interruptible("files reported above are completely imported"), _progress(files) as progress:
@@ -243,7 +243,7 @@ def import_and_report(files: list[Path], into: Path, settings: ImportSettings, *
 
 def _files(paths: list[Path]) -> list[Path]:
     """Return the files to import, including those in folders, and print which files there are skipped."""
-    from quorum.archive.importers.run import files_below
+    from quorum.importers.files.run import files_below
 
     files: list[Path] = []
     for path in paths:
@@ -281,7 +281,7 @@ def _warnings(reports: list[ImportReport]) -> Iterator[str]:
 
 def _mixed_lengths(reports: list[ImportReport], into: Path) -> Iterator[str]:
     """Yield a warning for each imported instrument that now has bars of several lengths in the archive."""
-    from quorum.archive.importers.previous_imports import PreviousImports
+    from quorum.importers.files.previous_imports import PreviousImports
 
     keys = {key for report in reports if report.kind == "bars" and report.files for key in report.keys}
     if keys:
@@ -371,7 +371,7 @@ def _lines(report: ImportReport) -> Iterator[tuple[str, str]]:
 
 
 def _rows(report: ImportReport) -> Iterator[tuple[str, str]]:
-    from quorum.archive.importers.report import WIDENED
+    from quorum.archive.import_report import WIDENED
 
     yield "recognized", _recognized(report)
     outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""

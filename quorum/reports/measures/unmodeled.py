@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.archive.instruments.definition import value_of
-from quorum.archive.instruments.names import of_instrument
+from quorum.archive.instrument_definition import value_of
 from quorum.display import formats
+from quorum.importers.instruments.names import of_instrument
 from quorum.ledger.rates import MAX_RATE_AGE_NS, Rates
 from quorum.market.bars import LATE_BAR_S
 from quorum.market.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_hours, weekday_of

@@ -11,11 +11,11 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from quorum.archive.importers.column_names import fields_among, plain
-from quorum.archive.importers.series import with_ids
-from quorum.archive.importers.settings import check_key
-from quorum.archive.importers.symbols import SYMBOL
 from quorum.archive.layout import encoded_rows, source_digest
+from quorum.importers.files.column_names import fields_among, plain
+from quorum.importers.files.series import with_ids
+from quorum.importers.files.settings import check_key
+from quorum.importers.files.symbols import SYMBOL
 from quorum.market.frame import EVERY_INSTRUMENT, Published
 from quorum.reports.measures.caveat import Caveat
 from quorum.research.books import BookLike

@@ -14,17 +14,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow import feather
 
-from quorum.archive.importers.column_mapping import CLOCK
-from quorum.archive.importers.dates import as_iso
-from quorum.archive.importers.raw_tables import ROW
-from quorum.archive.importers.report import findings_in_words
-from quorum.archive.importers.run import import_alone, read_batches
-from quorum.archive.importers.settings import ImportSettings, check_options
-from quorum.archive.instruments import catalog
+from quorum.archive import catalog
+from quorum.archive.import_report import findings_in_words
 from quorum.archive.reader.archive import open_archive
 from quorum.books.fitting import fitted_to
 from quorum.books.starter import book_yaml
 from quorum.files.strict_yaml import parse_yaml
+from quorum.importers.files.column_mapping import CLOCK
+from quorum.importers.files.dates import as_iso
+from quorum.importers.files.raw_tables import ROW
+from quorum.importers.files.run import import_alone, read_batches
+from quorum.importers.files.settings import ImportSettings, check_options
 from quorum.market.calendar import SUNDAY, weekday_of
 from quorum.market.frame import Frame
 from quorum.reports.measures.caveat import Caveat

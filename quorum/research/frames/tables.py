@@ -9,8 +9,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.column_checks import Mask
-from quorum.archive.importers.column_names import KNOWN, SYNONYMS, fields_among, plain
-from quorum.archive.importers.column_types import ZONED, has_dates, is_text, mostly, times
+from quorum.importers.files.column_names import KNOWN, SYNONYMS, fields_among, plain
+from quorum.importers.files.column_types import ZONED, has_dates, is_text, mostly, times
 from quorum.market.frame import Ints
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import BookError

@@ -9,11 +9,11 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from quorum.archive.action_rules import action_id, at_local_midnight, order_of
-from quorum.archive.importers.raw_tables import ROW
-from quorum.archive.importers.run import read_batches
-from quorum.archive.importers.settings import ImportSettings, check_options
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import ActionsFeed
+from quorum.importers.files.raw_tables import ROW
+from quorum.importers.files.run import read_batches
+from quorum.importers.files.settings import ImportSettings, check_options
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError, FeedError
 from quorum.schemas.events.corporate_actions import CorporateActionTaken

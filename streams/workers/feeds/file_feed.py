@@ -14,19 +14,19 @@ from typing import Any
 import pyarrow as pa
 import watchfiles
 
-from quorum.archive.importers.batch import ImportBatch
-from quorum.archive.importers.column_mapping import pick
-from quorum.archive.importers.raw_tables import ROW, record_table
-from quorum.archive.importers.report import ImportReport
-from quorum.archive.importers.settings import ImportSettings
-from quorum.archive.importers.text_keys import one_row_per_key
-from quorum.archive.importers.texts import FirstKey, text_batch
-from quorum.archive.importers.timestamps import with_times
+from quorum.archive.import_report import ImportReport
 from quorum.connectors.external_data import printable
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink
 from quorum.connectors.feeds.settings import FilesFeed
 from quorum.connectors.feeds.tail import MAX_LINE_BYTES, FileTail, record_of
 from quorum.connectors.feeds.texts import TextPublisher, text_event
+from quorum.importers.files.batch import ImportBatch
+from quorum.importers.files.column_mapping import pick
+from quorum.importers.files.raw_tables import ROW, record_table
+from quorum.importers.files.settings import ImportSettings
+from quorum.importers.files.text_keys import one_row_per_key
+from quorum.importers.files.texts import FirstKey, text_batch
+from quorum.importers.files.timestamps import with_times
 from quorum.schemas.errors import ArchiveError, FeedError
 
 ENDINGS = (".jsonl", ".ndjson", ".csv", ".tsv")

@@ -9,11 +9,11 @@ import ccxt
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.backfill.exchange_history import ExchangeMarket
-from quorum.archive.backfill.run import BackfillResult, backfill
-from quorum.archive.importers.settings import ImportSettings
 from quorum.cli.data.download import _rows
 from quorum.connectors.store.protocol import FolderStore
+from quorum.importers.downloads.exchange_history import ExchangeMarket
+from quorum.importers.downloads.run import BackfillResult, backfill
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError, VenueError
 from tests.support.archive.backfill.fetching import DAY_MS, START_MS, listing, request_for, unthrottled
@@ -99,7 +99,7 @@ def test_a_download_resumes_if_the_exchange_no_longer_has_the_past(tmp_path: Pat
 
 
 def test_an_outage_does_not_skip_the_comparison(tmp_path: Path, fill: Fill, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.archive.backfill.exchange_history.TRIES", 1)
+    monkeypatch.setattr("quorum.importers.downloads.exchange_history.TRIES", 1)
     fill(days())
     before = listing(tmp_path)
     with pytest.raises(VenueError, match="RequestTimeout"):

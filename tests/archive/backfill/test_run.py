@@ -10,12 +10,12 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.backfill import exchange_history as venue_module
-from quorum.archive.backfill.exchange_history import CALLS
-from quorum.archive.importers.settings import ImportSettings
-from quorum.archive.inspection.data_faults import check_archive
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
+from quorum.importers.checks.data_faults import check_archive
+from quorum.importers.downloads import exchange_history as venue_module
+from quorum.importers.downloads.exchange_history import CALLS
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS
 from quorum.schemas.errors import ArchiveError, VenueError
 from tests.support.archive.backfill.exchanges import CUT, MINUTE_MS, Fault, Market

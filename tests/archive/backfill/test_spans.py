@@ -1,9 +1,9 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.backfill.run import portions
 from quorum.connectors.external_data import utc
 from quorum.connectors.store.ranges import merged, missing_ranges
+from quorum.importers.downloads.run import portions
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 
 SPAN = st.tuples(st.integers(0, 60), st.integers(1, 30)).map(lambda each: (each[0], sum(each)))

@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.importers.batch import clock_skew_ms
+from quorum.importers.files.batch import clock_skew_ms
 from quorum.schemas.errors import ArchiveError
 
 MS = 1_000_000

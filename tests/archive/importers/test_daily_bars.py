@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.importers.report import CONFLICT, MINOR, ImportReport
-from quorum.archive.importers.settings import ImportSettings
+from quorum.archive.import_report import CONFLICT, MINOR, ImportReport
 from quorum.connectors.external_data import utc
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import imported, rows, text_file
 from tests.support.cli.markets import dates

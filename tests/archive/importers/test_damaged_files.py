@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
-from quorum.archive.importers.row_validation import examine
-from quorum.archive.importers.run import read_batches
-from quorum.archive.importers.settings import ImportSettings
+from quorum.importers.files.row_validation import examine
+from quorum.importers.files.run import read_batches
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import imported, rows, text_file
 

@@ -8,11 +8,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.importers.run import import_files, read_batches
-from quorum.archive.importers.settings import ImportSettings, MissingOptionError
-from quorum.archive.inspection.data_faults import check_archive
 from quorum.connectors.external_data import utc
 from quorum.connectors.store.protocol import FolderStore
+from quorum.importers.checks.data_faults import check_archive
+from quorum.importers.files.run import import_files, read_batches
+from quorum.importers.files.settings import ImportSettings, MissingOptionError
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import contents, imported, rows, text_file, zip_file
 

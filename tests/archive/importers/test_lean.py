@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from quorum.archive.importers.settings import ImportSettings
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import BARS, TICKS, imported, rows, text_file, zip_file
 

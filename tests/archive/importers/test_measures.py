@@ -6,8 +6,8 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.importers.row_statistics import gaps
 from quorum.connectors.external_data import utc
+from quorum.importers.files.row_statistics import gaps
 from quorum.schemas.base import NS_PER_MIN
 
 COUNT = 60

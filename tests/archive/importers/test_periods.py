@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.importers.settings import ImportSettings
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import imported, rows, text_file
 

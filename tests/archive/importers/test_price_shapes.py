@@ -6,8 +6,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from quorum.archive.importers.column_names import OHLC
-from quorum.archive.importers.settings import ImportSettings
+from quorum.importers.files.column_names import OHLC
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import imported, rows, text_file
 from tests.support.cli.markets import dates

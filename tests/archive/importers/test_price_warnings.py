@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.importers.settings import ImportSettings
+from quorum.importers.files.settings import ImportSettings
 from tests.support.archive.importers.files import imported, text_file
 
 CALM = "Date,Open,High,Low,Close,Volume\n" + "".join(f"2024-06-0{day},100,101,99,100,500\n" for day in range(3, 8))

@@ -6,8 +6,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.importers.raw_tables import ROW, members, read_table
-from quorum.archive.importers.report import ImportReport
+from quorum.archive.import_report import ImportReport
+from quorum.importers.files.raw_tables import ROW, members, read_table
 from tests.support.archive.importers.files import text_file
 
 

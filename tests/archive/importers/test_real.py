@@ -6,8 +6,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import ImportSettings
+from quorum.importers.files.run import import_files
+from quorum.importers.files.settings import ImportSettings
 from tests.support.archive.importers.files import imported, rows
 
 pytestmark = pytest.mark.slow

@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.archive.importers.report import ImportReport
-from quorum.archive.importers.run import files_below, import_files
-from quorum.archive.importers.settings import ImportSettings
-from quorum.archive.importers.stored_reports import REPORTS
+from quorum.archive.import_report import ImportReport
+from quorum.archive.stored_reports import REPORTS
+from quorum.importers.files.run import files_below, import_files
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import (
     BARS,

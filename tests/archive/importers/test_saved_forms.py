@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from quorum.archive.importers.run import files_below
-from quorum.archive.importers.settings import ImportSettings
-from quorum.archive.importers.small_tables import read_cells, read_dated_numbers
 from quorum.connectors.external_data import utc
+from quorum.importers.files.run import files_below
+from quorum.importers.files.settings import ImportSettings
+from quorum.importers.files.small_tables import read_cells, read_dated_numbers
 from quorum.schemas.errors import ArchiveError, BookError
 from tests.support.archive.importers.files import imported, rows, text_file
 from tests.support.archive.importers.workbooks import workbook

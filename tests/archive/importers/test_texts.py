@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.archive.importers.report import NO_TEXT, ImportReport
-from quorum.archive.importers.settings import ImportSettings
+from quorum.archive.import_report import NO_TEXT, ImportReport
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.fields import MAX_TEXT_CHARS

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.importers.column_types import booleans, floats, integers, sides, strings, times
+from quorum.importers.files.column_types import booleans, floats, integers, sides, strings, times
 
 NS = 1_723_161_256_361_176_367
 """A time that no float represents exactly: floats of this size are 256 apart."""

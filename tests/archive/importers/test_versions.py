@@ -8,11 +8,11 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.backfill import stocks
-from quorum.archive.importers.settings import ImportSettings
-from quorum.archive.importers.stored_reports import unmodeled_reports
+from quorum.archive.stored_reports import unmodeled_reports
 from quorum.connectors.external_data import utc
 from quorum.connectors.store.protocol import FolderStore
+from quorum.importers.downloads import stocks
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.errors import ArchiveError
 from tests.support.archive.importers.files import MINUTE, NEWS, START_S, TICKS, contents, imported, rows, text_file
 from tests.support.cli.commands import quorum, refusal

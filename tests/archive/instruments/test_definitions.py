@@ -10,13 +10,13 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from quorum.archive.calendars import names
-from quorum.archive.instruments.catalog import KEY
-from quorum.archive.instruments.exchanges import BY_NAME, INDICES
-from quorum.archive.instruments.futures import CONTRACTS
-from quorum.archive.instruments.trading_hours import calendar_at
+from quorum.archive.catalog import KEY
 from quorum.books.definitions import definitions_in
 from quorum.books.files import load_book
 from quorum.cli.live.book_files import load_live_book
+from quorum.importers.instruments.exchanges import BY_NAME, INDICES
+from quorum.importers.instruments.futures import CONTRACTS
+from quorum.importers.instruments.trading_hours import calendar_at
 from tests.support.archive.instruments.user import FREE, JUNE, User, bars, sessions
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.backfill.exchange_history import ExchangeMarket
-from quorum.archive.backfill.run import backfill
 from quorum.connectors.store.protocol import FolderStore
+from quorum.importers.downloads.exchange_history import ExchangeMarket
+from quorum.importers.downloads.run import backfill
 from quorum.schemas.base import NS_PER_S
 from tests.support.agents.builders import make_book
 from tests.support.archive.backfill.fetching import request_for

@@ -13,10 +13,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.importers.settings import ImportSettings
 from quorum.connectors.feeds.settings import FilesFeed
 from quorum.connectors.feeds.tail import MAX_LINE_BYTES, FileTail, record_of
 from quorum.connectors.text_cleaning import content_id
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted

@@ -8,11 +8,11 @@ from urllib.parse import parse_qsl, urlsplit
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.backfill import exchange_history as backfill
-from quorum.archive.backfill.exchange_history import connect
 from quorum.connectors.feeds import exchange
 from quorum.connectors.feeds.protocol import Newest
 from quorum.connectors.feeds.settings import ExchangeFeed
+from quorum.importers.downloads import exchange_history as backfill
+from quorum.importers.downloads.exchange_history import connect
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import FundingSettled

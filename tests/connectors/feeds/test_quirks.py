@@ -10,13 +10,13 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from quorum.archive.backfill.exchange_history import ExchangeMarket, connect
-from quorum.archive.backfill.run import backfill
 from quorum.connectors.feeds.ccxt_exchange import make_venue, tap, timeframe_within, together
 from quorum.connectors.feeds.exchange import CcxtFeed
 from quorum.connectors.feeds.protocol import Newest
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.store.protocol import FolderStore
+from quorum.importers.downloads.exchange_history import ExchangeMarket, connect
+from quorum.importers.downloads.run import backfill
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from tests.support.archive.backfill.fetching import request_for

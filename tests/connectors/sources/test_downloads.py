@@ -5,7 +5,7 @@ from urllib.parse import unquote_plus
 
 import pytest
 
-from quorum.archive.instruments.catalog import read_catalog
+from quorum.archive.catalog import read_catalog
 from quorum.connectors.external_data import utc
 from quorum.connectors.sources.edgar import Company
 from quorum.connectors.sources.service import STAND_IN, PacedSession

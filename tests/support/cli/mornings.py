@@ -13,8 +13,8 @@ from unittest.mock import AsyncMock
 import ccxt.async_support
 import pytest
 
-from quorum.archive.backfill import stocks
 from quorum.connectors.sources import service
+from quorum.importers.downloads import stocks
 from tests.support.cli.commands import CommandResult, quorum
 from tests.support.cli.tickers import sources
 from tests.support.connectors.models.scripted_model import Scripted, scripted

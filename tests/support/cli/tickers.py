@@ -9,7 +9,7 @@ from types import ModuleType
 
 import pytest
 
-from quorum.archive.backfill import stocks
+from quorum.importers.downloads import stocks
 from tests.support.connectors.sources.services import KEYS, Article, Report, Services
 
 NEW = ("new", "nvda.yaml", "--ticker", "NVDA", "--from", "2024-03-04", "--to", "2024-03-09")

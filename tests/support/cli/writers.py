@@ -210,7 +210,7 @@ def _download(*words):
         user.set_clock("2026-03-02T12:00")
         user.actions["NVDA"] = [(day, "dividend", "0.04") for day in DAYS[2::7]]
         user.services.articles[:] = [Article(f"{day}T13:00:00Z", f"Nvidia sells chips on {day}") for day in DAYS]
-        with patch("quorum.archive.backfill.exchange_history.connect", lambda _: user.exchange({"BTC/USD": 100.0})):
+        with patch("quorum.importers.downloads.exchange_history.connect", lambda _: user.exchange({"BTC/USD": 100.0})):
             succeed(*(word.format(since=since, until=until) for word in words))
 
     return store

@@ -18,10 +18,10 @@ import msgspec
 import pyarrow.csv as pa_csv
 import pyarrow.parquet as pq
 
-from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import ImportSettings
 from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.books.files import load_book
+from quorum.importers.files.run import import_files
+from quorum.importers.files.settings import ImportSettings
 from quorum.schemas.errors import QuorumError
 from tests.support.cli.commands import EXAMPLES
 from tests.support.fuzz.damage import damaged, search

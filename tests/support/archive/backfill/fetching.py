@@ -4,10 +4,10 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-from quorum.archive.backfill.exchange_history import ExchangeMarket, connect
-from quorum.archive.backfill.progress import BackfillRequest
-from quorum.archive.backfill.run import BackfillResult, Progress, backfill
 from quorum.connectors.store.protocol import FolderStore, Store
+from quorum.importers.downloads.exchange_history import ExchangeMarket, connect
+from quorum.importers.downloads.progress import BackfillRequest
+from quorum.importers.downloads.run import BackfillResult, Progress, backfill
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
 from tests.support.archive.backfill.exchanges import MINUTE_MS, Market, serving
 

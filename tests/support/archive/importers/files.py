@@ -8,10 +8,10 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.archive.importers.report import ImportReport
-from quorum.archive.importers.run import import_files
-from quorum.archive.importers.settings import ImportSettings
+from quorum.archive.import_report import ImportReport
 from quorum.archive.layout import SCHEMAS, TOPIC_FOLDERS
+from quorum.importers.files.run import import_files
+from quorum.importers.files.settings import ImportSettings
 
 BARS = ImportSettings(kind="bars", instrument="BTC/USD@test", max_lost_pct=100)
 TICKS = ImportSettings(kind="ticks", instrument="BTC/USD@test", max_lost_pct=100)

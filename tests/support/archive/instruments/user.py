@@ -8,7 +8,7 @@ from typing import Any
 import orjson
 
 from quorum.archive.calendars import stored
-from quorum.archive.instruments.definition import Facts
+from quorum.archive.instrument_definition import Facts
 from quorum.books.definitions import definitions_in
 from quorum.books.files import load_book
 from quorum.schemas.book.book import Book

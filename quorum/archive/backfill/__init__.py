@@ -1,1 +1,0 @@
-"""Backfill: fetches a market's history from its exchange into an archive."""

@@ -1,0 +1,1 @@
+"""Downloads prices, news, filings and economic series into an archive."""

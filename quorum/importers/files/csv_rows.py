@@ -1,0 +1,134 @@
+"""Reads the rows of a CSV file as text, and accounts for each of its lines in the report."""
+
+import re
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.csv as pa_csv
+
+from quorum.archive.column_checks import Ints
+from quorum.archive.import_report import PLACEHOLDER, ImportReport
+from quorum.connectors.external_data import printable
+from quorum.display.csv_writer import FORMULA_START
+from quorum.importers.files.column_names import SYNONYMS, plain
+from quorum.importers.files.csv_layout import Layout
+from quorum.importers.files.csv_quotes import Mended, mended
+from quorum.schemas.errors import ArchiveError
+
+PLACEHOLDERS = r"(?i)^\W*((null|none|nil|na[nt]|n/?a|undefined)\b\W*)+$"
+STRAY_QUOTE = "a quotation mark is not closed"
+_NOTHING = re.compile(r'[\s,;|"\x00\x1a]*')
+"""A line without a value. DOS ends a file with the last of these characters."""
+
+
+def read_rows(data: bytes, layout: Layout, report: ImportReport) -> tuple[pa.Table, Ints]:
+    """Return a file's rows, and the number of the line at which each begins. Raises ArchiveError if no row fits."""
+    head = data[: layout.offset].splitlines()
+    body = data[layout.offset :]
+    if b'"' in body or body.startswith((b"\n", b"\r")) or any(pair in body for pair in (b"\n\n", b"\n\r", b"\r\r")):
+        found = mended(body, layout.separator, len(layout.names))
+        indices = np.flatnonzero(np.fromiter(map(len, found.lines), np.int64))
+        table, skipped = _parsed(b"\n".join(found.lines) + b"\n", layout)
+    else:
+        found = Mended([], 0, {})
+        table, skipped = _parsed(body, layout)
+        indices = np.arange(len(table) + len(skipped))
+
+    # Rows of the right width, without those that have only separators.
+    numbers = indices + len(head) + 1
+    kept = np.delete(numbers, np.array([row.number - 1 for row in skipped], np.int64))
+    if b" " in body or b"'" in body:
+        table = pa.table([_as_typed(column, report) for column in table.columns], table.column_names)
+    if all(column.null_count for column in table.columns):
+        has_value = np.logical_or.reduce([column.is_valid().to_numpy() for column in table.columns])
+        table, kept = table.filter(has_value), kept[has_value]
+
+    # Rows of another width.
+    unfit = {int(numbers[row.number - 1]): row for row in skipped if not _NOTHING.fullmatch(row.text)}
+    has_footer = bool(unfit and len(kept)) and max(unfit) > kept[-1] and _is_footer(unfit[max(unfit)])
+    if has_footer:
+        report.notes.append(f"the last line is no data: {printable(unfit.pop(max(unfit)).text)}")
+    stray = {index + len(head) + 1: line.decode() for index, line in found.stray.items()}
+    _drop(unfit, stray, table, report)
+    if quoted := [number for number in stray if number not in unfit]:
+        example = f"{report.place_of(quoted[0])}: {printable(stray[quoted[0]])}"
+        report.notes.append(f"{len(quoted):,} rows have a stray quotation mark, which is taken as text ({example})")
+
+    above = [line.decode() for line in head if not _NOTHING.fullmatch(line.decode())]
+    if len(above) > layout.header_lines:
+        report.notes.append(f"the lines above the table are no data: {printable(above[0])}")
+    counts = {
+        "rows": len(kept) + len(unfit),
+        "header": min(layout.header_lines, len(above)),
+        "titles or footers": max(len(above) - layout.header_lines, 0) + has_footer,
+        "within quoted texts": found.continued,
+    }
+    counts["empty"] = len(head) + (len(found.lines) or len(indices)) - sum(counts.values())
+    report.lines = {what: int(count) for what, count in counts.items() if count}
+    return table, kept
+
+
+def _parsed(body: bytes, layout: Layout) -> tuple[pa.Table, list[pa_csv.InvalidRow]]:
+    """Return the rows that have a cell for each column, and the other rows."""
+    names = layout.names
+    skipped: list[pa_csv.InvalidRow] = []
+
+    def skip(row: pa_csv.InvalidRow) -> str:
+        skipped.append(row)
+        return "skip"
+
+    table = pa_csv.read_csv(
+        pa.py_buffer(body or b"\n"),
+        read_options=pa_csv.ReadOptions(column_names=names, use_threads=False),
+        parse_options=pa_csv.ParseOptions(
+            delimiter=layout.separator, newlines_in_values=b'"' in body, invalid_row_handler=skip
+        ),
+        convert_options=pa_csv.ConvertOptions(
+            column_types=dict.fromkeys(names, pa.string()), null_values=[""], strings_can_be_null=True
+        ),
+    )
+    short = {row.text.encode() for row in skipped if row.actual_columns == len(names) - 1}
+    if len(short) > 1 and plain(names[-1]) in SYNONYMS["bars"]["volume"]:  # Stooq ends a row early if it has no volume
+        separator = layout.separator.encode()
+        padded = re.sub(rb"(?m)^[^\r\n]+(?=[\r\n])", lambda line: line[0] + separator * (line[0] in short), body)
+        if padded != body:
+            return _parsed(padded, layout)
+    return table, skipped
+
+
+def _as_typed(column: pa.ChunkedArray, report: ImportReport) -> pa.ChunkedArray:
+    """Remove the spaces around each cell, and the apostrophe that keeps a spreadsheet from running it as a formula."""
+    if (pc.min(column).as_py() or "0") >= "0" and not pc.any(pc.ends_with(column, " ")).as_py():  # faster than trimming
+        return column
+    column = pc.utf8_trim(column, " ")
+    if pc.min(pc.binary_length(column)).as_py() == 0:
+        column = pc.if_else(pc.equal(column, ""), None, column)
+    if pc.any(pc.starts_with(column, "'")).as_py():
+        is_escaped = pc.match_substring_regex(column, f"^'{FORMULA_START}")
+        if count := pc.sum(is_escaped).as_py():
+            report.notes.append(f"{count:,} cells lose the apostrophe that marks them as no formula")
+            return pc.if_else(is_escaped, pc.utf8_slice_codeunits(column, 1), column)
+    return column
+
+
+def _is_footer(row: pa_csv.InvalidRow) -> bool:
+    return row.actual_columns == 1 and not re.match(r"\W*\d", row.text)
+
+
+def _drop(unfit: dict[int, pa_csv.InvalidRow], stray: dict[int, str], table: pa.Table, report: ImportReport) -> None:
+    """Count the rows with another number of fields than the header. Raises ArchiveError if there are no others."""
+    for number, row in unfit.items():
+        if re.match(PLACEHOLDERS, row.text):
+            report.drop(PLACEHOLDER, 1, report.place_of(number))
+        elif number in stray:
+            report.drop(STRAY_QUOTE, 1, f"{report.place_of(number)}: {stray[number]}")
+        elif table.num_rows:
+            report.drop(
+                f"expected {table.num_columns} fields, as in the header", 1, f"{report.place_of(number)}: {row.text}"
+            )
+        else:
+            raise ArchiveError(
+                f"the header has {table.num_columns} fields, but line {number} has {row.actual_columns}"
+                f" ({printable(row.text)}), and no other row fits; give the header one name for each field"
+            )

@@ -1,0 +1,143 @@
+"""Options of an import."""
+
+import re
+from collections.abc import Container
+from typing import Literal
+
+import msgspec
+
+from quorum.archive.local_times import split_zone
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.fields import MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
+
+MAX_INTERVAL_NS = 366 * NS_PER_DAY
+Kind = Literal["auto", "bars", "ticks", "funding", "actions", "series", "tweets", "news"]
+_INTERVAL = re.compile(r"(\d+)(s|m|h|d)")
+_SECONDS_NS = {"s": NS_PER_S, "m": NS_PER_MIN, "h": 60 * NS_PER_MIN, "d": NS_PER_DAY}
+_OPTIONAL = {
+    "instrument": ("--instrument", "market data, while --key names the subject of texts"),
+    "define": ("--define", "prices"),
+    "key": ("--key", "texts, while --instrument names market data"),
+    "source": ("--source", "texts that name no author or publisher"),
+    "symbol": ("--symbol", "files with a column of symbols, which --map symbol=COLUMN can name"),
+    "mapping": ("--map", "tables"),
+    "time_format": ("--time-format", "times that are text"),
+    "time_is": ("--time-is", "bars, except daily ones that have only a date"),
+    "decimal": ("--decimal", "prices and sizes that are text with a point or a comma"),
+    "tz": ("--tz", "times of day without a zone, not for Unix times or the dates of bars"),
+    "interval_ns": ("--interval", "bars"),
+    "clock_skew_ms": ("--clock-skew", "files with receive times"),
+    "delay_ms": ("--delay-ms", "files without receive times"),
+    "keep_suspicious": ("--keep-suspicious", "LEAN's ticks"),
+}
+"""Settings that only some files need, with their option and what it is for."""
+
+
+class ImportSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of an import; see `quorum import --help`. Those left out are inferred from the file if possible."""
+
+    kind: Kind = "auto"
+    instrument: str = ""
+    """Key of market rows; the default is `{symbol}@file`. `{symbol}` is replaced by the symbol in the file or its name,
+    and `{file}` by its name up to the first dot.
+    """
+    define: dict[str, str] = {}
+    """Facts about the instruments, by name; see `instruments.definition`."""
+    key: str = ""
+    """Key of texts; the default is each row's own symbol."""
+    source: str = ""
+    """Author or publisher of texts that name none."""
+    symbol: str = ""
+    """Symbols to import from a file with several, separated by commas; `*` takes all of them as one."""
+    mapping: dict[str, str] = {}
+    """The file's column by archive column."""
+    time_format: str = ""
+    """Format of times that are not recognized or are ambiguous, in strptime codes."""
+    time_is: Literal["auto", "open", "close"] = "auto"
+    """Whether a bar's time is that of its opening or its close. `auto` is the opening, unless the file shows
+    otherwise.
+    """
+    decimal: Literal["", ".", ","] = ""
+    """Decimal mark of formatted numbers; the default is what the values show."""
+    encoding: str = ""
+    """Encoding of CSV and JSON; the default is what the file shows."""
+    tz: str = ""
+    """Time zone of times without one; the default is what the file shows."""
+    interval_ns: int = 0
+    """Length of bars; 0 uses the most common step between them."""
+    clock_skew_ms: int | Literal["auto"] = "auto"
+    """Correction added to receive times. `auto` computes how far the recorder's clock was behind."""
+    delay_ms: int = 0
+    """Assumed delay between an event and its receipt, if the source has no receive times."""
+    keep_suspicious: bool = False
+    max_lost_pct: float = 1.0
+    """Largest share of a source's rows that may be lost; see `Report.losses`."""
+    is_own_file: bool = True
+    """Whether the user has the rows in a file, so that a message may name a row's place in it."""
+    is_download: bool = False
+    """Whether the rows were downloaded. A day that the source lacks at present then stays in the archive."""
+    force: bool = False
+    """Whether to discard all that earlier imports of the same files have stored."""
+    start_ns: int | None = None
+    """Import only rows observed at or after this time."""
+    end_ns: int | None = None
+    """Import only rows observed before this time."""
+
+
+class MissingOptionError(ArchiveError):
+    """An import needs an option for something that the file does not reveal.
+
+    In a terminal, the user is asked for it.
+    """
+
+    def __init__(self, problem: str, field: str, examples: str) -> None:
+        """`field` is that of `ImportSettings`, and `examples` are possible values."""
+        super().__init__(f"{problem}; set {_OPTIONAL[field][0]}: {examples}")
+        self.field = field
+        self.option = _OPTIONAL[field][0]
+
+
+def check_options(settings: ImportSettings) -> None:
+    """Raise ArchiveError if the time zone is unknown or the format of times cannot be used."""
+    split_zone(settings.tz or "UTC")
+    if "%Z" in settings.time_format:
+        raise ArchiveError("--time-format: a zone's name (%Z) is ambiguous; write it out in the format, and set --tz")
+    if "%f" in settings.time_format:
+        raise ArchiveError("--time-format: fractions of a second (%f) cannot be read; write them out, as in %S.000")
+    if "%p" in settings.time_format and "%H" in settings.time_format:
+        raise ArchiveError("--time-format: %H ignores AM and PM; write %I for the hour")
+
+
+def check_used(settings: ImportSettings, used: Container[str]) -> None:
+    """Raise ArchiveError if an option was set, but no file's reader has used it."""
+    default = ImportSettings(kind=settings.kind)
+    for field, (option, purpose) in _OPTIONAL.items():
+        if field not in used and getattr(settings, field) != getattr(default, field):
+            raise ArchiveError(f"{option} has no effect here: it is for {purpose}; remove it")
+
+
+def parse_interval(text: str) -> int:
+    """Convert `1m`, `15s`, `4h` or `1d` to ns. Raises ArchiveError."""
+    found = _INTERVAL.fullmatch(text)
+    if not found or not int(found[1]):
+        raise ArchiveError(f"--interval {text}: write a number and a unit (s, m, h or d), such as 1m")
+    length_ns = int(found[1]) * _SECONDS_NS[found[2]]
+    if length_ns > MAX_INTERVAL_NS:
+        raise ArchiveError(f"--interval {text}: a bar can be at most {MAX_INTERVAL_NS // NS_PER_DAY} days long")
+    return length_ns
+
+
+def check_key(name: str, option: str) -> str:
+    """Return `name` unchanged if it is a valid event key. Otherwise raise ArchiveError, which names the `option`."""
+    if not name or len(name) > MAX_NAME_CHARS or re.search(UNPRINTABLE_IN_NAME, name) or name != name.strip():
+        raise ArchiveError(f"{option} {name!r}: must be a name of 1 to {MAX_NAME_CHARS} printable characters")
+    return name
+
+
+def check_instrument(name: str) -> str:
+    """Return the instrument unchanged. Raises ArchiveError unless it has the form `SYMBOL@venue`."""
+    symbol, at, venue = name.partition("@")
+    if not (symbol and at and venue):
+        raise ArchiveError(f"--instrument {name or '(none)'}: write SYMBOL@venue, as in BTC/USD@bitfinex")
+    return check_key(name, "--instrument")

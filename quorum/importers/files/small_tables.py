@@ -1,0 +1,77 @@
+"""Reads a table that goes into no archive, such as a benchmark, in every form that an import reads.
+
+No report is shown for such a table, so a row that cannot be read is an error.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.archive.import_report import ImportReport
+from quorum.connectors.external_data import printable
+from quorum.importers.files.batch import ImportBatch
+from quorum.importers.files.column_types import is_numeric, is_text, strings, times
+from quorum.importers.files.dates import as_iso
+from quorum.importers.files.headerless import time_column
+from quorum.importers.files.numbers import is_blank, numbers
+from quorum.importers.files.raw_tables import NO_ROWS, ROW, UNREADABLE, members, read_table
+from quorum.importers.files.settings import ImportSettings
+from quorum.schemas.errors import ArchiveError, BookError
+
+
+def read_cells(path: Path) -> list[tuple[str, dict[str, str]]]:
+    """Return each row's place in the file, and its cells by lower-case column names. Raises BookError."""
+    with _reading(path) as batch:
+        table = batch.table.drop_columns(ROW)
+        cells = {name.lower(): strings(table[name]).fill_null("") for name in table.column_names}
+        places = map(batch.report.place_of, batch.table[ROW].to_pylist())
+        return list(zip(places, pa.table(cells).to_pylist(), strict=True))
+
+
+def read_dated_numbers(path: Path) -> pa.Table:
+    """Return a file's column of local dates, followed by its columns of numbers. Raises BookError."""
+    with _reading(path) as batch:
+        table = batch.table
+        if not (time := time_column(table.drop_columns(ROW))):
+            raise ArchiveError("has no column of dates; write them as 2024-01-31")
+        batch.time_cells = table.select([time])
+        written = as_iso(table[time], None, batch)
+        if pa.types.is_temporal(written.type) or not is_numeric(written):  # only the local date counts
+            written = pc.utf8_slice_codeunits(strings(written), 0, len("2024-01-31"))
+        dates = times(written, "").cast(pa.timestamp("ns")).cast(pa.date32())
+        read = numbers({name: table[name] for name in table.column_names if name not in (time, ROW)}, batch)
+        columns = {time: dates} | {name: each for name, each in read.items() if each.null_count < len(each)}
+        for name, column in columns.items():
+            is_unread = column.is_null()
+            if name != time and is_text(table[name].type):
+                is_unread = pc.and_not(is_unread, is_blank(table[name]))
+            if is_text(table[name].type) and (unread := table.filter(is_unread).slice(0, 1).to_pylist()):
+                place = batch.report.place_of(unread[0][ROW])
+                raise ArchiveError(f"{place}: {printable(f'{name} {unread[0][name]!r}')} cannot be read")
+        return pa.table(columns)
+
+
+@contextmanager
+def _reading(path: Path) -> Iterator[ImportBatch]:
+    """Yield a batch with the cells of a file, and turn every error into a BookError that names the file."""
+    report = ImportReport(source=path.name, kind="bars")
+    try:
+        found = [data for _, data in members(path, path.read_bytes())]
+        if len(found) > 1:
+            raise ArchiveError("contains several tables; keep one")  # noqa: TRY301
+        table = read_table(found[0], path, report) if found else NO_ROWS
+        for reason, finding in report.losses.items():
+            raise ArchiveError(f"{finding.example}: {reason}")  # noqa: TRY301
+        yield ImportBatch(ImportSettings(), report, table)
+    except FileNotFoundError:
+        raise BookError(f"{path}: no such file") from None
+    except ArchiveError as error:
+        problem, option, _ = str(error).partition("; set --")  # an import's options do not exist here
+        raise BookError(
+            f"{path}: {problem}{'; write dates as 2024-01-31 and numbers as 1234.5' * bool(option)}"
+        ) from None
+    except (*UNREADABLE, pa.ArrowException) as error:
+        raise BookError(f"{path}: cannot be read: {printable(str(error))}") from None

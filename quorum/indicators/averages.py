@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from math import sqrt
 from typing import Any
 
-from quorum.series.define import Bar, Series, checked_period, close, formula, indicator, window
+from quorum.series.define import Bar, Series, built_in, checked_period, close, formula, window
 
 
 def mean_of(values: Sequence[float]) -> float:
@@ -30,7 +30,7 @@ def sma(period: int = 20, of: Any = close) -> Any:
     return _mean(window(period, of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.averages._mean")
 def _mean(bar: Bar, last: float, values: Sequence[float]) -> float:
     return mean_of(values)
 
@@ -110,7 +110,7 @@ def wma(period: int = 20, of: Any = close) -> Any:
     return _weighted(window(period, of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.averages._weighted")
 def _weighted(bar: Bar, last: float, values: Sequence[float]) -> float:
     newest = values[-1]
     excess = 0.0

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from math import nan
 from typing import Any, NamedTuple
 
-from quorum.series.define import Bar, checked_period, close, column, formula, indicator, single, window
+from quorum.series.define import Bar, built_in, checked_period, close, column, formula, single, window
 from quorum.series.exact import total
 
 open = column("open")  # noqa: A001
@@ -37,13 +37,13 @@ def sign_of(value: float) -> float:
     return -1.0 if value < 0.0 else 0.0
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.basic.ratio")
 def ratio(bar: Bar, last: float, above: float, below: float, otherwise: float) -> float:
     """The indicator `above / below`, which has the value `otherwise` when `below` is 0."""
     return above / below if below else otherwise
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.basic.typical_price")
 def typical_price(bar: Bar, last: float) -> float:
     """The mean of the bar's high, low and close.
 
@@ -67,7 +67,7 @@ def previous(period: int = 1, of: Any = close) -> Any:
     return _oldest(window(checked_period(period) + 1, of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.basic._oldest")
 def _oldest(bar: Bar, last: float, values: Sequence[float]) -> float:
     return values[0]
 
@@ -100,7 +100,7 @@ def highest(period: int = 20, of: Any = high) -> Any:
     return _highest(window(period, of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.basic._highest")
 def _highest(bar: Bar, last: float, values: Sequence[float]) -> float:
     return max(values)
 
@@ -119,7 +119,7 @@ def lowest(period: int = 20, of: Any = low) -> Any:
     return _lowest(window(period, of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.basic._lowest")
 def _lowest(bar: Bar, last: float, values: Sequence[float]) -> float:
     return min(values)
 
@@ -138,7 +138,7 @@ def rolling_sum(period: int = 20, of: Any = volume) -> Any:
     return _sum(window(period, of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.basic._sum")
 def _sum(bar: Bar, last: float, values: Sequence[float]) -> float:
     return total(values, 0.0)
 
@@ -156,7 +156,7 @@ def sign(of: Any) -> Any:
     return _sign(single(of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.basic._sign")
 def _sign(bar: Bar, last: float, of: float) -> float:
     return sign_of(of)
 
@@ -182,7 +182,7 @@ def crosses(of: Any, over: Any = 0.0) -> Any:
     return _cross(sign(single(of) - over)).value
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.basic._cross")
 def _cross(bar: Bar, last: _Cross = _Cross(), side: float = 0.0) -> _Cross:
     return _Cross(side if side * last.side < 0.0 else 0.0, side or last.side)
 
@@ -201,7 +201,7 @@ def recent(period: int, of: Any) -> Any:
     return _newest_signal(window(period, of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.basic._newest_signal")
 def _newest_signal(bar: Bar, last: float, values: Sequence[float]) -> float:
     for value in values[::-1]:
         if value:

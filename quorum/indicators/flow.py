@@ -8,7 +8,7 @@ from quorum.indicators.averages import sma
 from quorum.indicators.basic import ROUNDING, ratio, rolling_sum, sign_of, typical_price, volume
 from quorum.indicators.sessions import local_time
 from quorum.schemas.zones import DAY_S
-from quorum.series.define import Bar, checked_period, close, formula, indicator, window
+from quorum.series.define import Bar, built_in, checked_period, close, formula, window
 
 
 class _Balance(NamedTuple):
@@ -28,7 +28,7 @@ def obv() -> Any:
     return _balance().value
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.flow._balance")
 def _balance(bar: Bar, last: _Balance = _Balance()) -> _Balance:
     value = bar.volume if isnan(last.value) else last.value + sign_of(bar.close - last.close) * bar.volume
     return _Balance(value, bar.close)
@@ -48,7 +48,7 @@ def mfi(period: int = 14) -> Any:
     return 100.0 * ratio(inflow, inflow + outflow, 0.5)
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.flow._flow")
 def _flow(bar: Bar, last: float, side: float, prices: Sequence[float] = window(2, typical_price())) -> float:
     return prices[1] * bar.volume if side * (prices[1] - prices[0]) > ROUNDING * prices[0] else 0.0
 
@@ -66,7 +66,7 @@ def cmf(period: int = 20) -> Any:
     return ratio(rolling_sum(period, _pressure()), rolling_sum(period, volume), 0.0)
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.flow._pressure")
 def _pressure(bar: Bar, last: float) -> float:
     span = bar.high - bar.low
     return ((bar.close - bar.low) - (bar.high - bar.close)) / span * bar.volume if span else 0.0
@@ -106,7 +106,7 @@ def vwap(zone: str = "UTC", start: float = 0.0) -> Any:
     return _vwap(local_time(zone, start)).value
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.flow._vwap")
 def _vwap(bar: Bar, last: _Day = _Day(), time: float = nan, price: float = typical_price()) -> _Day:
     if last.volume and time // DAY_S <= last.day:
         traded = last.volume + bar.volume

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from quorum.indicators.averages import ema, sma
 from quorum.indicators.basic import ROUNDING, highest, lowest, typical_price
-from quorum.series.define import Bar, checked_period, close, formula, indicator, single, window
+from quorum.series.define import Bar, built_in, checked_period, close, formula, single, window
 
 LAMBERT = 0.015
 """The constant of the commodity channel index."""
@@ -34,7 +34,7 @@ def rsi(period: int = 14, of: Any = close) -> Any:
     return _strength(checked_period(period, least=2), single(of)).value
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.momentum._strength")
 def _strength(bar: Bar, last: _Strength = _Strength(), period: int = 14, of: float = close) -> _Strength:
     """One node instead of two `rma`: plain Python pays for each node on each bar."""
     _, before, gain, loss, bars = last
@@ -61,7 +61,7 @@ def roc(period: int = 10, of: Any = close) -> Any:
     return _rate(window(checked_period(period) + 1, of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.momentum._rate")
 def _rate(bar: Bar, last: float, values: Sequence[float]) -> float:
     return 100.0 * ((values[-1] - values[0]) / values[0]) if values[0] else 0.0
 
@@ -95,7 +95,7 @@ def macd(fast: int = 12, slow: int = 26, signal: int = 9, of: Any = close) -> An
     return _macd(line, ema(signal, line))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.momentum._macd")
 def _macd(bar: Bar, last: _Macd = _Macd(), line: float = nan, signal: float = nan) -> _Macd:
     return _Macd(line, signal, line - signal)
 
@@ -154,12 +154,12 @@ def williams_r(period: int = 14) -> Any:
     return _percent(close, lowest(period), highest(period)) - 100.0
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.momentum._percent")
 def _percent(bar: Bar, last: float, value: float, bottom: float, top: float) -> float:
     return 100.0 * ((value - bottom) / (top - bottom)) if top - bottom > ROUNDING * top else 50.0
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.momentum._stochastic")
 def _stochastic(bar: Bar, last: _Stochastic = _Stochastic(), k: float = nan, d: float = nan) -> _Stochastic:
     return _Stochastic(k, d)
 
@@ -177,7 +177,7 @@ def cci(period: int = 14) -> Any:
     return _cci(window(checked_period(period, least=2), typical_price()), sma(period, typical_price()))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.momentum._cci")
 def _cci(bar: Bar, last: float, prices: Sequence[float], mean: float) -> float:
     distance = 0.0
     for price in prices:

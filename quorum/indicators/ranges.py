@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 
 from quorum.indicators.basic import highest, lowest, positive
 from quorum.indicators.volatility import atr
-from quorum.series.define import Bar, checked_period, formula, indicator
+from quorum.series.define import Bar, built_in, checked_period, formula
 
 NO_PHASE = 0.0
 ACCUMULATION = 1.0
@@ -25,7 +25,7 @@ def _candidate(period: int, max_atr: float) -> Any:
     return _narrow(highest(checked_period(period, least=2)), lowest(period), positive("max_atr", max_atr) * atr(period))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.ranges._narrow")
 def _narrow(bar: Bar, last: _Range = _Range(), top: float = nan, bottom: float = nan, most: float = nan) -> _Range:
     return _Range(1.0, top, bottom) if 0.0 < top - bottom <= most else _Range(0.0)
 
@@ -45,7 +45,7 @@ def trading_range(period: int = 20, max_atr: float = 3.0) -> Any:
     return _range(_candidate(period, max_atr))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.ranges._range")
 def _range(bar: Bar, last: _Range = _Range(), candidate: _Range = _Range()) -> _Range:
     if last.active != 1.0:
         return candidate
@@ -83,7 +83,7 @@ def amd(period: int = 20, max_atr: float = 3.0, patience: int = 10) -> Any:
     return _cycle(_candidate(period, max_atr), period, checked_period(patience))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.ranges._cycle")
 def _cycle(
     bar: Bar, last: _Cycle = _Cycle(), candidate: _Range = _Range(), period: int = 0, patience: int = 0
 ) -> _Cycle:

@@ -4,7 +4,7 @@ from math import nan
 from typing import Any, NamedTuple
 
 from quorum.schemas.zones import DAY_H, DAY_S, HOUR_S, transitions
-from quorum.series.define import Bar, Constants, formula, indicator
+from quorum.series.define import Bar, Constants, built_in, formula
 
 EXCHANGE_HOURS = {
     "UTC": (0.0, 24.0),
@@ -24,7 +24,7 @@ def _seconds(hour: object) -> int:
     return round(hour * HOUR_S)
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.sessions._local_time")
 def _local_time(bar: Bar, last: float, starts: Any, offsets: Any) -> float:
     lo = 0
     hi = len(starts)
@@ -57,7 +57,7 @@ def local_hour(zone: str = "America/New_York") -> Any:
     return _hour(local_time(zone, 0.0))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.sessions._hour")
 def _hour(bar: Bar, last: float, time: float) -> float:
     return time % DAY_S / HOUR_S
 
@@ -96,7 +96,7 @@ def session(zone: str = "America/New_York", start: float | None = None, end: flo
     return _session(local_time(zone, start), length_s % DAY_S or DAY_S)
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.sessions._session")
 def _session(bar: Bar, last: _Session = _Session(), time: float = nan, length_s: int = DAY_S) -> _Session:
     if time % DAY_S >= length_s:
         return last._replace(active=0.0) if last.active > 0.0 else last

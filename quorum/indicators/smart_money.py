@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from quorum.indicators.basic import high, low, previous
 from quorum.indicators.volatility import atr
-from quorum.series.define import Bar, checked_period, formula, indicator, window
+from quorum.series.define import Bar, built_in, checked_period, formula, window
 
 
 class _Level(NamedTuple):
@@ -30,7 +30,7 @@ def _levels(period: int) -> tuple[Any, Any]:
     return _level(1.0, window(length, high)), _level(-1.0, window(length, low))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.smart_money._level")
 def _level(bar: Bar, last: _Level = _Level(), side: float = 0.0, extremes: Sequence[float] = ()) -> _Level:
     is_touched = last.untouched > 0.0 and side * (extremes[-1] - last.price) > 0.0
     is_broken = last.unbroken > 0.0 and side * (bar.close - last.price) > 0.0
@@ -82,7 +82,7 @@ def discount(period: int = 5) -> Any:
     return _discount(swing_high(period), swing_low(period))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.smart_money._discount")
 def _discount(bar: Bar, last: float, top: float, bottom: float) -> float:
     return max(-1.0, min(1.0, 1.0 - 2.0 * (bar.close - bottom) / (top - bottom))) if top > bottom else 0.0
 
@@ -128,7 +128,7 @@ def market_structure(period: int = 5) -> Any:
     return _structure(_breaks(period))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.smart_money._structure")
 def _structure(bar: Bar, last: _Structure = _Structure(), side: float = 0.0) -> _Structure:
     if side * last.trend < 0.0:
         return _Structure(side, 0.0, side)
@@ -173,7 +173,7 @@ def fair_value_gap(min_atr: object = 0.25) -> Any:
     return _gap(float(min_atr) * atr(), previous(2, high), previous(2, low))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.smart_money._gap")
 def _gap(bar: Bar, last: _Zone = _Zone(), least: float = 0.0, first_high: float = nan, first_low: float = nan) -> _Zone:
     if bar.low - first_high > least:
         return _Zone(1.0, bar.low, first_high)
@@ -200,12 +200,12 @@ def order_block(period: int = 5) -> Any:
     return _order_block(_breaks(period), _opposite_candle(1.0), _opposite_candle(-1.0))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.smart_money._opposite_candle")
 def _opposite_candle(bar: Bar, last: _Zone = _Zone(0.0), side: float = 0.0) -> _Zone:
     return _Zone(side, bar.high, bar.low) if side * (bar.close - bar.open) < 0.0 else last
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.smart_money._order_block")
 def _order_block(
     bar: Bar, last: _Zone = _Zone(), side: float = 0.0, bullish: _Zone = _Zone(), bearish: _Zone = _Zone()
 ) -> _Zone:

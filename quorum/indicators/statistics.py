@@ -6,7 +6,7 @@ from typing import Any
 
 from quorum.indicators.averages import mean_of, sma, wma
 from quorum.indicators.basic import ratio
-from quorum.series.define import Bar, across, checked_period, close, formula, indicator, window
+from quorum.series.define import Bar, across, built_in, checked_period, close, formula, window
 
 
 def _covariance(xs: Sequence[float], ys: Sequence[float]) -> float:
@@ -33,7 +33,7 @@ def stddev(period: int = 20, of: Any = close) -> Any:
     return _deviation(window(checked_period(period, least=2), of), sma(period, of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.statistics._deviation")
 def _deviation(bar: Bar, last: float, values: Sequence[float], mean: float) -> float:
     squares = 0.0
     for value in values:
@@ -84,7 +84,7 @@ def correlation(period: int, of: Any, to: Any) -> Any:
     return _correlation(window(period, of), window(period, to), stddev(period, of) * stddev(period, to))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.statistics._correlation")
 def _correlation(bar: Bar, last: float, xs: Sequence[float], ys: Sequence[float], scale: float) -> float:
     return max(-1.0, min(1.0, _covariance(xs, ys) / scale)) if scale else 0.0
 
@@ -104,7 +104,7 @@ def beta(period: int, of: Any, to: Any) -> Any:
     return _beta(window(period, of), window(period, to), stddev(period, to) * stddev(period, to))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.statistics._beta")
 def _beta(bar: Bar, last: float, ys: Sequence[float], xs: Sequence[float], variance: float) -> float:
     return _covariance(xs, ys) / variance if variance else 0.0
 
@@ -122,7 +122,7 @@ def rank(of: Any) -> Any:
     return _rank(across(of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.statistics._rank")
 def _rank(bar: Bar, last: float, values: Sequence[float]) -> float:
     own = values[bar.instrument]
     place = 1.0
@@ -145,7 +145,7 @@ def market_mean(of: Any) -> Any:
     return _market_mean(across(of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.statistics._market_mean")
 def _market_mean(bar: Bar, last: float, values: Sequence[float]) -> float:
     # The same bits in any order: each value is split along two grids, on which sums are exact (Demmel & Nguyen 2013).
     coarse = 0.0
@@ -183,7 +183,7 @@ def other(of: Any = close) -> Any:
     return _other(across(of))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.statistics._other")
 def _other(bar: Bar, last: float, values: Sequence[float]) -> float:
     if len(values) % 2:
         raise ValueError("`other` needs pairs; give the book an even number of instruments")

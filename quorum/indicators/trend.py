@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from quorum.indicators.averages import rma
 from quorum.indicators.basic import change, high, highest, low, lowest, positive, previous, ratio
 from quorum.indicators.volatility import atr, true_range
-from quorum.series.define import Bar, checked_period, formula, indicator, window
+from quorum.series.define import Bar, built_in, checked_period, formula, window
 
 
 class _Movement(NamedTuple):
@@ -59,7 +59,7 @@ def minus_di(period: int = 14) -> Any:
     return 100.0 * ratio(movement.down, movement.span, 0.0)
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.trend._movement")
 def _movement(
     bar: Bar,
     last: _Movement = _Movement(),
@@ -95,7 +95,7 @@ def aroon(period: int = 14) -> Any:
     return _aroon(window(checked_period(period) + 1, high), window(period + 1, low))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.trend._aroon")
 def _aroon(bar: Bar, last: _Aroon = _Aroon(), highs: Sequence[float] = (), lows: Sequence[float] = ()) -> _Aroon:
     top = 0
     bottom = 0
@@ -127,7 +127,7 @@ def supertrend(period: int = 10, width: float = 3.0) -> Any:
     return _supertrend(positive("width", width) * atr(period))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.trend._supertrend")
 def _supertrend(
     bar: Bar, last: _Supertrend = _Supertrend(), distance: float = nan, before: float = previous()
 ) -> _Supertrend:
@@ -165,7 +165,7 @@ def sar(step: float = 0.02, maximum: float = 0.2) -> Any:
     return _parabola(float(step), float(maximum)).value
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.trend._parabola")
 def _parabola(
     bar: Bar,
     last: _Parabola = _Parabola(),
@@ -222,7 +222,7 @@ def ichimoku(conversion: int = 9, base: int = 26, span: int = 52) -> Any:
     return _ichimoku(fast, slow, previous(base, 0.5 * (fast + slow)), previous(base, slowest))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.trend._ichimoku")
 def _ichimoku(
     bar: Bar, last: _Ichimoku = _Ichimoku(), fast: float = nan, slow: float = nan, a: float = nan, b: float = nan
 ) -> _Ichimoku:

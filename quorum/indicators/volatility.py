@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from quorum.indicators.averages import ema, rma, sma
 from quorum.indicators.basic import highest, lowest, positive, previous, typical_price
 from quorum.indicators.statistics import stddev
-from quorum.series.define import Bar, close, formula, indicator
+from quorum.series.define import Bar, built_in, close, formula
 
 
 class _Bands(NamedTuple):
@@ -25,7 +25,7 @@ def true_range() -> Any:
     return _true_range(previous())
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.volatility._true_range")
 def _true_range(bar: Bar, last: float, before: float) -> float:
     return max(bar.high, before) - min(bar.low, before)
 
@@ -74,7 +74,7 @@ def keltner(period: int = 20, width: float = 2.0, atr_period: int = 10, of: Any 
     return _bands(ema(period, of), positive("width", width) * atr(atr_period))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.volatility._bands")
 def _bands(bar: Bar, last: _Bands = _Bands(), middle: float = nan, distance: float = nan) -> _Bands:
     return _Bands(middle + distance, middle, middle - distance)
 
@@ -94,6 +94,6 @@ def donchian(period: int = 20) -> Any:
     return _channel(previous(1, highest(period)), previous(1, lowest(period)))
 
 
-@indicator
+@built_in(stored_as="quorum.indicators.volatility._channel")
 def _channel(bar: Bar, last: _Bands = _Bands(), upper: float = nan, lower: float = nan) -> _Bands:
     return _Bands(upper, 0.5 * (upper + lower), lower)

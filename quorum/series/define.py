@@ -182,6 +182,8 @@ class Definition:
     function: Function
     every_s: int = 0
     reenters: bool = True
+    stored_as: str = field(default="", kw_only=True)
+    """The name under which snapshots keep a built-in indicator's state; see `built_in`."""
 
     def __post_init__(self) -> None:
         code = self.function.__code__
@@ -370,6 +372,15 @@ def indicator(function: Function) -> Definition:
     return Definition("indicator", function)
 
 
+def built_in(*, stored_as: str) -> Callable[[Function], Definition]:
+    """Define an indicator that comes with Quorum. It works like `@indicator`, but states its name in snapshots.
+
+    `stored_as` has the form `module.function`, and is only a name. Never change it, even if the function is moved or
+    renamed: running books would lose the indicator's saved state.
+    """
+    return lambda function: Definition("indicator", function, stored_as=stored_as)
+
+
 def formula(function: Function) -> Definition:
     """Define an indicator as a combination of other indicators.
 
@@ -480,21 +491,21 @@ def timeframe_of(seconds: int) -> str:
     return f"{seconds // _SECONDS[unit]}{unit}"
 
 
-@indicator
+@built_in(stored_as="quorum.series.define._add")
 def _add(bar: Bar, last: float, left: float, right: float) -> float:
     return left + right
 
 
-@indicator
+@built_in(stored_as="quorum.series.define._subtract")
 def _subtract(bar: Bar, last: float, left: float, right: float) -> float:
     return left - right
 
 
-@indicator
+@built_in(stored_as="quorum.series.define._multiply")
 def _multiply(bar: Bar, last: float, left: float, right: float) -> float:
     return left * right
 
 
-@indicator
+@built_in(stored_as="quorum.series.define._divide")
 def _divide(bar: Bar, last: float, left: float, right: float) -> float:
     return left / right if right else last

@@ -2,7 +2,7 @@
 
 from typing import Any, NamedTuple
 
-from quorum.series.define import Bar, Series, close, indicator
+from quorum.series.define import Bar, Series, built_in, close
 
 
 class Reinvested(NamedTuple):
@@ -19,7 +19,7 @@ class Reinvested(NamedTuple):
     volume: float = 0.0
 
 
-@indicator
+@built_in(stored_as="quorum.series.dividends.reinvested")
 def reinvested(bar: Bar, last: Reinvested = Reinvested()) -> Reinvested:
     """Apply a pending dividend to the number of shares, on the first bar that has a price from after the dividend.
 

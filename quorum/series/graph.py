@@ -45,6 +45,8 @@ class Node(NamedTuple):
     initial: Any = nan
     """A float, a named tuple of floats, or a window's tuple."""
     function: Any = None
+    module: str | None = None
+    """The module of `function`. It is part of the node's key, like `name`, so a built-in indicator states both."""
 
     @property
     def is_number(self) -> bool:
@@ -67,7 +69,7 @@ class Node(NamedTuple):
     @property
     def is_users(self) -> bool:
         """Whether its function comes from a strategy file."""
-        return bool(self.function) and not self.function.__module__.startswith(("quorum.indicators.", "quorum.series."))
+        return bool(self.function) and not str(self.module).startswith(("quorum.indicators.", "quorum.series."))
 
 
 def is_record(value: object) -> bool:
@@ -120,13 +122,9 @@ class Graph:
             self.timeframes.append(every_s)
         return self.timeframes.index(every_s or bar_s)
 
-    def add(self, node: Node, identity: object = None) -> NodeInput:
+    def add(self, node: Node) -> NodeInput:
         """Add an indicator to the graph, unless an identical computation is already there."""
-        if identity is None:
-            arguments = [self._identity(each) for each in node.arguments]
-            identity = node.function and node.function.__module__, self.timeframes[node.timeframe], arguments
-            identity = identity, getattr(node.initial, "_fields", ())
-        key = blake2b(repr((node.kind, node.name, identity)).encode(), digest_size=8).hexdigest()
+        key = self._key(node)
         if key not in self.keys:
             if len(self.nodes) == MAX_NODES:
                 raise ValueError(f"it uses more than {MAX_NODES} series")
@@ -135,6 +133,13 @@ class Graph:
         elif self.nodes[self.keys.index(key)].function is not node.function:
             raise ValueError(f"two indicators are called {node.name}; define each with `def` and a name of its own")
         return NodeInput(self.keys.index(key))
+
+    def _key(self, node: Node) -> str:
+        """Return the key of a node's state. Snapshots store it, so the text that is hashed must never change."""
+        arguments = [self._identity(argument) for argument in node.arguments]
+        computation = node.module, self.timeframes[node.timeframe], arguments
+        fields = getattr(node.initial, "_fields", ())
+        return blake2b(repr((node.kind, node.name, (computation, fields))).encode(), digest_size=8).hexdigest()
 
     def _identity(self, argument: NodeInput | Constants | float) -> object:
         if not isinstance(argument, NodeInput):
@@ -217,7 +222,12 @@ class Graph:
         arguments = tuple(self.argument(name, value, timeframe) for name, value in named)
         last = definition.defaults.get("last", nan)
         initial = _record(last) if is_record(last) else float(last)
-        return self.add(Node("indicator", definition.name, timeframe, arguments, initial, definition.function))
+
+        # A strategy file's module is named after its content, so its indicators survive a move but not an edit.
+        module, name = definition.function.__module__, definition.name
+        if definition.stored_as:
+            module, _, name = definition.stored_as.rpartition(".")
+        return self.add(Node("indicator", name, timeframe, arguments, initial, definition.function, module))
 
     def _field(self, record: NodeInput, field: str) -> NodeInput:
         node = self.nodes[record.node]

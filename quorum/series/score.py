@@ -6,7 +6,7 @@ from math import inf
 from operator import add
 from typing import Any
 
-from quorum.series.define import Bar, Series, indicator, single
+from quorum.series.define import Bar, Series, built_in, single
 
 
 def confluence(*unnamed: object, **signals: Any) -> Any:
@@ -51,7 +51,7 @@ def score_and_shares(arguments: Sequence[Any]) -> tuple[Series, dict[str, Series
     return reduce(add, votes) / whole, {name: vote / whole for name, vote in zip(names, votes, strict=True)}
 
 
-@indicator
+@built_in(stored_as="quorum.series.score._vote")
 def _vote(bar: Bar, last: float, signal: float, weight: float) -> float:
     return weight * max(-1.0, min(1.0, signal))
 

@@ -20,7 +20,7 @@ def mark_symbol_dirty(desk: Desk, instrument: InstrumentState) -> None:
     """Mark an instrument as dirty, and also the listing to which its symbol's orders are routed."""
     mark_dirty(desk, instrument)
     if instrument.is_routed:
-        mark_dirty(desk, instrument.trading)
+        mark_dirty(desk, instrument.routed_listing)
 
 
 def mark_all_dirty(desk: Desk) -> None:

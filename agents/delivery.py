@@ -4,17 +4,17 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from quorum.agents import agenda, rolls, valuation
-from quorum.agents.accounts import agent as accounts
-from quorum.agents.breakers import agent as breakers
-from quorum.agents.commands import agent as commands
-from quorum.agents.consensus import agent as consensus
+from quorum.agents.accounts import stage as accounts
+from quorum.agents.breakers import stage as breakers
+from quorum.agents.commands import stage as commands
+from quorum.agents.consensus import stage as consensus
 from quorum.agents.desk import Desk
-from quorum.agents.goals import agent as goals
-from quorum.agents.ingestion import agent as ingestion
-from quorum.agents.memory import agent as memory
-from quorum.agents.orders import agent as orders
-from quorum.agents.risk import agent as risk
-from quorum.agents.rollout import agent as rollout
+from quorum.agents.goals import stage as goals
+from quorum.agents.ingestion import stage as ingestion
+from quorum.agents.memory import stage as memory
+from quorum.agents.orders import stage as orders
+from quorum.agents.risk import stage as risk
+from quorum.agents.rollout import stage as rollout
 from quorum.ledger.money import ZERO
 from quorum.ledger.position import sign
 from quorum.schemas.base import Event

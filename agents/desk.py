@@ -35,6 +35,10 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.zones import DAY_S
 
+STORED_AS = {"deferral": "held_back"}
+"""The saved attributes of `Desk` and `InstrumentState` whose names in snapshots differ. Those never change."""
+_ATTRIBUTE_OF = {stored: attribute for attribute, stored in STORED_AS.items()}
+
 
 class Desk:
     """The settings and the whole trading state of one book, which is one account with its strategy and limits.
@@ -118,17 +122,18 @@ class Desk:
     def __init__(self, book: Book, began_at: int = 0) -> None:
         self.book = book
         self.began_at = began_at
+        self.is_live = began_at > 0
         self.rates = Rates(book)
         self.bar_s = book.features.bar_s
         self.bars_per_day = max(1, DAY_S // self.bar_s)
 
-        self.listed = instruments_of(book)
+        self.instrument_list = instruments_of(book)
         """The instruments in the book's order. Decisions follow the order of their names instead."""
-        self.instruments = {each.name: each for each in self.listed}
+        self.instruments = {each.name: each for each in self.instrument_list}
         self.instrument_ids = tuple(self.instruments)
-        self.predecessors = {each.spec.roll_to: each for each in self.listed if each.spec.roll_to}
+        self.predecessors = {each.spec.roll_to: each for each in self.instrument_list if each.spec.roll_to}
         """By future, the contract that is rolled into it."""
-        traded = list(dict.fromkeys(each.calendar for each in self.listed if each.spec.traded))
+        traded = list(dict.fromkeys(each.calendar for each in self.instrument_list if each.spec.traded))
         self._day_calendar = traded[0] if len(traded) == 1 else None
 
         # The features that the book uses. Most books use few, and the step passes the others by.
@@ -175,6 +180,8 @@ class Desk:
         cash = float(book.cash)
         self.texts = Texts()
         self.live_bar = LiveBar()
+        self.has_late_bars = False
+        """Whether any bar has arrived after its end, as live bars do. It mirrors `live_bar`, which is slower."""
         self.voting = Voting()
         self.rollout = RolloutState()
         self.memory = Memory()
@@ -202,9 +209,11 @@ class Desk:
 
     def _share_signals(self) -> None:
         """Give all listings of a symbol the same signals, and drop those of the symbols that have left the book."""
-        self.signals = {each.lead.name: self.signals.get(each.lead.name, each.lead.signal) for each in self.listed}
-        for each in self.listed:
-            each.signal = self.signals[each.lead.name]
+        self.signals = {
+            each.primary.name: self.signals.get(each.primary.name, each.primary.signal) for each in self.instrument_list
+        }
+        for each in self.instrument_list:
+            each.signal = self.signals[each.primary.name]
 
     # Settings
 
@@ -292,12 +301,12 @@ class Desk:
     @property
     def is_punctual(self) -> bool:
         """Whether this is a backtest in which every bar so far has arrived exactly at its end."""
-        return not (self.began_at or self.live_bar.ended_at)
+        return not (self.is_live or self.has_late_bars)
 
     @property
     def is_simulated(self) -> bool:
         """Whether the simulated exchange executes the book's orders. It fills only when prices come."""
-        return not (self.began_at and (self.has_outside_executor or self.book.accounts))
+        return not (self.is_live and (self.has_outside_executor or self.book.accounts))
 
     @property
     def needs_regular_decisions(self) -> bool:
@@ -330,10 +339,8 @@ class Desk:
 
     def snapshot(self) -> bytes:
         """Encode the whole state. Equal states encode to equal bytes."""
-        parts = {"": self, **self.instruments}
-        return pack(
-            {key: {name: getattr(part, name) for name in type(part).__annotations__} for key, part in parts.items()}
-        )
+        owners = {"": self, **self.instruments}
+        return pack({key: _saved_attributes(owner) for key, owner in owners.items()})
 
     def restore(self, data: bytes) -> None:
         """Load the trading state from the output of `snapshot`.
@@ -342,13 +349,21 @@ class Desk:
         """
         # The key "" has the desk's own state. That of an instrument which has left the book is dropped.
         for key, saved in unpack(data, dict[str, dict[str, msgspec.Raw]]).items():
-            if part := self.instruments.get(key) if key else self:
-                for name, raw in saved.items():
-                    setattr(part, name, unpack(raw, _state_types()[name]))
+            if owner := self.instruments.get(key) if key else self:
+                for stored_name, raw in saved.items():
+                    attribute = _ATTRIBUTE_OF.get(stored_name, stored_name)
+                    setattr(owner, attribute, unpack(raw, _state_types()[attribute]))
+        self.is_live = self.began_at > 0
+        self.has_late_bars = self.live_bar.ended_at > 0
         self.last_equity = 0, ZERO
         self._share_signals()
         # An operator's changes of limits apply only as far as the present settings permit them.
         self._use_limits(permitted(self.book.risk, self.changed_limits))
+
+
+def _saved_attributes(owner: Desk | InstrumentState) -> dict[str, object]:
+    """Return the values of the annotated attributes, by their names in a snapshot."""
+    return {STORED_AS.get(name, name): getattr(owner, name) for name in type(owner).__annotations__}
 
 
 def _restriction_elsewhere(instrument: InstrumentState, responses: tuple[str, ...]) -> str:

@@ -8,7 +8,7 @@ from quorum.agents.state.breakers import Markup, Peaks, Restriction
 from quorum.agents.state.goals import Goal, LatestSignals, SignalEnd, Trade
 from quorum.agents.state.ingestion import MarketState
 from quorum.agents.state.orders import Orders
-from quorum.agents.state.risk import HeldBack, PendingApprovals
+from quorum.agents.state.risk import Deferral, PendingApprovals
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.corporate_actions import DELISTED
 from quorum.ledger.money import ZERO
@@ -58,7 +58,7 @@ class InstrumentState:
     """Which of its `listings` has the goal."""
 
     # Written by `risk`
-    held_back: HeldBack | None
+    deferral: Deferral | None
     pending: PendingApprovals
 
     # Written by `orders`
@@ -86,7 +86,7 @@ class InstrumentState:
 
         # `Desk` sets these, since they depend on the rest of the book.
         self.signal = LatestSignals()
-        self.lead = self
+        self.primary = self
         self.listings = [self]
         self.is_routed = False
         self.has_timetable = False
@@ -107,7 +107,7 @@ class InstrumentState:
         self.trade = None
         self.ending = SignalEnd()
         self.routed_to = 0
-        self.held_back = None
+        self.deferral = None
         self.pending = PendingApprovals()
         self.orders = Orders()
 
@@ -115,9 +115,9 @@ class InstrumentState:
         self.stop_watching()
 
     @property
-    def trading(self) -> InstrumentState:
+    def routed_listing(self) -> InstrumentState:
         """The venue listing to which this symbol's orders are currently routed."""
-        return self.listings[self.lead.routed_to]
+        return self.listings[self.primary.routed_to]
 
     @property
     def is_shortable(self) -> bool:
@@ -130,16 +130,16 @@ class InstrumentState:
         named = self.restrictions
         return NO_MEMBER in named or DELISTED in named or (EXPIRING in named and not self.spec.roll_to)
 
-    def held(self, side: int) -> Decimal:
+    def position_on(self, side: int) -> Decimal:
         """Return the unsigned quantity that is held long (`side` 1) or short (-1); 0 if there is no such position."""
         quantity = self.position.quantity * side
         return quantity if quantity > ZERO else ZERO  # noqa: FURB136 - `max` takes twice as long
 
-    def held_or_ordered(self, side: int) -> Decimal:
+    def position_with_entries(self, side: int) -> Decimal:
         """Return the unsigned long (`side` 1) or short (-1) quantity if all open entries filled and no exit did."""
-        quantity = self.held(side)
+        quantity = self.position_on(side)
         for order in self.orders.working.values():
-            if order.terms.side == side and order.terms.role == "entry":
+            if order.params.side == side and order.params.role == "entry":
                 quantity += order.open
         return quantity
 
@@ -183,7 +183,7 @@ def instruments_of(book: Book) -> list[InstrumentState]:
     listed = [InstrumentState(index, *each) for index, each in enumerate(parts)]
     for instrument, listings in zip(listed, book.listings, strict=True):
         instrument.listings = [listed[index] for index in listings]
-        instrument.lead = instrument.listings[0]
+        instrument.primary = instrument.listings[0]
         instrument.is_routed = len(listings) > 1
 
         spec = instrument.spec

@@ -6,8 +6,8 @@ from msgspec import Struct
 
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.state.goals import PriceLevel, SizedLeg
-from quorum.agents.state.orders import OrderTerms
-from quorum.agents.state.risk import HeldBack
+from quorum.agents.state.orders import OrderParams
+from quorum.agents.state.risk import Deferral
 from quorum.schemas.events.decisions import Checked, Route
 
 
@@ -16,7 +16,7 @@ class OrderIntent(Struct, gc=False):
 
     instrument: InstrumentState
     leg: SizedLeg
-    terms: OrderTerms
+    params: OrderParams
     quantity: Decimal
     stop: PriceLevel | None
     take_profit: PriceLevel | None
@@ -31,5 +31,5 @@ class OrderIntent(Struct, gc=False):
     """For a purchase without a loan: its share of the cash, in the book's currency."""
     passed: list[Checked] = []
     """The checks that it has passed so far."""
-    held_back: HeldBack | None = None
+    deferral: Deferral | None = None
     """Why its instrument was held back at the decision before."""

@@ -12,10 +12,10 @@ from typing import Any, cast
 import msgspec
 
 from quorum.agents import agenda
-from quorum.agents.commands.agent import is_allowed
 from quorum.agents.commands.positions import is_locked
+from quorum.agents.commands.stage import is_allowed
 from quorum.agents.desk import Desk
-from quorum.agents.orders import agent as orders
+from quorum.agents.orders import stage as orders
 from quorum.agents.policy.setting_changes import (
     Outstanding,
     change_refusal,
@@ -168,7 +168,7 @@ class RunningBook:
 
 def positions_in(desk: Desk) -> dict[str, Decimal]:
     """Return the signed quantity of each open position, by instrument."""
-    return {each.name: plain(each.position.quantity) for each in desk.listed if each.position.quantity}
+    return {each.name: plain(each.position.quantity) for each in desk.instrument_list if each.position.quantity}
 
 
 def unbooked_in(desk: Desk) -> dict[str, Decimal | None]:
@@ -183,7 +183,7 @@ def locked_in(desk: Desk) -> Iterator[str]:
     """Yield the instruments in which re-entry is blocked until a new signal, except those that must stay
     flat anyway.
     """
-    leads = (each for each in desk.listed if each.lead is each)
+    leads = (each for each in desk.instrument_list if each.primary is each)
     return (each.name for each in leads if is_locked(desk, each) and not desk.restriction_on(each, "close"))
 
 
@@ -191,7 +191,7 @@ def outstanding_in(desk: Desk) -> dict[str, Outstanding]:
     """Return a desk's positions and numbers of working orders, by instrument."""
     return {
         each.name: Outstanding(each.position.quantity, len(each.orders.working) + len(each.orders.protective))
-        for each in desk.listed
+        for each in desk.instrument_list
     }
 
 

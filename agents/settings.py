@@ -3,24 +3,24 @@
 from decimal import localcontext
 
 from quorum.agents import agenda
-from quorum.agents.accounts import agent as accounts
-from quorum.agents.breakers import agent as breakers
+from quorum.agents.accounts import stage as accounts
 from quorum.agents.breakers import board, strategy
-from quorum.agents.consensus import agent as consensus
+from quorum.agents.breakers import stage as breakers
+from quorum.agents.consensus import stage as consensus
 from quorum.agents.consensus.chart import PromptCharts
 from quorum.agents.delivery import deliver_all
 from quorum.agents.desk import Desk
-from quorum.agents.goals import agent as goals
 from quorum.agents.goals import auctions, conversions, sources
-from quorum.agents.ingestion import agent as ingestion
+from quorum.agents.goals import stage as goals
+from quorum.agents.ingestion import stage as ingestion
 from quorum.agents.ingestion import texts
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.memory import agent as memory
-from quorum.agents.orders import agent as orders
+from quorum.agents.memory import stage as memory
+from quorum.agents.orders import stage as orders
 from quorum.agents.policy.setting_changes import surviving
-from quorum.agents.risk import agent as risk
 from quorum.agents.risk import reviews
-from quorum.agents.rollout import agent as rollout
+from quorum.agents.risk import stage as risk
+from quorum.agents.rollout import stage as rollout
 from quorum.agents.state.consensus import voting_setup
 from quorum.agents.text.table import table
 from quorum.ledger.money import CONTEXT
@@ -54,7 +54,7 @@ def continued(before: Desk, book: Book) -> Desk:
         risk.on_settings(desk)
         breakers.on_settings(desk, old)
 
-        for instrument in desk.listed:
+        for instrument in desk.instrument_list:
             if instrument.name in before.instruments:
                 _adapt_instrument(desk, instrument, old)
             else:

@@ -97,14 +97,14 @@ def horizon(desk: Desk, frame: Frame, lo: int, until: int) -> int:
 def skip_ticks(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
     """Apply the quiet ticks from row `lo` on. Return the index of the first row that needs a decision, or else `hi`."""
     # A book whose bars arrive late must see each row.
-    if desk.live_bar.ended_at:
+    if desk.has_late_bars:
         return lo
     ticks = frame.cut(lo, hi)
     values = ticks.values
     # A quote's price is midway between its bid and its ask.
     prices = np.where(ticks.kind == QUOTE, 0.5 * (values[:, 0] + values[:, 1]), values[:, 0])
     indices = np.bincount(ticks.instrument).nonzero()[0].tolist()
-    rows_of = {desk.listed[index]: (ticks.instrument == index).nonzero()[0] for index in indices}
+    rows_of = {desk.instrument_list[index]: (ticks.instrument == index).nonzero()[0] for index in indices}
 
     # Skip up to the first tick that matters to its own instrument, or to the book's equity.
     is_loud = _loud_ticks(desk, ticks, prices, rows_of)
@@ -194,7 +194,7 @@ class RegularBars:
         self.next_row = lo
         part = frame.cut(lo, hi)
         starts = starts_of(desk, part)
-        calendars = [each.calendar for each in desk.listed]
+        calendars = [each.calendar for each in desk.instrument_list]
         bars = bars_of(calendars, desk.bar_s, starts, part.instrument, part.values[:, :5])
         self._bars: Bars = list(zip(repeat(0), part.instrument.tolist(), bars))
 
@@ -214,7 +214,7 @@ class RegularBars:
         StoppedError if the desk fails.
         """
         desk = self._desk
-        listed = desk.listed
+        listed = desk.instrument_list
         rows = self._rows
         is_watched = desk.watches_prices or desk.has_voters
         watches_losses = desk.watches_losses
@@ -295,6 +295,6 @@ def starts_of(desk: Desk, bars: Frame) -> Ints:
     starts = bars.number // NS_PER_S
     if desk.bar_s >= DAY_S:
         for n in np.flatnonzero(starts % DAY_S).tolist():
-            if calendar := desk.listed[bars.instrument.item(n)].calendar:
+            if calendar := desk.instrument_list[bars.instrument.item(n)].calendar:
                 starts[n] = date_of(calendar, starts.item(n), desk.bar_s)
     return starts

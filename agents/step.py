@@ -8,27 +8,27 @@ Inputs only change the state, and mark the instruments that they concern as dirt
 only then are orders placed and canceled. So the bars of one moment are decided together, and after an outage the book
 trades once, towards its newest goals. `desk.due` says when the host must journal the next clock event.
 
-This module calls each stage only through its `agent.py`. README.md lists the stages.
+This module calls each stage only through its `stage.py`. README.md lists the stages.
 """
 
 from collections.abc import Sequence
 from decimal import getcontext, setcontext
 
 from quorum.agents import agenda, rolls, valuation
-from quorum.agents.accounts import agent as accounts
-from quorum.agents.breakers import agent as breakers
-from quorum.agents.consensus import agent as consensus
+from quorum.agents.accounts import stage as accounts
+from quorum.agents.breakers import stage as breakers
+from quorum.agents.consensus import stage as consensus
 from quorum.agents.delivery import deliver, deliver_all
 from quorum.agents.desk import Desk
-from quorum.agents.goals import agent as goals
-from quorum.agents.ingestion import agent as ingestion
+from quorum.agents.goals import stage as goals
+from quorum.agents.ingestion import stage as ingestion
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
-from quorum.agents.memory import agent as memory
-from quorum.agents.orders import agent as orders
+from quorum.agents.memory import stage as memory
+from quorum.agents.orders import stage as orders
 from quorum.agents.policy.rejections import NO_LONGER_FITS
-from quorum.agents.risk import agent as risk
-from quorum.agents.rollout import agent as rollout
+from quorum.agents.risk import stage as risk
+from quorum.agents.rollout import stage as rollout
 from quorum.agents.state.goals import Trade
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import CONTEXT, ZERO
@@ -80,7 +80,7 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
     Most prices call for no decision. They stay in floats, and cause no event.
     """
     kind, index, _, occurred_at, observed_at, _, _ = row
-    instrument = desk.listed[index]
+    instrument = desk.instrument_list[index]
     desk.seq += 1
     desk.priced_seq = desk.seq
     if observed_at > desk.now:
@@ -93,12 +93,12 @@ def on_market_data(desk: Desk, row: Row) -> Sequence[Candle]:
 
     price_before = instrument.market.price
     close_before = instrument.market.close
-    had_late_bar = desk.live_bar.ended_at
+    had_late_bar = desk.has_late_bars
     closed = ingestion.on_market_data(desk, instrument, row)
     review_price(desk, instrument, row, closed, price_before, close_before)
 
     # From the first late bar on, marks and the end of the day wait for such bars, so they need timers.
-    if desk.live_bar.ended_at and not had_late_bar:
+    if desk.has_late_bars and not had_late_bar:
         accounts.request_mark(desk)
         agenda.set_timer(desk, desk.breakers.day_end or NEVER)
     return closed
@@ -173,7 +173,7 @@ def decide(desk: Desk) -> None:
         deliver_all(desk, consensus.on_timer(desk))
 
     # 2. Once all bars of the moment are in, the timers ring, equity is marked, and the breakers check the book.
-    if desk.live_bar.ended_at and ingestion.is_moment_incomplete(desk):
+    if desk.has_late_bars and ingestion.is_moment_incomplete(desk):
         desk.bars_due_at = desk.now + BAR_POLL_NS
     else:
         desk.bars_due_at = 0
@@ -230,16 +230,16 @@ def decide_on(desk: Desk, instrument: InstrumentState) -> list[OrderIntent]:
         try_again_later(desk, instrument)
     elif instrument.trade:
         move_stop(desk, instrument, instrument.trade)
-    if desk.began_at:
+    if desk.is_live:
         orders.cancel_stalled(desk, instrument)
     if is_up_to_date or may_exit_early(desk, instrument):
-        for terms, quantity in orders.reconcile_exits(desk, instrument).items():
-            approval = risk.approve_exit(desk, instrument, terms, quantity)
-            orders.place_exit(desk, instrument, terms, approval)
+        for params, quantity in orders.reconcile_exits(desk, instrument).items():
+            approval = risk.approve_exit(desk, instrument, params, quantity)
+            orders.place_exit(desk, instrument, params, approval)
 
     intents = orders.reconcile_entries(desk, instrument)
     orders.reconcile_protection(desk, instrument)
-    if instrument.held_back and not intents:
+    if instrument.deferral and not intents:
         risk.end_wait(desk, instrument)
     if not (intents and is_up_to_date):
         return []
@@ -295,8 +295,8 @@ def place_entries(desk: Desk, intents: dict[InstrumentState, list[OrderIntent]])
         # Only entries that pass the screening are sized. Sizing changes the goal, so its orders are derived again.
         screening = risk.screen(desk, instrument, wanted[0])
         sized = wanted
-        if screening.denial is None and goals.needs_sizing(desk, instrument):
-            screening.denial = goals.size_entries(desk, instrument, equity)
+        if screening.rejection is None and goals.needs_sizing(desk, instrument):
+            screening.rejection = goals.size_entries(desk, instrument, equity)
             sized = orders.reconcile_entries(desk, instrument)
         passed += risk.check(desk, instrument, sized, screening)
 
@@ -337,7 +337,7 @@ def may_exit_early(desk: Desk, instrument: InstrumentState) -> bool:
     # An exit that leaves a position on the same side waits too.
     if instrument.goal.side == sign(instrument.position.quantity):
         return False
-    return not (breakers.is_answer_awaited(desk, instrument) or ingestion.are_bars_due(desk, [instrument.lead.name]))
+    return not (breakers.is_answer_awaited(desk, instrument) or ingestion.are_bars_due(desk, [instrument.primary.name]))
 
 
 # The clock

@@ -13,7 +13,7 @@ _UNIT = Context(prec=20, rounding=CONTEXT.rounding)
 
 def pair_prices(desk: Desk) -> dict[int, float]:
     """Return the last prices of the pairs that convert currencies, by their index."""
-    return {index: desk.listed[index].market.price for index in desk.rates.converted_by}
+    return {index: desk.instrument_list[index].market.price for index in desk.rates.converted_by}
 
 
 def exchange_rate(desk: Desk, instrument: InstrumentState) -> Decimal:

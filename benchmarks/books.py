@@ -24,7 +24,7 @@ from rich.table import Table
 
 from benchmarks.live import ROOT, cpu_seconds, namespace, warm_broker, worker_environment
 from quorum.schemas.base import NS_PER_S, market_id
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import PARTITIONS, PROGRESS
 from quorum.streams.transports.kafka.settings import Kafka
@@ -98,7 +98,7 @@ class Progress:
         for message in messages:
             book = (message.key() or b"").decode()
             if message.error() is None and book in self._at:
-                progress = decode_own(message.value() or b"")
+                progress = decode_trusted(message.value() or b"")
                 self._at[book] = progress.observed_at
                 self._seqs[book] = progress.seq
         return (now - min(self._at.values())) / NS_PER_S

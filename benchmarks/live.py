@@ -27,7 +27,7 @@ from benchmarks.live_peers import SOURCES
 from deploy.kafka.broker import Broker
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import decode_trusted
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
 from quorum.streams.transports.kafka.reading import read_journal
@@ -100,7 +100,7 @@ def threads(pid: int) -> int:
 
 
 def _seq(value: bytes) -> int:
-    progress = decode_own(value)
+    progress = decode_trusted(value)
     return progress.seq if isinstance(progress, JournalProcessed) else 0
 
 
@@ -138,7 +138,7 @@ def latencies(kafka: Kafka, folder: Path, seconds: float, root: Path | None) -> 
         with gc_paused():  # a full collection in this receiver takes over 100 ms, and would count as latency
             while (message := consumer.poll(SILENCE_S)) is not None or sender.poll() is None:
                 if message is not None:
-                    order = decode_own(message.value() or b"")
+                    order = decode_trusted(message.value() or b"")
                     now = time.time_ns()
                     found.append((order.observed_at, now))
                     read_at.setdefault(order.seq, {}).setdefault(order.key, now)

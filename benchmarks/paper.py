@@ -38,7 +38,7 @@ from quorum.cli.main import run
 from quorum.replay.audit.run import audit
 from quorum.replay.synthetic.stories import headline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import decode_trusted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from quorum.schemas.events.texts import NewsPublished
@@ -544,7 +544,7 @@ def play_load(log: EmbeddedLog) -> list[float]:
                 time.sleep(early / NS_PER_S)
             is_flip = flips < number * FLIP_HZ * len(FLIPS) / EVENTS_PER_S
             cycle, which = divmod(flips, len(FLIPS))
-            publisher.send(decode_own(flip(FLIPS[which], cycle, due) if is_flip else tick(number, due)))
+            publisher.send(decode_trusted(flip(FLIPS[which], cycle, due) if is_flip else tick(number, due)))
             flips += is_flip
         publisher.confirm()
     bars = answered_bars(log.events(JOURNAL, NAME), read_at)

@@ -34,7 +34,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.transports.kafka.cluster import wait_until
 from quorum.streams.transports.kafka.reading import Reader, bounds, newest_progress, read_events
-from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 
 BOOK = "bench"
@@ -86,9 +86,9 @@ def trade_once(kafka: Kafka) -> None:
         for _ in FLIPS:
             send_bar(kafka, producer)
         for message in reader.gather(BAR_EVERY_S):
-            if (order := read_own(message, OrderRequested)) and order.observed_at > since:
+            if (order := read_trusted(message, OrderRequested)) and order.observed_at > since:
                 ordered.add(order.id)
-            elif fill := read_own(message, OrderFilled):
+            elif fill := read_trusted(message, OrderFilled):
                 filled.add(fill.order)
         return bool(ordered & filled)
 

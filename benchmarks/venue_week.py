@@ -188,7 +188,9 @@ class Week:
             if isinstance(event, (OrderRequested, CancelRequested)):
                 driver.submit(event)
         if desk.closed_bars:
-            self._host.answer([(desk.listed[0], bar) for bar in desk.closed_bars], desk.now, self._journal.append)
+            self._host.answer(
+                [(desk.instrument_list[0], bar) for bar in desk.closed_bars], desk.now, self._journal.append
+            )
 
     @property
     def dust(self) -> list[Decimal]:

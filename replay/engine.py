@@ -14,7 +14,7 @@ from typing import Any, cast
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.accounts.agent import next_mark_at
+from quorum.agents.accounts.stage import next_mark_at
 from quorum.agents.desk import Desk
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.orders.reconciliation import awaits_own_exit
@@ -360,7 +360,7 @@ class Engine:
             self.rows += 1
             try:
                 for bar in on_market_data(desk, row):
-                    self._closed.append((desk.listed[index], bar))
+                    self._closed.append((desk.instrument_list[index], bar))
             except Exception as error:
                 raise stopped(frame.event(i, desk.book.name, desk.seq), error) from error
         exchange.absorb(frame, unseen, hi)
@@ -384,7 +384,7 @@ class Engine:
         desk = self.desk
         if self._awaits_own_exit():
             return self._sees_opens
-        if len(desk.listed) > 1:
+        if len(desk.instrument_list) > 1:
             return self._sees_opens and bool(desk.dirty or desk.waiting or desk.scheduled or desk.has_voters)
         return bool(desk.scheduled) and desk.bar_s >= DAY_S and self._sees_opens
 
@@ -404,7 +404,7 @@ class Engine:
         """
         desk = self.desk
         _, index, start, end, _, values, _ = frame.row(lo)
-        calendar = desk.listed[index].calendar
+        calendar = desk.instrument_list[index].calendar
         opens_at, closes_at = calendar.span_of_bar(start, end, int(values[INTERVAL_NS])) if calendar else (start, end)
 
         # Time advances only halfway through the span in which a new order still gets the opening price.

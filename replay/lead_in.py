@@ -37,10 +37,14 @@ class ClosedTrades:
 
     def settle(self, host: StrategyHost) -> bool:
         """Return whether a longer lead-in would end with the same positions, as far as that can be told."""
-        settled = [self._is_settled(each) for each in host.inputs.desk.listed if each.spec.traded and each.lead is each]
+        settled = [
+            self._is_settled(each)
+            for each in host.inputs.desk.instrument_list
+            if each.spec.traded and each.primary is each
+        ]
         return all(settled) if host.rules else any(settled)
 
     def _is_settled(self, instrument: InstrumentState) -> bool:
         # The stop of a first trade may be that of an entry which a running book would not have needed.
-        trade = instrument.trading.trade
-        return instrument.trading.name in self._closed or bool(trade and not (trade.stop or trade.take_profit))
+        trade = instrument.routed_listing.trade
+        return instrument.routed_listing.name in self._closed or bool(trade and not (trade.stop or trade.take_profit))

@@ -123,14 +123,14 @@ class Past:
         is_warm = (
             self.warm_inputs(strategy.strategy.inputs) if isinstance(strategy, CodeHost) and strategy.strategy else True
         )
-        return is_warm and all(each.market.bars >= needed for each in compress(desk.listed, self._members))
+        return is_warm and all(each.market.bars >= needed for each in compress(desk.instrument_list, self._members))
 
     def warm_desk(self, desk: Desk) -> None:
         """Warm a new desk's own indicators, and the charts of its prompts."""
         periods = desk.book.features
         # This must not depend on the rule: books with the same features share their questions to models.
         longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)
-        for instrument, bars in zip(desk.listed, self._latest(periods.bar_s, longest)[1], strict=False):
+        for instrument, bars in zip(desk.instrument_list, self._latest(periods.bar_s, longest)[1], strict=False):
             learn(
                 desk,
                 instrument.market,
@@ -139,7 +139,7 @@ class Past:
         self._continue_bars(desk)
         if wanted := desk.derived(PromptCharts).bars_wanted:
             _, tables = self._latest(periods.bar_s, max(longest, wanted // SETTLED))
-            for instrument, bars in zip(desk.listed, tables, strict=False):
+            for instrument, bars in zip(desk.instrument_list, tables, strict=False):
                 shown = self._less_dividends(bars[-wanted:], instrument.name, periods.bar_s)
                 chart.learn(desk, instrument, _candles(shown, periods.bar_s))
                 own = (each for each in self._actions if each.key == instrument.name)
@@ -150,7 +150,7 @@ class Past:
 
     def _continue_bars(self, desk: Desk) -> None:
         """Hand a desk the bars that ticks or shorter bars have begun before the start."""
-        for instrument, past in zip(desk.listed, self._closing[desk.bar_s].desk.listed, strict=True):
+        for instrument, past in zip(desk.instrument_list, self._closing[desk.bar_s].desk.instrument_list, strict=True):
             if past.market.forming:
                 instrument.market.forming = copy(past.market.forming)
                 instrument.market.source = past.market.source
@@ -169,7 +169,9 @@ class Past:
                 f"{self._archive}: an indicator of {self._book.name} fails in warm-up: {error}"
             ) from None
         self._continue_bars(inputs.desk)
-        listed = (each for each in compress(inputs.desk.listed, self._members) if each.name in past.instruments)
+        listed = (
+            each for each in compress(inputs.desk.instrument_list, self._members) if each.name in past.instruments
+        )
         return all(inputs.is_warm(each.index) for each in listed)
 
     def _learned_by(self, inputs: StrategyInputs, kept: int) -> bytes:

@@ -193,7 +193,7 @@ def bar_tables(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Floats]:
 
 def tables_of(table: BarTable, frames: Iterable[Frame]) -> list[Floats]:
     """Aggregate market data into each instrument's closed bars, like `bar_tables`. Unfinished bars stay in `table`."""
-    count = len(table.desk.listed)
+    count = len(table.desk.instrument_list)
     bar_s = table.desk.bar_s
     bars = np.concatenate([np.empty((0, b.ROW + 1)), *map(table.add, frames)])
     bars = bars[:, (b.INSTRUMENT, b.TIME, *range(b.TIME + 1))]

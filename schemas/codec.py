@@ -95,7 +95,7 @@ class Catalogue:
         check_read(event, printable=payload.isascii() and _ESCAPE not in payload and _DELETE not in payload)
         return event
 
-    def decode_own(self, payload: bytes) -> Event:
+    def decode_trusted(self, payload: bytes) -> Event:
         """Decode an event that was validated before `encode` wrote it. Only msgspec's own checks are repeated."""
         return self._decoder.decode(payload)
 
@@ -247,7 +247,7 @@ def _refusal(kind: str, event_id: str, error: Exception) -> RefusedError:
 
 CATALOGUE = Catalogue(EVENT_TYPES, UPCASTERS)
 decode = CATALOGUE.decode
-decode_own = CATALOGUE.decode_own
+decode_trusted = CATALOGUE.decode_trusted
 plain_json = CATALOGUE.plain_json
 
 

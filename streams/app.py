@@ -10,7 +10,7 @@ Ingestion, consensus, circuit breakers and risk are stages of one agent, not fou
 fill and every tripped breaker before it approves the next order. With topics between the stages, the result would
 depend on timing, and no audit could reproduce it. To scale, start more workers: they divide the books among them.
 
-A journal record reaches its decision through `DeskAgent.process`, which finds its book, and `BookHost.feed`, which
+A journal record reaches its decision through `DeskAgent.process`, which finds its book, and `BookRunner.feed`, which
 applies it with `agents.step`.
 
 An agent gets all records of a fetch as one value, because Faust handles only a few thousand values a second.

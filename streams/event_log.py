@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from quorum.streams.ops.live_timelines import TimelineFollower
     from quorum.streams.ops.overview import Watcher
     from quorum.streams.transports.raw_records import RawRecord
-    from quorum.streams.workers.desk.bookhost import BookHost
+    from quorum.streams.workers.desk.book_runner import BookRunner
 
 
 class Publisher(Protocol):
@@ -127,7 +127,7 @@ class EventLog(BookLog):
         """Yield recent market data and texts of these streams, each stream's newest event first."""
 
     @abstractmethod
-    def journal(self, book: str, host: BookHost | None = None) -> Iterator[list[Event]]:
+    def journal(self, book: str, host: BookRunner | None = None) -> Iterator[list[Event]]:
         """Yield a book's journal in batches. With `host`, restore that from the newest snapshot, and begin there."""
 
     @abstractmethod

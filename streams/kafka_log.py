@@ -19,7 +19,7 @@ from quorum.streams.ops.command_outcome import NOT_SENT, CommandOutcome
 from quorum.streams.ops.topic_watcher import KafkaFollower, KafkaWatcher
 from quorum.streams.transports.kafka.admin import deployment
 from quorum.streams.transports.kafka.blocked_partitions import why_commands_wait
-from quorum.streams.transports.kafka.lag import bounds_of, current_places
+from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.permissions import explain_failure
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import (
@@ -31,10 +31,10 @@ from quorum.streams.transports.kafka.reading import (
     read_back,
     read_journal,
 )
-from quorum.streams.transports.kafka.records import events_of, heads_of, read_own
+from quorum.streams.transports.kafka.records import events_of, heads_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.topic_check import check_topics
-from quorum.streams.transports.kafka.wire import BY_BOOK, Place
+from quorum.streams.transports.kafka.wire import BY_BOOK, PartitionId
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.desk.snapshots import restore
 from quorum.streams.workers.executor.topics import history
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from quorum.reports.explain.event_search import Marks, SearchSpan
     from quorum.schemas.events.control import Command
     from quorum.schemas.events.placements import DifferenceFound
-    from quorum.streams.workers.desk.bookhost import BookHost
+    from quorum.streams.workers.desk.book_runner import BookRunner
 
 POLL_S = 0.2
 MAX_SEARCHED = 20_000
@@ -98,7 +98,7 @@ class KafkaLog(EventLog):
         except self.errors as error:
             return CommandOutcome(unknown=str(error))
 
-    def _await_entry(self, command: Command, starts: dict[Place, int], until: float) -> CommandOutcome:
+    def _await_entry(self, command: Command, starts: dict[PartitionId, int], until: float) -> CommandOutcome:
         with Reader(self.kafka, starts, group="operator", reset="earliest") as reader:
             while time.monotonic() < until:
                 for message in reader.gather(POLL_S, 1_000):
@@ -112,12 +112,12 @@ class KafkaLog(EventLog):
                 yield from _events_in([message], topic, book)
 
     def inputs(self) -> Iterator[RawRecord]:
-        for (topic, n), (low, high) in bounds_of(self.kafka, current_places(self.kafka, ADDRESSED)).items():
+        for (topic, n), (low, high) in bounds_of(self.kafka, current_partitions(self.kafka, ADDRESSED)).items():
             for message in read_back(self.kafka, topic, n, low, high, reached=high):
                 yield RawRecord(topic, n, message.offset() or 0, message.timestamp()[1], message.value())
 
-    def inputs_read(self, book: str) -> dict[Place, int]:
-        return newest_position(self.kafka, partition_of(book)).by_place()
+    def inputs_read(self, book: str) -> dict[PartitionId, int]:
+        return newest_position(self.kafka, partition_of(book)).by_partition()
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
         for place in self._reachable(_places(self.kafka, topic, book)):
@@ -130,7 +130,7 @@ class KafkaLog(EventLog):
         Only the last `MAX_SEARCHED` records of each partition are searched. Every partition is searched, because adding
         partitions moves a key and leaves its older records behind.
         """
-        places = current_places(self.kafka, (TOPIC_OF[kind] for kind, _ in streams))
+        places = current_partitions(self.kafka, (TOPIC_OF[kind] for kind, _ in streams))
         used = [place for place, (low, high) in bounds_of(self.kafka, places).items() if high > low] if places else []
         for topic, count in Counter(topic for topic, _ in places).items():
             written_ms = {stream: 0 for stream in streams if TOPIC_OF[stream[0]] == topic}
@@ -139,30 +139,30 @@ class KafkaLog(EventLog):
             found = [[*self._search(place, written_ms)] for place in ordered]
             yield from merge(*found, key=attrgetter("observed_at"), reverse=True)
 
-    def _search(self, place: Place, written_ms: dict[Stream, int]) -> Iterator[Event]:
+    def _search(self, place: PartitionId, written_ms: dict[Stream, int]) -> Iterator[Event]:
         """Yield some streams' events, newest first, while the partition may have one after `written_ms`. Update it."""
         searched = 0
         for block in filter(None, newest_first(self.kafka, *place)):
             for message in reversed(block):
-                if (event := read_own(message, Event)) and (stream := (type(event), event.key)) in written_ms:
+                if (event := read_trusted(message, Event)) and (stream := (type(event), event.key)) in written_ms:
                     written_ms[stream] = max(written_ms[stream], message.timestamp()[1])
                     yield event
             searched += len(block)
             if block[0].timestamp()[1] <= min(written_ms.values()) or searched >= MAX_SEARCHED:
                 return
 
-    def journal(self, book: str, host: BookHost | None = None) -> Iterator[list[Event]]:
+    def journal(self, book: str, host: BookRunner | None = None) -> Iterator[list[Event]]:
         start = 0 if host is None else restore(self.kafka, partition_of(book), {book: host})[book]
         return read_journal(self.kafka, book, start)
 
     def find[E: Event](self, marks: Marks, span: SearchSpan | None, *types: type[E]) -> Iterator[E]:
         """Yield the events of these types that contain one of the byte strings `marks`, one partition at a time."""
         topic = TOPIC_OF[types[0]]
-        for place in self._reachable(current_places(self.kafka, TARGET_TOPICS if topic == TARGETS else [topic])):
+        for place in self._reachable(current_partitions(self.kafka, TARGET_TOPICS if topic == TARGETS else [topic])):
             read = 0
             for block in newest_first(self.kafka, *place):
                 marked = (each for each in reversed(block) if any(mark in (each.value() or b"") for mark in marks))
-                events = (read_own(each, Event) for each in marked)
+                events = (read_trusted(each, Event) for each in marked)
                 yield from (event for event in events if isinstance(event, types))
                 read += len(block)
                 is_past = block and span is not None and block[0].timestamp()[1] * NS_PER_MS < span.lo - MAX_DISORDER_NS
@@ -182,7 +182,7 @@ class KafkaLog(EventLog):
         found = history(self.kafka, book)
         return found.events, list(found.unreported)
 
-    def _reachable(self, places: list[Place]) -> list[Place]:
+    def _reachable(self, places: list[PartitionId]) -> list[PartitionId]:
         """Return the places, or raise a KafkaError that says why they cannot be read. A consumer's own does not."""
         bounds_of(self.kafka, places)
         return places
@@ -196,7 +196,7 @@ class KafkaTail:
         self._topic = topic
         self._book = book
         self._since_ms = since // NS_PER_MS
-        self._next: dict[Place, int] = {}
+        self._next: dict[PartitionId, int] = {}
         self._reader: Reader | None = None
 
     def catch_up(self) -> Iterator[list[Event]]:
@@ -236,8 +236,8 @@ class KafkaTail:
             self._reader = None
 
 
-def _places(kafka: Kafka, topic: str, book: str) -> list[Place]:
-    return [(topic, partition_of(book))] if book and topic in BY_BOOK else current_places(kafka, [topic])
+def _places(kafka: Kafka, topic: str, book: str) -> list[PartitionId]:
+    return [(topic, partition_of(book))] if book and topic in BY_BOOK else current_partitions(kafka, [topic])
 
 
 def _events_in(records: Sequence[Message], topic: str, book: str) -> list[Event]:
@@ -251,7 +251,7 @@ def _in_journal(message: Message, event_id: str) -> CommandOutcome | None:
 
 def _refusal(message: Message, event_id: str) -> CommandOutcome | None:
     """Return the refusal of the event, if this is its dead letter: the letter's key is the id of the event."""
-    letter = read_own(message, RecordRefused)
+    letter = read_trusted(message, RecordRefused)
     if letter is not None and letter.key == event_id[:100] and letter.position.startswith(f"{CONTROL}/"):
         return CommandOutcome(refused=letter.reason)
     return None

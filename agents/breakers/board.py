@@ -99,7 +99,7 @@ def trip(desk: Desk, name: str, value: float, instrument: InstrumentState | None
     desk.alert("critical" if event.response == "close" else "warning", text, event.key, "breaker")
 
     if event.response == "ask":  # a person must see the entries that are under way, too
-        covered = instrument.listings if instrument else desk.listed
+        covered = instrument.listings if instrument else desk.instrument_list
         for each in covered:
             cancel_entries(desk, each, name)
             size_again(each)
@@ -141,14 +141,14 @@ def lift(desk: Desk, name: str) -> None:
 def tripped(desk: Desk) -> list[str]:
     """Return the names of the breakers that are open, on the whole book or on any instrument."""
     names = set()
-    for restrictions in desk.breakers.restrictions, *(instrument.restrictions for instrument in desk.listed):
+    for restrictions in desk.breakers.restrictions, *(instrument.restrictions for instrument in desk.instrument_list):
         names |= {name for name, restriction in restrictions.items() if restriction.source == "breaker"}
     return sorted(names)
 
 
 def lift_all(desk: Desk) -> None:
     """Lift all restrictions of operators and breakers, and forget the failures that have tripped one."""
-    for instrument in None, *desk.listed:  # None stands for the whole book
+    for instrument in None, *desk.instrument_list:  # None stands for the whole book
         restrictions = (instrument or desk.breakers).restrictions
         for name, restriction in list(restrictions.items()):
             if restriction.source == "breaker":
@@ -196,7 +196,7 @@ def reset(desk: Desk, name: str, instrument: InstrumentState | None, reason: str
 
 def _await_next_auction(desk: Desk, instrument: InstrumentState | None) -> None:
     """Keep the entries that a lifted restriction has held back from being sent between two auctions."""
-    for each in instrument.listings if instrument else desk.listed:
+    for each in instrument.listings if instrument else desk.instrument_list:
         auctions.schedule_again(desk, each)
 
 
@@ -224,7 +224,7 @@ def reset_expired(desk: Desk, instrument: InstrumentState | None = None) -> None
 def _is_closing(desk: Desk, instrument: InstrumentState | None) -> bool:
     """Return whether an instrument, or any of the book's, still has a position or an entry that may fill."""
     covered = [instrument] if instrument else [desk.instruments[name] for name in desk.active]
-    return any(each.held_or_ordered(1) or each.held_or_ordered(-1) for each in covered)
+    return any(each.position_with_entries(1) or each.position_with_entries(-1) for each in covered)
 
 
 def suspend(desk: Desk, instrument: InstrumentState) -> None:

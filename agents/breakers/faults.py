@@ -38,7 +38,7 @@ def unbookable(desk: Desk, instrument: InstrumentState, event: Booking) -> str:
     if isinstance(event, OrderFilled):
         # A liquidation or a settlement (`forced_by`) comes from the venue, and is no outside trade.
         is_outside_trade = event.order.startswith(EXTERNAL) and not forced_by(event.order)
-        if is_outside_trade and event.quantity > instrument.held(-SIGN[event.side]):
+        if is_outside_trade and event.quantity > instrument.position_on(-SIGN[event.side]):
             return "the book owns only what it has traded itself"
         # The ids of old fills are forgotten. A fill as old as those could be a repeat, unless its order is still open.
         is_known = event.order in instrument.orders.working or event.order in instrument.orders.protective
@@ -61,9 +61,9 @@ def wrong_fill(instrument: InstrumentState, fill: OrderFilled, order: Order | No
             return f"the venue closed the position by {forced}"
         return "someone else has reduced the position" if fill.order.startswith(EXTERNAL) else "an unknown order filled"
 
-    if fill.quantity > order.open or SIGN[fill.side] != order.terms.side:
+    if fill.quantity > order.open or SIGN[fill.side] != order.params.side:
         return f"a fill ({fill.side} {fill.quantity}) exceeds its order"
-    if order.terms.role != "entry" and fill.quantity > instrument.held(-order.terms.side):
+    if order.params.role != "entry" and fill.quantity > instrument.position_on(-order.params.side):
         return "an order that may only reduce has opened a position"
     return ""
 
@@ -152,7 +152,7 @@ def lost_stop(instrument: InstrumentState, ended: Order) -> str:
     backoff = orders.backoffs.get("stop")
     lot = orders.lots.get(ended.protects)
     keeps_refusing = backoff and backoff.count >= MAX_REFUSALS
-    if not (ended.terms.role == "stop" and keeps_refusing and lot and lot.held):
+    if not (ended.params.role == "stop" and keeps_refusing and lot and lot.held):
         return ""
 
     if orders.has_sibling(ended) or ended.is_canceling:
@@ -168,7 +168,7 @@ def report_stray_answer(desk: Desk, answer: Event, order: str) -> None:
 
 def report_refusal(desk: Desk, instrument: InstrumentState, ended: Order, *, is_rejection: bool) -> None:
     """Alert once if the venue keeps rejecting or canceling an exit, or refuses to move a stop or a take-profit."""
-    role = ended.terms.role
+    role = ended.params.role
     backoff = instrument.orders.backoffs.get("move" if ended.protects else role)
     if not backoff or backoff.seq != desk.seq:  # this journal record has not counted as a refusal
         return
@@ -197,14 +197,14 @@ def missed_entry(desk: Desk, instrument: InstrumentState, ended: Order, reason: 
         return f"an entry of {ended.open:f} is dropped, because {reason.removeprefix(DECLINED)}"
 
     # Only a market order at a real venue is expected to fill in full.
-    waits_for_price = ended.terms.limit or ended.terms.trigger or desk.book.execution.rests
+    waits_for_price = ended.params.limit or ended.params.trigger or desk.book.execution.rests
     if ended.is_canceling or waits_for_price or not desk.book.accounts:
         return ""
     if is_missed:
         return "an entry expired without a fill; check the executor, or raise `risk.max_order_delay_s`"
 
     # A partial fill is reported if the position is still smaller than the part that is missing.
-    is_thin = ended.has_filled and instrument.held(ended.terms.side) < ended.open
+    is_thin = ended.has_filled and instrument.position_on(ended.params.side) < ended.open
     if reason == NO_POWER:
         why = reason
     elif is_thin:

@@ -73,7 +73,7 @@ def follow_fill(instrument: InstrumentState, fill: OrderFilled) -> None:
     Otherwise a purchase after an upward gap would be valued at the old price, and look like a loss.
     """
     market = instrument.market
-    held = instrument.held(SIGN[fill.side])
+    held = instrument.position_on(SIGN[fill.side])
     if held and fill.occurred_at > market.priced_at and market.price > 0.0:
         new_share = min(float(fill.quantity / held), 1.0)
         multiple = new_share * float(fill.price) / market.price + (1 - new_share) * _price_multiple(instrument)
@@ -106,7 +106,7 @@ def note_peak(desk: Desk, until: int) -> None:
     `until` is the time, in ns, up to which that equity was valid. Nothing changes while live bars or fills for the
     current timestamp are still expected.
     """
-    if desk.live_bar.ended_at and (are_bars_due(desk, desk.active) or are_fills_due(desk)):
+    if desk.has_late_bars and (are_bars_due(desk, desk.active) or are_fills_due(desk)):
         return
 
     state = desk.breakers

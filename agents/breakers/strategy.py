@@ -81,7 +81,7 @@ def is_answer_awaited(desk: Desk, instrument: InstrumentState) -> bool:
         return False
     if desk.book.has_portfolio:
         return not all(each.has_fresh_answer for each in answers.unanswered.values())
-    awaited = answers.unanswered.get(instrument.lead.name)
+    awaited = answers.unanswered.get(instrument.primary.name)
     return awaited is not None and not awaited.has_fresh_answer
 
 

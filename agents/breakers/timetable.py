@@ -66,7 +66,7 @@ def is_left(desk: Desk, future: InstrumentState) -> bool:
     if desk.now >= future.spec.expires_at:  # an entry that the venue has not ended can no longer fill
         return not future.position.quantity
     is_due = desk.now >= future.spec.closes_at or EXPIRING in future.restrictions
-    return is_due and not (future.held_or_ordered(1) or future.held_or_ordered(-1))
+    return is_due and not (future.position_with_entries(1) or future.position_with_entries(-1))
 
 
 def flat_span(desk: Desk, instrument: InstrumentState) -> tuple[int, int]:

@@ -13,5 +13,5 @@ def measure_slippage(desk: Desk, instrument: InstrumentState, order: Order, fill
     Price improvement never trips it.
     """
     if expected := order.expected_price():
-        worse_bps = 10_000.0 * order.terms.side * (float(fill.price) - expected) / abs(expected)
+        worse_bps = 10_000.0 * order.params.side * (float(fill.price) - expected) / abs(expected)
         board.measure(desk, "slippage", worse_bps, instrument)

@@ -6,7 +6,7 @@ from quorum.agents import agenda
 from quorum.agents.breakers import board, losses, markets, strategy
 from quorum.agents.desk import Desk
 from quorum.agents.goals import progress, sources
-from quorum.agents.orders import agent as orders
+from quorum.agents.orders import stage as orders
 from quorum.agents.policy.setting_changes import limits_with
 from quorum.agents.risk import approvals, reviews
 from quorum.schemas.events.control import (
@@ -28,7 +28,7 @@ def kill(desk: Desk, command: KillSwitchPulled) -> None:
     """Close all positions, and keep the book flat."""
     board.impose(desk, "kill switch", "close")
     desk.alert("critical", f"kill switch pulled by {command.operator}: {command.reason}")
-    for instrument in desk.listed:
+    for instrument in desk.instrument_list:
         approvals.end_all(desk, instrument, "kill switch")
         orders.on_kill(instrument)
 
@@ -50,7 +50,7 @@ def resume(desk: Desk, command: BookResumed) -> None:
 
     # Only a breaker that is reset starts its measurement again.
     losses.restart_tripped(desk)
-    for instrument in desk.listed:
+    for instrument in desk.instrument_list:
         if "fast_move" in instrument.restrictions:
             markets.forget_moves(instrument)
         orders.on_resume(instrument)
@@ -79,7 +79,7 @@ def change_limits(desk: Desk, command: RulesChanged) -> None:
 
     listed = ", ".join(f"{name} {value:g}" for name, value in sorted(command.changes.items()))
     desk.alert("info", f"limits changed by {command.operator}: {listed}{command.reason and f' ({command.reason})'}")
-    for instrument in desk.listed:
+    for instrument in desk.instrument_list:
         orders.cancel_entries(desk, instrument, "new limits")
         progress.size_again(instrument)
     reviews.scale_again(desk)

@@ -20,13 +20,13 @@ from quorum.agents.intents import OrderIntent
 from quorum.agents.orders.reconciliation import missing_entries, wanted_exits
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.policy.authority import TOO_OLD, is_old
-from quorum.agents.policy.rejections import Denial
+from quorum.agents.policy.rejections import Rejection
 from quorum.agents.policy.sizing import SIDE_OF
 from quorum.agents.policy.suggested_levels import FARTHEST
 from quorum.agents.risk import approvals, decisions
 from quorum.agents.risk.entries import dry_run
 from quorum.agents.state.goals import SizedLeg
-from quorum.agents.state.orders import OrderTerms
+from quorum.agents.state.orders import OrderParams
 from quorum.agents.state.risk import PendingApproval
 from quorum.ledger.money import ZERO, exact, plain
 from quorum.ledger.position import sign
@@ -96,7 +96,7 @@ def _entry_objection(desk: Desk, instrument: InstrumentState, event: TradeReques
         setting = "closing" if spec.closing else "traded: false"
         status = f"set to `{setting}`" if spec.kept_flat else "delisted"
         return f"{event.instrument} is {status}"
-    if instrument.held_or_ordered(SIDE_OF[event.target]):
+    if instrument.position_with_entries(SIDE_OF[event.target]):
         return f"the book is already {event.target}, or has such an entry, and cannot add; request `flat` first"
 
     # No strategy will close a manual position, so it must have a stop.
@@ -137,7 +137,7 @@ def _start_if_allowed(
     # What the old goal still waits for is rejected in its own name, before the request takes its place.
     new_goal = instrument.goal
     manual.use_goal(instrument, old_goal, instrument.trade)
-    _reject_unsent(desk, instrument, Denial("a newer proposal takes its place"))
+    _reject_unsent(desk, instrument, Rejection("a newer proposal takes its place"))
     approvals.end_all(desk, instrument, "a newer proposal takes its place")
     manual.use_goal(instrument, new_goal, instrument.trade)
     if consent and new_goal.entries:
@@ -151,8 +151,8 @@ def _may_exit(
 
     `is_wanted` says whether the strategy wants a position, which the request would then keep it from opening.
     """
-    side = 1 if instrument.held_or_ordered(1) > instrument.held_or_ordered(-1) else -1
-    quantity = instrument.held_or_ordered(side)
+    side = 1 if instrument.position_with_entries(1) > instrument.position_with_entries(-1) else -1
+    quantity = instrument.position_with_entries(side)
     must_ask = event.needs_confirmation and not consent
     if not must_ask and (quantity or is_wanted):
         if not _needs_exit(desk, instrument):
@@ -164,33 +164,33 @@ def _may_exit(
     if consent:
         proposal = consent.proposal
     else:
-        proposal = decisions.propose_exit(desk, instrument, OrderTerms("exit", -side), needs_confirmation=must_ask).id
+        proposal = decisions.propose_exit(desk, instrument, OrderParams("exit", -side), needs_confirmation=must_ask).id
     if quantity:
         _ask_person(desk, instrument, event, SizedLeg(-side, 0.0), quantity, proposal)
     else:
-        decisions.log_rejection(desk, instrument, proposal, Denial("already flat"), event.id, ZERO)
+        decisions.log_rejection(desk, instrument, proposal, Rejection("already flat"), event.id, ZERO)
     return False
 
 
 def _needs_exit(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether the goal calls for an exit that is not under way."""
-    return bool(wanted_exits(desk, instrument).keys() - {order.terms for order in instrument.orders.working.values()})
+    return bool(wanted_exits(desk, instrument).keys() - {order.params for order in instrument.orders.working.values()})
 
 
 def _may_enter(desk: Desk, instrument: InstrumentState, event: TradeRequested, consent: PendingApproval | None) -> bool:
     """Return whether a request for a position goes ahead now. If not, log its rejection or ask a person."""
-    denial = size_entries(desk, instrument, max(valuation.equity(desk), ZERO))
+    rejection = size_entries(desk, instrument, max(valuation.equity(desk), ZERO))
 
     # While the book works through an outage's backlog, its prices are not the present ones.
     if desk.now < desk.breakers.catching_up_until:
-        denial = Denial("breaker", "backlog")
+        rejection = Rejection("breaker", "backlog")
     [leg] = instrument.goal.entries
-    terms = OrderTerms("entry", leg.side, leg.limit)
+    params = OrderParams("entry", leg.side, leg.limit)
     proposal = consent.proposal if consent else ""
-    entry = OrderIntent(instrument, leg, terms, leg.quantity, leg.stop, leg.take_profit, proposal=proposal)
+    entry = OrderIntent(instrument, leg, params, leg.quantity, leg.stop, leg.take_profit, proposal=proposal)
 
-    cut = denial or dry_run(desk, entry)
-    if isinstance(cut, Denial):
+    cut = rejection or dry_run(desk, entry)
+    if isinstance(cut, Rejection):
         decisions.log_rejected_entry(desk, instrument, entry, cut)
         return False
     if consent or not (event.needs_confirmation or approvals.needs_person(desk, instrument, leg.side, cut)):
@@ -207,11 +207,11 @@ def _ask_person(
     """Ask a person to confirm a manual trade, unless another one in this instrument is already waiting."""
     if instrument.pending.manual:
         decisions.log_rejection(
-            desk, instrument, proposal, Denial("another request awaits confirmation"), event.id, ZERO
+            desk, instrument, proposal, Rejection("another request awaits confirmation"), event.id, ZERO
         )
         return
     unit = valuation.unit_value(desk, instrument, max(leg.price, exact(instrument.market.price)))
-    closes = instrument.held_or_ordered(-leg.side)
+    closes = instrument.position_with_entries(-leg.side)
     pending = approvals.ask_person(
         desk, instrument, leg, quantity, unit, proposal, target=event.target, closes=plain(closes) or None
     )
@@ -223,7 +223,7 @@ def _ask_person(
 
 def answer(desk: Desk, event: TradeConfirmed | TradeDeclined) -> None:
     """Apply a person's confirmation or refusal of a trade that was waiting for approval."""
-    for instrument in desk.listed:
+    for instrument in desk.instrument_list:
         for pending in approvals.awaiting_person(instrument):
             if pending.id == event.confirmation and not pending.is_answered:
                 _follow_answer(desk, instrument, pending, event)
@@ -240,10 +240,10 @@ def _follow_answer(
     """Refuse or confirm a trade that has waited for a person. A confirmed manual trade is checked again at once."""
     agenda.mark_dirty(desk, instrument)
     if isinstance(event, TradeDeclined):
-        approvals.refuse(desk, instrument, pending, Denial("declined", value=event.operator))
+        approvals.refuse(desk, instrument, pending, Rejection("declined", value=event.operator))
         return
     if pending.expires_at <= desk.now:
-        approvals.refuse(desk, instrument, pending, Denial("not confirmed in time"))
+        approvals.refuse(desk, instrument, pending, Rejection("not confirmed in time"))
         return
 
     # The strategy's entry goes through risk again at the next decision. A manual trade is not the goal yet.
@@ -251,7 +251,7 @@ def _follow_answer(
     if request is None:
         approvals.confirm(instrument, pending)
     elif _has_position_changed(instrument, pending):
-        approvals.refuse(desk, instrument, pending, Denial("the position has changed since"))
+        approvals.refuse(desk, instrument, pending, Rejection("the position has changed since"))
     else:
         approvals.confirm(instrument, pending)
         _start_if_allowed(desk, instrument, request, pending)
@@ -260,24 +260,26 @@ def _follow_answer(
 def _has_position_changed(instrument: InstrumentState, pending: PendingApproval) -> bool:
     """Return whether a manual trade would now add to a position, close more than was shown, or close nothing."""
     side = pending.leg.side
-    would_close = instrument.held_or_ordered(-side)
+    would_close = instrument.position_with_entries(-side)
     return bool(
-        instrument.held_or_ordered(side) or would_close > pending.closes or (pending.closes and not would_close)
+        instrument.position_with_entries(side) or would_close > pending.closes or (pending.closes and not would_close)
     )
 
 
 def withdraw(desk: Desk, event: TradeWithdrawn) -> None:
     """End a manual trade that awaits confirmation, or cancel what has not filled of its entry."""
-    for instrument in desk.listed:
+    for instrument in desk.instrument_list:
         if instrument.pending.manual:
             request, pending = instrument.pending.manual
             if request.id == event.request:
-                approvals.refuse(desk, instrument, pending, Denial("withdrawn", value=event.operator))
+                approvals.refuse(desk, instrument, pending, Rejection("withdrawn", value=event.operator))
                 return
 
         goal = instrument.goal
-        if goal.request == event.request and any(leg.quantity > instrument.held(leg.side) for leg in goal.entries):
-            _reject_unsent(desk, instrument, Denial("withdrawn", value=event.operator))
+        if goal.request == event.request and any(
+            leg.quantity > instrument.position_on(leg.side) for leg in goal.entries
+        ):
+            _reject_unsent(desk, instrument, Rejection("withdrawn", value=event.operator))
             progress.drop_entries(instrument)
             cancel_entries(desk, instrument, "withdrawn")
             agenda.mark_dirty(desk, instrument)
@@ -286,14 +288,14 @@ def withdraw(desk: Desk, event: TradeWithdrawn) -> None:
     desk.refuse(f"request {event.request} was not withdrawn: {why}")
 
 
-def _reject_unsent(desk: Desk, instrument: InstrumentState, denial: Denial) -> None:
+def _reject_unsent(desk: Desk, instrument: InstrumentState, rejection: Rejection) -> None:
     """Log the end of a manual trade that has no order yet, so that its request does not go unanswered."""
     goal = instrument.goal
     position = instrument.position.quantity
 
     # An unsent `flat` shows as a missing exit, and any other unsent request as a missing entry.
     if goal.request and not goal.side and _needs_exit(desk, instrument):
-        proposal = decisions.propose_exit(desk, instrument, OrderTerms("exit", -sign(position)))
-        decisions.log_rejection(desk, instrument, proposal.id, denial, goal.request, ZERO)
+        proposal = decisions.propose_exit(desk, instrument, OrderParams("exit", -sign(position)))
+        decisions.log_rejection(desk, instrument, proposal.id, rejection, goal.request, ZERO)
     for entry in missing_entries(instrument)[0] if goal.request else ():
-        decisions.log_rejected_entry(desk, instrument, entry, denial)
+        decisions.log_rejected_entry(desk, instrument, entry, rejection)

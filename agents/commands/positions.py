@@ -14,8 +14,8 @@ def is_locked(desk: Desk, instrument: InstrumentState) -> bool:
     otherwise ended.
     """
     signal = instrument.signal
-    trading = instrument.trading
-    if trading.goal.request or trading.held_or_ordered(1) or trading.held_or_ordered(-1):
+    trading = instrument.routed_listing
+    if trading.goal.request or trading.position_with_entries(1) or trading.position_with_entries(-1):
         return False
 
     # There are two locks: a book that needs votes awaits a new one, or the strategy's target is locked out.
@@ -25,13 +25,13 @@ def is_locked(desk: Desk, instrument: InstrumentState) -> bool:
 
 def unlock(desk: Desk, event: UnlockRequested) -> None:
     """Let the strategy re-enter without a new signal, at an operator's request. A rule then acts at its next bar."""
-    lead = desk.instruments[event.instrument].lead if event.instrument in desk.instruments else None
+    lead = desk.instruments[event.instrument].primary if event.instrument in desk.instruments else None
     objection = _objection(desk, lead, event)
     if objection or lead is None:
         desk.refuse(f"nothing was unlocked for {event.operator}: {objection}")
         return
     desk.alert("info", f"{event.operator} lets the strategy enter {event.instrument} again without a new signal")
-    manual.unlock(desk, lead.trading)
+    manual.unlock(desk, lead.routed_listing)
 
 
 def _objection(desk: Desk, instrument: InstrumentState | None, event: UnlockRequested) -> str:
@@ -44,8 +44,8 @@ def _objection(desk: Desk, instrument: InstrumentState | None, event: UnlockRequ
         return f"{instrument.name} has a manual trade; request `flat` first, and wait until the position is closed"
 
     # A reversal whose entry was refused is locked out while the old position is still held.
-    ending = instrument.trading.ending
-    is_reversal_locked = ending.why == "refused" and instrument.trading.held(-ending.side)
+    ending = instrument.routed_listing.ending
+    is_reversal_locked = ending.why == "refused" and instrument.routed_listing.position_on(-ending.side)
     if is_reversal_locked or is_locked(desk, instrument):
         return ""
     return f"no lock keeps the strategy out of {event.instrument}"

@@ -33,7 +33,9 @@ def returns_of(desk: Desk, instrument: InstrumentState, price: PricePart) -> Ret
         return None
 
     # Without a benchmark, the book's other instruments with the same calendar stand for the market.
-    members = (each for each in desk.listed if each.calendar is instrument.calendar and each.spec.is_member(desk.now))
+    members = (
+        each for each in desk.instrument_list if each.calendar is instrument.calendar and each.spec.is_member(desk.now)
+    )
     peers = (each for each in members if each is not instrument and each.spec.traded)
     others = [desk.instruments[benchmark]] if benchmark else peers
 

@@ -49,7 +49,7 @@ def record_call(desk: Desk, event: VerdictGiven | ConsensusReached | ConsensusFa
         return
     # Weights are not scored. Only each instrument's price move after the question is measured.
     if event.instrument == PORTFOLIO and isinstance(event, VerdictGiven):
-        for each in (each for each in desk.listed if each.spec.traded):
+        for each in (each for each in desk.instrument_list if each.spec.traded):
             _record_market_call(desk, each, event)
 
     instrument = desk.instruments.get(event.instrument)
@@ -151,7 +151,7 @@ def measure_due(desk: Desk) -> list[Prediction]:
         over += ended
         predictions.open = [call for call in predictions.open if not call.is_over]
         # A live book with daily bars keeps them for a while, because late data may change their outcomes.
-        if desk.began_at and desk.bar_s >= DAY_S:
+        if desk.is_live and desk.bar_s >= DAY_S:
             recent = (call for call in predictions.past if desk.now - call.until < REVISABLE_NS)
             predictions.past = [*recent, *ended]
         if not (predictions.open or predictions.past):

@@ -87,7 +87,7 @@ def _for_slots(desk: Desk, instrument: InstrumentState, price: PricePart) -> Ite
         yield TermsPart(cites=price.cites, observed_at=price.observed_at, **terms)
 
     for source in chart.sources:
-        subject = instrument if source.instrument is None else desk.listed[source.instrument]
+        subject = instrument if source.instrument is None else desk.instrument_list[source.instrument]
         part = _published(desk, source, subject) if source.series else _from_candles(desk, source, subject)
         if part:
             yield part
@@ -97,7 +97,7 @@ def _for_slots(desk: Desk, instrument: InstrumentState, price: PricePart) -> Ite
     if desk.series or desk.voting.readings:
         yield from _figure_parts(desk, instrument)
     if "account" in chart.slots:
-        yield _account_part(desk, instrument.trading, price)
+        yield _account_part(desk, instrument.routed_listing, price)
     if "votes" in chart.slots:
         for model in desk.book.asked:
             yield from desk.voting.questions.votes.get(f"{model} {price.instrument}", ())

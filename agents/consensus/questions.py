@@ -191,7 +191,7 @@ def _lacks_price(desk: Desk, instrument: InstrumentState, schedule: QuestionSche
 def _is_feed_down(desk: Desk, instrument: InstrumentState) -> bool:
     """Return whether a live feed has missed a bar, and sends no other price either."""
     market = instrument.market
-    if not desk.live_bar.ended_at:  # a gap in an archive is no outage
+    if not desk.has_late_bars:  # a gap in an archive is no outage
         return False
     has_missed_bar = instrument.clock.age(market.closed_until * NS_PER_S, desk.now) > desk.bar_s * NS_PER_S
     return has_missed_bar and instrument.clock.age(market.priced_at, desk.now) > grace_ns(desk.bar_s)
@@ -206,7 +206,7 @@ def _has_fresh_price(desk: Desk, instrument: InstrumentState) -> bool:
 
     # While the market is closed, its last price stays current, even if a question has already shown it.
     calendar = instrument.calendar
-    is_closed = calendar is not None and not calendar.closes_at(desk.now)
+    is_closed = calendar is not None and not calendar.is_open(desk.now)
     return is_closed and desk.bar_s <= DAY_S and instrument.clock.age(seen_at, desk.now) < desk.bar_s * NS_PER_S
 
 
@@ -224,9 +224,9 @@ def ask_before_entries(desk: Desk) -> None:
     for name in sorted({*desk.dirty, *desk.postponed}):
         instrument = desk.instruments[name]
         signal = _wanted_entry(instrument)
-        is_open = instrument.calendar is None or instrument.calendar.closes_at(desk.now)
-        if signal and is_open and asked_for.get(instrument.lead.name) != signal:
-            due.append(instrument.lead)
+        is_open = instrument.calendar is None or instrument.calendar.is_open(desk.now)
+        if signal and is_open and asked_for.get(instrument.primary.name) != signal:
+            due.append(instrument.primary)
     _ask(desk, [*dict.fromkeys(due)], "entry")
 
 
@@ -235,7 +235,7 @@ def _wanted_entry(instrument: InstrumentState) -> str:
     stated = instrument.signal.stated
     if stated is None or stated.is_locked_out or not stated.side:
         return ""
-    is_held = sign(instrument.trading.position.quantity) == stated.side
+    is_held = sign(instrument.routed_listing.position.quantity) == stated.side
     is_possible = stated.side > 0 or instrument.is_shortable
     return stated.cause if is_possible and not is_held else ""
 
@@ -278,7 +278,7 @@ def ask_on_request(desk: Desk, event: AnalysisRequested) -> None:
         return
     # Here a request is the book's ordinary question, and its vote counts.
     if desk.book.analysts.when == "request":
-        _ask(desk, [instrument.lead], "request", event if event.account else None)
+        _ask(desk, [instrument.primary], "request", event if event.account else None)
         return
 
     key = PORTFOLIO if desk.book.votes_on_weights else event.instrument
@@ -309,7 +309,7 @@ def _ask(desk: Desk, due: list[InstrumentState], trigger: Trigger, request: Anal
     state = desk.voting.questions
 
     # An instrument that is listed at several venues is asked about once, under its first listing.
-    due = [each for each in due if _is_voted_on(desk, each) and each.lead is each]
+    due = [each for each in due if _is_voted_on(desk, each) and each.primary is each]
     if desk.book.analysts.when == "entry":
         due = [each for each in due if _wanted_entry(each)]
         state.signals_asked_for |= {each.name: _wanted_entry(each) for each in due}

@@ -104,7 +104,7 @@ def adopt(
     side = _side_of(instrument, target.legs)
 
     # A live book alerts if the change of side ends an entry that never filled.
-    if desk.began_at and side != instrument.goal.side and source != "operator":
+    if desk.is_live and side != instrument.goal.side and source != "operator":
         missed.report_unreached(desk, instrument, "the signal has ended first")
     reason = StatedReason(target.reason, stated.stated_at, stated.cause if source == "vote" else stated.vote)
     goal = Goal(target, stated.cause, stated.unit, side, source=source, timing=stated.timing, reason=reason)
@@ -287,7 +287,7 @@ def _keep_entering(instrument: InstrumentState, before: SizedLeg | None) -> None
     """Let a weight that is stated again keep its working entry. A higher price alone must not cancel that."""
     leg = instrument.goal.market_leg
     is_repeated = leg and before and not leg.is_approved and (leg.key, leg.levels) == (before.key, before.levels)
-    if is_repeated and any(x.terms.role == "entry" and not x.is_canceling for x in instrument.orders.working.values()):
+    if is_repeated and any(x.params.role == "entry" and not x.is_canceling for x in instrument.orders.working.values()):
         instrument.goal.market_leg = before
 
 
@@ -302,12 +302,12 @@ def rescale(instrument: InstrumentState, stated: StatedTarget, scale: float) -> 
 def size_late_reduction(desk: Desk, instrument: InstrumentState) -> None:
     """Recompute how much to sell to reach a target weight, if prices have moved before the whole exit could be sent."""
     goal = instrument.goal
-    held = instrument.held(goal.side)
+    held = instrument.position_on(goal.side)
     if goal.market_leg is None or held <= goal.max_quantity or goal.sized_at == desk.priced_seq:
         return
 
     # An exit that is already under way keeps its size.
-    exits = (x.open for x in instrument.orders.working.values() if x.terms.role == "exit" and not x.is_canceling)
+    exits = (x.open for x in instrument.orders.working.values() if x.params.role == "exit" and not x.is_canceling)
     sent = sum(exits, ZERO)
     if sent and held - goal.max_quantity - sent < instrument.spec.lot_size:
         return
@@ -402,7 +402,7 @@ def _on_ticks(desk: Desk, instrument: InstrumentState, leg: Leg) -> SizedLeg:
 def _is_filling(instrument: InstrumentState, leg: SizedLeg) -> bool:
     """Return whether a working entry with this leg's side and prices has begun to fill."""
     orders = instrument.orders.working.values()
-    return any(order.has_filled and order.terms.is_entry(leg.side, leg.limit, leg.trigger) for order in orders)
+    return any(order.has_filled and order.params.is_entry(leg.side, leg.limit, leg.trigger) for order in orders)
 
 
 def _inherit_levels(goal: Goal, old: Goal) -> None:

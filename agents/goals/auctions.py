@@ -34,7 +34,7 @@ def are_involved(desk: Desk, target: Target) -> bool:
 def schedule(desk: Desk, instrument: InstrumentState, stated: StatedTarget) -> StatedTarget | None:
     """Queue the legs of a target that are to trade at the open or the close. Return the part to trade now, if any."""
     # The new target replaces those that wait. It keeps their stop and take-profit, unless it states its own.
-    for replaced in desk.scheduled.pop(instrument.lead.name, ()):
+    for replaced in desk.scheduled.pop(instrument.primary.name, ()):
         stated.target = with_levels_of(replaced.target, stated.target)
 
     # The book's own auction applies to a plain target that names none.
@@ -78,10 +78,10 @@ def schedule_again(desk: Desk, instrument: InstrumentState) -> None:
     goal = instrument.goal
     stated = instrument.signal.stated
     auction = desk.book.execution.at
-    if auction not in ("open", "close") or goal.source != "strategy" or instrument.lead.name in desk.scheduled:
+    if auction not in ("open", "close") or goal.source != "strategy" or instrument.primary.name in desk.scheduled:
         return
     has_missed = goal.timing is not None and goal.timing.at < desk.now
-    is_missing = goal.market_leg is not None and goal.market_leg.quantity > instrument.held_or_ordered(goal.side)
+    is_missing = goal.market_leg is not None and goal.market_leg.quantity > instrument.position_with_entries(goal.side)
     if stated and stated.target.legs and has_missed and is_missing:
         # A copy waits for the next auction. Until then, the target in force enters nothing.
         _set(desk, instrument, [replace(stated, timing=_next_auction(desk, instrument, auction), is_superseded=False)])
@@ -118,7 +118,7 @@ def _next_auction(desk: Desk, instrument: InstrumentState, auction: Auction) -> 
 
 def take_due(desk: Desk, instrument: InstrumentState) -> StatedTarget | None:
     """Pop the next target that waits for the open or the close, if it is due. Otherwise set a timer and return None."""
-    if not (scheduled := desk.scheduled.get(instrument.lead.name)):
+    if not (scheduled := desk.scheduled.get(instrument.primary.name)):
         return None
     first, *later = scheduled
     if first.timing and desk.now < (due := first.timing.at - LEAD_NS):
@@ -133,14 +133,18 @@ def drop_side(desk: Desk, instrument: InstrumentState, side: int) -> None:
     ended.
     """
     _set(
-        desk, instrument, (each for each in desk.scheduled.get(instrument.lead.name, ()) if size_of(each) * side <= 0.0)
+        desk,
+        instrument,
+        (each for each in desk.scheduled.get(instrument.primary.name, ()) if size_of(each) * side <= 0.0),
     )
 
 
 def withdraw_entries(desk: Desk, instrument: InstrumentState) -> None:
     """Restrict the targets that wait for an auction to reducing the position. If there is no position, drop them."""
-    if scheduled := desk.scheduled.get(instrument.lead.name):
-        may_hold = instrument.trading.held_or_ordered(1) or instrument.trading.held_or_ordered(-1)
+    if scheduled := desk.scheduled.get(instrument.primary.name):
+        may_hold = instrument.routed_listing.position_with_entries(
+            1
+        ) or instrument.routed_listing.position_with_entries(-1)
         _set(desk, instrument, (replace(each, only_reduces=True) for each in scheduled if may_hold))
 
 
@@ -155,9 +159,9 @@ def size_of(scheduled: StatedTarget) -> float:
 
 
 def _set(desk: Desk, instrument: InstrumentState, scheduled: Iterable[StatedTarget]) -> None:
-    desk.scheduled[instrument.lead.name] = left = list(scheduled)
+    desk.scheduled[instrument.primary.name] = left = list(scheduled)
     if not left:
-        del desk.scheduled[instrument.lead.name]
+        del desk.scheduled[instrument.primary.name]
 
 
 def _is_forced(desk: Desk, instrument: InstrumentState) -> bool:

@@ -34,7 +34,7 @@ def split_goal(desk: Desk, instrument: InstrumentState, split: CorporateActionAp
     )
 
     # Each listing has its own split, but they share the vote.
-    if instrument.signal.vote and instrument is instrument.lead:
+    if instrument.signal.vote and instrument is instrument.primary:
         instrument.signal.vote = with_levels(instrument.signal.vote, split.factor)
     if instrument.trade and instrument.trade.exit_state:
         instrument.trade.exit_state.atr = per_new_share(instrument.trade.exit_state.atr, split)
@@ -50,12 +50,12 @@ def move_to_listing(old: InstrumentState, new: InstrumentState) -> None:
     old.goal = Goal()
 
     # The symbol's first listing records which one trades.
-    old.lead.routed_to = old.listings.index(new)
+    old.primary.routed_to = old.listings.index(new)
 
 
 def find_trading_listings(desk: Desk) -> None:
     """After new settings, route each symbol to the listing with its position, or else with its goal."""
-    leads = (each for each in desk.listed if each.lead is each)
+    leads = (each for each in desk.instrument_list if each.primary is each)
     for lead in leads:
         trading = max(lead.listings, key=lambda each: (each.name in desk.active, bool(each.goal.target)))
         lead.routed_to = lead.listings.index(trading)
@@ -89,7 +89,7 @@ def begin_roll(instrument: InstrumentState) -> None:
     """
     trade = instrument.trade
     if trade and not (trade.rolled or trade.ended_by):
-        trade.rolled = Rolled(instrument.held(trade.side), instrument.entry_price())
+        trade.rolled = Rolled(instrument.position_on(trade.side), instrument.entry_price())
 
 
 def spread_of(old: InstrumentState, new: InstrumentState) -> float:
@@ -152,7 +152,7 @@ def _convert(desk: Desk, instrument: InstrumentState, price: Conversion, quantit
     goal = instrument.goal
     trade = instrument.trade
     goal.target = goal.target and target(goal.target)  # so that it is recognized when it is stated again
-    if instrument is instrument.lead:  # the listings of a symbol share its targets
+    if instrument is instrument.primary:  # the listings of a symbol share its targets
         for stated in filter(None, (instrument.signal.stated, *desk.scheduled.get(instrument.name, ()))):
             stated.target = target(stated.target)
     goal.max_quantity = quantity(goal.max_quantity)

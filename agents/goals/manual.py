@@ -47,7 +47,7 @@ def use_goal(instrument: InstrumentState, goal: Goal, trade: Trade | None) -> No
 
 def strategy_side(desk: Desk, instrument: InstrumentState) -> int:
     """Return the side that the strategy wants at an auction, or else now: 1 for long, -1 for short and 0 for flat."""
-    for scheduled in desk.scheduled.get(instrument.lead.name, ()):
+    for scheduled in desk.scheduled.get(instrument.primary.name, ()):
         if size := auctions.size_of(scheduled):
             return sign(size)
     return instrument.signal.stated.side if instrument.signal.stated else 0

@@ -16,7 +16,7 @@ def would_open(desk: Desk, instrument: InstrumentState, side: int) -> bool:
     It is not free if the models' vote, an operator or the calendar forbids the entry, or if the instrument cannot be
     shorted. Circuit breakers are ignored.
     """
-    if not desk.began_at or instrument.held_or_ordered(side) or (side < 0 and not instrument.is_shortable):
+    if not desk.is_live or instrument.position_with_entries(side) or (side < 0 and not instrument.is_shortable):
         return False
     restrictions = (desk.breakers.restrictions | instrument.restrictions).values()
     is_barred = any(each.source != "breaker" and each.response in ("stop", "close") for each in restrictions)
@@ -33,8 +33,8 @@ def report_unreached(desk: Desk, instrument: InstrumentState, why: str) -> None:
 def report(desk: Desk, instrument: InstrumentState, side: int, why: str) -> None:
     """Alert that a wanted long or short position was never opened. `why` says what ended the attempt."""
     if would_open(desk, instrument, side):
-        held_back = f" It was held back by: {', '.join(instrument.held_back.reasons)}." if instrument.held_back else ""
-        text = f"{MISSED}. The book was to go {'long' if side > 0 else 'short'}, but {why}.{held_back}"
+        deferral = f" It was held back by: {', '.join(instrument.deferral.reasons)}." if instrument.deferral else ""
+        text = f"{MISSED}. The book was to go {'long' if side > 0 else 'short'}, but {why}.{deferral}"
         desk.alert(
             "warning", f"{instrument.name}: {text} `quorum why {desk.book.name}` has the details", instrument.name
         )

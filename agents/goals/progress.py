@@ -17,7 +17,7 @@ from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.policy.suggested_levels import on_side
 from quorum.agents.state.goals import EndReason, ExitState, Goal, SignalEnd, SizedLeg, Trade
-from quorum.agents.state.orders import Lot, Order, OrderTerms
+from quorum.agents.state.orders import Lot, Order, OrderParams
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import ZERO, distance_of, exact, level_on_tick
 from quorum.schemas.events.decisions import PositionWanted
@@ -62,7 +62,7 @@ def give_up(desk: Desk, instrument: InstrumentState, side: int, why: EndReason) 
     if trade and trade.side == side:
         trade.ended_by = why
         trade.rolled = None
-        instrument.trade = trade if instrument.held(side) else None
+        instrument.trade = trade if instrument.position_on(side) else None
     agenda.mark_dirty(desk, instrument)
 
 
@@ -90,7 +90,7 @@ def end_signal(desk: Desk, instrument: InstrumentState, side: int, why: EndReaso
     elif not stated.is_locked_out:
         stated.is_locked_out = True
         if stated.unit == "fraction":
-            name = instrument.lead.name
+            name = instrument.primary.name
             reason = f"the strategy wants flat: {_IN_WORDS[why]}"
             desk.emit(PositionWanted, name, desk.cause, instrument=name, position=0.0, reason=reason)
 
@@ -103,9 +103,9 @@ def drop_entries(instrument: InstrumentState) -> None:
     goal = instrument.goal
 
     # An entry may still fill before its cancel arrives. That fill is kept, too.
-    if goal.entries and instrument.held(goal.side) <= goal.max_quantity:
+    if goal.entries and instrument.position_on(goal.side) <= goal.max_quantity:
         largest = max(leg.quantity for leg in goal.entries)
-        goal.max_quantity = max(goal.max_quantity, min(instrument.held_or_ordered(goal.side), largest))
+        goal.max_quantity = max(goal.max_quantity, min(instrument.position_with_entries(goal.side), largest))
 
     goal.market_leg = None
     goal.resting_entries = []
@@ -124,13 +124,13 @@ def drop_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, why: EndRea
     trade = instrument.trade
     if trade and trade.side != leg.side:  # a reversal that may not enter still leaves at its trigger
         trade.stated_stop = tightest(trade.side, trade.stated_stop, leg.trigger)
-    if not instrument.held_or_ordered(leg.side):
+    if not instrument.position_with_entries(leg.side):
         give_up(desk, instrument, leg.side, why)
         return
 
     # The leg at the market settles for what is held, so that its rest is not ordered again.
     if leg is goal.market_leg:
-        leg.quantity = min(leg.quantity, instrument.held(leg.side))
+        leg.quantity = min(leg.quantity, instrument.position_on(leg.side))
         leg.is_approved = True
     goal.resting_entries = [each for each in goal.resting_entries if each.side != leg.side or each.size < leg.size]
 
@@ -181,13 +181,13 @@ def settle_for(instrument: InstrumentState, leg: SizedLeg, quantity: Decimal) ->
 def follow_end(desk: Desk, instrument: InstrumentState, entry: Order, reason: str) -> None:
     """Decide what becomes of the unfilled rest of an entry order that has ended, for the executor's `reason`."""
     goal = instrument.goal
-    terms = entry.terms
+    params = entry.params
 
     # A live book alerts if the signal has ended before its market order could fill.
-    if goal.side != terms.side and not (entry.has_filled or terms.limit or terms.trigger):
-        missed.report(desk, instrument, terms.side, "the signal has ended before the venue filled the order")
+    if goal.side != params.side and not (entry.has_filled or params.limit or params.trigger):
+        missed.report(desk, instrument, params.side, "the signal has ended before the venue filled the order")
     for leg in (goal.market_leg, *goal.resting_entries):
-        if leg and terms.is_entry(leg.side, leg.limit, leg.trigger):
+        if leg and params.is_entry(leg.side, leg.limit, leg.trigger):
             _follow_end_of_leg(desk, instrument, leg, entry, reason)
 
 
@@ -195,7 +195,7 @@ def _follow_end_of_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, e
     """Settle, drop or retry the leg whose entry order has ended."""
     goal = instrument.goal
     trade = instrument.trade
-    held = instrument.held(leg.side)
+    held = instrument.position_on(leg.side)
     is_at_market = leg is goal.market_leg
     is_unasked = not entry.is_canceling
 
@@ -212,7 +212,7 @@ def _follow_end_of_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, e
         and is_unasked
         and is_at_market
         and goal.unit == "fraction"
-        and not instrument.held_or_ordered(leg.side)
+        and not instrument.position_with_entries(leg.side)
     ):
         drop_leg(desk, instrument, leg, "passed")
 
@@ -230,7 +230,7 @@ def _follow_end_of_leg(desk: Desk, instrument: InstrumentState, leg: SizedLeg, e
 
 def _follow_limit_entry(instrument: InstrumentState, leg: SizedLeg, entry: Order) -> None:
     """Settle for what a limit order under `execution.style` has filled. If that is nothing, try with the next bar."""
-    held = instrument.held(leg.side)
+    held = instrument.position_on(leg.side)
     if entry.has_filled and held:
         settle_for(instrument, leg, min(leg.quantity, held))
     else:
@@ -250,7 +250,7 @@ def size_again(instrument: InstrumentState) -> None:
     goal = instrument.goal
     goal.sized_at = 0
     for leg in (goal.market_leg, *goal.resting_entries):
-        if leg and leg.quantity > instrument.held(leg.side):
+        if leg and leg.quantity > instrument.position_on(leg.side):
             leg.is_approved = False
             leg.waits_for_bar = 0
 
@@ -263,11 +263,11 @@ def on_adjustment(desk: Desk, instrument: InstrumentState, before: Decimal) -> N
     """
     side = 1 if before > ZERO else -1
     goal = instrument.goal
-    if not instrument.held(side):
+    if not instrument.position_on(side):
         give_up(desk, instrument, side, "closed")
     elif goal.side == side:
         # Each quantity is a whole position, so all of them move by the same amount.
-        change = instrument.held(side) - abs(before)
+        change = instrument.position_on(side) - abs(before)
         goal.max_quantity += change
         for leg in (goal.market_leg, *goal.resting_entries):
             if leg and leg.side == side:
@@ -280,7 +280,7 @@ def follow_cash_out(desk: Desk, instrument: InstrumentState, side: int) -> None:
 
     The book stops wanting that `side`, unless an entry order is still open. Its fill then starts a new round trip.
     """
-    if instrument.held_or_ordered(side):
+    if instrument.position_with_entries(side):
         instrument.trade = None
     else:
         give_up(desk, instrument, side, "closed")
@@ -296,12 +296,12 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
     """
     side = 1 if fill.side == "buy" else -1
     has_reduced = before * side < ZERO
-    if has_reduced and order is None and instrument.held(-side):  # the rest stays, with its stop
+    if has_reduced and order is None and instrument.position_on(-side):  # the rest stays, with its stop
         on_adjustment(desk, instrument, before)
     elif has_reduced:
         if instrument.trade and not instrument.trade.ended_by:
             _on_reduced(desk, instrument, instrument.trade, -side, order, abs(before))
-        if not (instrument.held(-side) or _is_between_contracts(instrument)):
+        if not (instrument.position_on(-side) or _is_between_contracts(instrument)):
             _on_closed(desk, instrument, -side)
 
     # One fill can close a position and open the opposite one.
@@ -321,7 +321,7 @@ def _on_reduced(
 ) -> None:
     """Update a round trip that has not been ended yet, after a fill has reduced its position from `before`."""
     goal = instrument.goal
-    held = instrument.held(side)
+    held = instrument.position_on(side)
 
     # The order that has filled says why the position shrank. Without an order of ours, it was closed from outside.
     if order is None:
@@ -329,8 +329,8 @@ def _on_reduced(
     elif _is_abandoned(instrument, trade, order, before):
         trade.ended_by = "target"
     elif order.protects:
-        give_up(desk, instrument, side, "stop" if order.terms.role == "stop" else "take-profit")
-    elif order.terms.limit and order.terms.role == "exit" and goal.side == side:
+        give_up(desk, instrument, side, "stop" if order.params.role == "stop" else "take-profit")
+    elif order.params.limit and order.params.role == "exit" and goal.side == side:
         _scaled_out(desk, instrument, trade, order, before)
     elif trade.rolled:  # the position keeps its size in the next contract
         return
@@ -376,10 +376,10 @@ def _is_abandoned(instrument: InstrumentState, trade: Trade, filled: Order, befo
         return True
 
     # Only an exit of the whole position counts. The order that has filled has shrunk together with the position.
-    at_market = OrderTerms("exit", -trade.side)
+    at_market = OrderParams("exit", -trade.side)
     for order in instrument.orders.working.values():
-        whole = instrument.held(trade.side) if order is filled else before
-        if order.is_canceling and order.terms == at_market and order.open >= whole:
+        whole = instrument.position_on(trade.side) if order is filled else before
+        if order.is_canceling and order.params == at_market and order.open >= whole:
             return True
     return False
 
@@ -387,7 +387,7 @@ def _is_abandoned(instrument: InstrumentState, trade: Trade, filled: Order, befo
 def _scaled_out(desk: Desk, instrument: InstrumentState, trade: Trade, order: Order, before: Decimal) -> None:
     """Update the goal after a scale-out has reduced the position from `before`."""
     goal = instrument.goal
-    held = instrument.held(trade.side)
+    held = instrument.position_on(trade.side)
     if not held:
         give_up(desk, instrument, trade.side, "limit exit")
         return
@@ -395,7 +395,7 @@ def _scaled_out(desk: Desk, instrument: InstrumentState, trade: Trade, order: Or
 
     # A scale-out brings its own stop and take-profit once its order has filled, even if an add has left more to close.
     for leg in goal.scale_outs:
-        if leg.limit == order.terms.limit and not order.open:
+        if leg.limit == order.params.limit and not order.open:
             set_levels(goal, leg.levels)
 
     # Each scale-out that the position has fallen to is done.
@@ -418,7 +418,7 @@ def _on_increased(desk: Desk, instrument: InstrumentState, fill: OrderFilled, lo
     """Open or enlarge the round trip after an entry's fill. `before` is what was held on its side."""
     goal = instrument.goal
     side = lot.side
-    held = instrument.held(side)
+    held = instrument.position_on(side)
 
     # The legs that the position had not reached before this fill, smallest first.
     legs = [leg for leg in goal.entries if leg.side == side and leg.quantity > before]
@@ -519,7 +519,7 @@ def _on_added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, s
 def _reach_legs(instrument: InstrumentState, trade: Trade, legs: list[SizedLeg], before: Decimal) -> None:
     """Count an increase towards the legs above the earlier position, and drop the resting ones that it completes."""
     goal = instrument.goal
-    held = instrument.held(trade.side)
+    held = instrument.position_on(trade.side)
     for leg in legs:
         # The trade's vote factor is the mean of its legs' factors, weighted by what each adds.
         if not leg.has_filled and leg.size > trade.size:

@@ -22,9 +22,13 @@ def end_if_over(desk: Desk, instrument: InstrumentState, trade: Trade) -> None:
     expiring = desk.predecessors.get(instrument.name)
     market = instrument.market
     side = trade.side
-    if expiring and not instrument.held_or_ordered(side):
+    if expiring and not instrument.position_with_entries(side):
         instrument.watch_next_price()
-    if not (expiring and market.row) or instrument.held_or_ordered(side) or market.priced_at <= expiring.spec.closes_at:
+    if (
+        not (expiring and market.row)
+        or instrument.position_with_entries(side)
+        or market.priced_at <= expiring.spec.closes_at
+    ):
         return
 
     # A bar's first four values are its open, high, low and close. Signed by the side, higher is always better.

@@ -17,7 +17,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals.levels import protection_of, set_own_levels
 from quorum.agents.goals.votes import backing, conviction
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.policy.rejections import Denial
+from quorum.agents.policy.rejections import Rejection
 from quorum.agents.policy.sizing import LEAST_MOVE_TICKS, MAX_LEVERAGE
 from quorum.agents.policy.suggested_levels import MIN_DISTANCE
 from quorum.agents.state.goals import PriceLevel, SizedLeg
@@ -78,7 +78,7 @@ def kept(instrument: InstrumentState, side: int) -> Amount:
     trade = instrument.trade
     if trade is None or trade.side != side or trade.ended_by:
         return _NOTHING
-    return Amount(trade.size, trade.rolled.quantity if trade.rolled else instrument.held(side))
+    return Amount(trade.size, trade.rolled.quantity if trade.rolled else instrument.position_on(side))
 
 
 def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> float:
@@ -100,7 +100,7 @@ def present_size(desk: Desk, instrument: InstrumentState, equity: Decimal) -> fl
     if desk.limits.sizing == "risk_per_trade" or trade.rolled or unit <= ZERO:
         return size
     full = _full_position(desk, instrument, SizedLeg(trade.side, size), unit, equity)
-    if isinstance(full, Denial) or not (full and trade.vote_factor):
+    if isinstance(full, Rejection) or not (full and trade.vote_factor):
         return size
 
     # Votes made the entries smaller than the strategy asked. Undo that, or the difference would be bought now.
@@ -112,11 +112,11 @@ def needs_sizing(desk: Desk, instrument: InstrumentState) -> bool:
     return not instrument.goal.sized_at or instrument.goal.sized_at < desk.priced_seq
 
 
-def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Denial | None:
+def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> Rejection | None:
     """Compute the quantities of entries that are not yet approved, at current prices. Return a denial if that fails."""
     goal = instrument.goal
     price = exact(instrument.market.price)
-    denial = None
+    rejection = None
     below: dict[int, tuple[float, Decimal]] = {}  # by side, the size and the quantity once the last leg has filled
     for leg in goal.entries:
         set_own_levels(desk, instrument, leg, price)
@@ -128,8 +128,8 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> De
             if leg is goal.market_leg and goal.unit == "fraction":  # prices may have moved while it waited
                 size = present_size(desk, instrument, equity)
             found = _quantity(desk, instrument, leg, size, quantity, price, equity)
-            if isinstance(found, Denial):
-                denial = found
+            if isinstance(found, Rejection):
+                rejection = found
                 leg.quantity = max(leg.quantity, whole_lots(instrument, quantity))
             else:
                 # Only the increase is rounded to lots, because that is what the order is for.
@@ -140,8 +140,8 @@ def size_entries(desk: Desk, instrument: InstrumentState, equity: Decimal) -> De
         # If the ladder has already filled beyond its leg at the market, the next leg builds on what is held.
         is_overtaken = leg is goal.market_leg and leg.quantity < quantity <= goal.max_quantity
         below[leg.side] = (size, quantity) if is_overtaken else (leg.size, leg.quantity + rest)
-    goal.sized_at = 0 if denial else desk.priced_seq
-    return denial
+    goal.sized_at = 0 if rejection else desk.priced_seq
+    return rejection
 
 
 def _quantity(
@@ -152,7 +152,7 @@ def _quantity(
     quantity: Decimal,
     price: Decimal,
     equity: Decimal,
-) -> Decimal | Denial:
+) -> Decimal | Rejection:
     """Return the position at a leg before rounding, given the size and the quantity of the position just below it."""
     # A buy limit is sized at the last price, because that is higher and the order then cannot be too large.
     if leg.trigger:
@@ -161,10 +161,10 @@ def _quantity(
         price = max(price, leg.limit)
 
     if not price:
-        return Denial("stale price")
+        return Rejection("stale price")
     unit = valuation.unit_value(desk, instrument, price)
     if unit <= ZERO:
-        return Denial("no exchange rate" if price > ZERO else "price below one tick")
+        return Rejection("no exchange rate" if price > ZERO else "price below one tick")
     if desk.uses_atr and instrument.market.bars < desk.book.features.atr:
         return _too_few_bars(instrument, desk.book.features.atr)
 
@@ -184,7 +184,7 @@ def _topped_up(
     quantity: Decimal,
     unit: Decimal,
     equity: Decimal,
-) -> Decimal | Denial:
+) -> Decimal | Rejection:
     """Return `quantity` plus the part of a full position that takes it from `size` up to the leg's size.
 
     `unit` is the notional of one unit. The leg's `clamps` and `vote_factor` record what has made that part smaller.
@@ -192,7 +192,7 @@ def _topped_up(
     leg.clamps = ()
     leg.vote_factor = 1.0
     full = desk.limits.order_quantity or _full_position(desk, instrument, leg, unit, equity)
-    if isinstance(full, Denial):
+    if isinstance(full, Rejection):
         return full
     if desk.limits.sizing == "risk_per_trade" and size and quantity:  # a stop that has come near would make it huge
         full = min(full, quantity / exact(size))
@@ -256,7 +256,7 @@ def _scalings(desk: Desk, instrument: InstrumentState, side: int, part: float) -
 
 def _full_position(
     desk: Desk, instrument: InstrumentState, leg: SizedLeg, unit: Decimal, equity: Decimal
-) -> Decimal | Denial:
+) -> Decimal | Rejection:
     """Return the quantity of a full position. No method gets more than `order_pct`, so no estimate makes it huge."""
     limits = desk.limits
     most = equity * exact(desk.order_pct()) / 100
@@ -273,7 +273,7 @@ def _full_position(
         budget_pct = limits.risk_per_trade_pct
         stop, _ = protection_of(instrument, leg)
         risk = loss_at_stop(desk, instrument, leg.side, leg.price, stop)
-    if isinstance(risk, Denial):
+    if isinstance(risk, Rejection):
         return risk
 
     asked = equity * exact(budget_pct) / 100 / valuation.unit_value(desk, instrument, exact(risk))
@@ -329,7 +329,7 @@ def _why_least_size(totals: Totals, limits: RiskSettings) -> str:
     return f"{totals.wins} wins in {count} trades show {'too little edge' if totals.lost_pct else 'no loss yet'}"
 
 
-def _yearly_volatility(desk: Desk, instrument: InstrumentState) -> float | Denial:
+def _yearly_volatility(desk: Desk, instrument: InstrumentState) -> float | Rejection:
     """Return the annualized standard deviation of the price, or a denial if it is unmeasured or next to nothing."""
     # The deviation per bar grows with the square root of the number of bars in a year of trading time.
     per_bar = sqrt(instrument.market.variance) * instrument.market.price
@@ -341,7 +341,7 @@ def _yearly_volatility(desk: Desk, instrument: InstrumentState) -> float | Denia
 
 def loss_at_stop(
     desk: Desk, instrument: InstrumentState, side: int, entry: Decimal, stop: PriceLevel | None
-) -> float | Denial:
+) -> float | Rejection:
     """Return the loss per unit, as a price distance, if a position entered at the price `entry` is stopped out.
 
     It includes the fees and slippage of both fills. Without a stop, a distance of `UNSTOPPED_ATR` ATRs is assumed.
@@ -360,16 +360,16 @@ def loss_at_stop(
     return _deny_unmeasured(instrument, desk.book.features.atr, atr) or loss
 
 
-def _deny_unmeasured(instrument: InstrumentState, bars_needed: int, move: float) -> Denial | None:
+def _deny_unmeasured(instrument: InstrumentState, bars_needed: int, move: float) -> Rejection | None:
     """Return a denial if the typical `move` of the price per bar rests on too few bars, or is next to nothing."""
     if instrument.market.bars < bars_needed:
         return _too_few_bars(instrument, bars_needed)
     least = max(LEAST_MOVE_TICKS * float(instrument.spec.tick_size or 0), MIN_DISTANCE * instrument.market.price)
-    return Denial("the price stands still", "move per bar", f"{least:g}", f"{move:g}") if move < least else None
+    return Rejection("the price stands still", "move per bar", f"{least:g}", f"{move:g}") if move < least else None
 
 
-def _too_few_bars(instrument: InstrumentState, needed: int) -> Denial:
-    return Denial("volatility is not measured yet", "closed bars", str(needed), str(instrument.market.bars))
+def _too_few_bars(instrument: InstrumentState, needed: int) -> Rejection:
+    return Rejection("volatility is not measured yet", "closed bars", str(needed), str(instrument.market.bars))
 
 
 def _clamp(name: str, value: float, before: Decimal, after: Decimal) -> Clamp:

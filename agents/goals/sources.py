@@ -97,7 +97,7 @@ def on_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) 
     tolerance_pct = event.tolerance_pct or 0.0
 
     for target in event.targets:
-        instrument = desk.instruments[target.instrument].trading
+        instrument = desk.instruments[target.instrument].routed_listing
         received.bar_ends[target.instrument] = event.bar_end
         usable = _unless_overtaken(desk, instrument, event, target)
         stated = StatedTarget(usable, event.id, event.unit, scale, tolerance_pct, stated_at=desk.now)
@@ -130,7 +130,7 @@ def _take_late_target(desk: Desk, instrument: InstrumentState, stated: StatedTar
     stated.target = replace(stated.target, legs=tuple(map(careful, legs)))
 
     # The target is adopted for the sake of its exits. Its entries are withdrawn before any order is placed.
-    desk.scheduled.pop(instrument.lead.name, None)
+    desk.scheduled.pop(instrument.primary.name, None)
     _follow_target(desk, instrument, stated, equity)
     withdraw_entries(desk, instrument)
     desk.alert("warning", f"{instrument.name}: a target is over two bars old, and can only reduce", instrument.name)
@@ -166,9 +166,9 @@ def take_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget, e
 def on_auction(desk: Desk, instrument: InstrumentState) -> None:
     """Apply the queued targets whose auction is near. If the auction was missed in an outage, trade at the market."""
     while due := auctions.take_due(desk, instrument):
-        _follow_target(desk, instrument.trading, due, max(valuation.equity(desk), ZERO))
+        _follow_target(desk, instrument.routed_listing, due, max(valuation.equity(desk), ZERO))
         if due.only_reduces:
-            withdraw_entries(desk, instrument.trading)
+            withdraw_entries(desk, instrument.routed_listing)
 
 
 def _follow_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget, equity: Decimal) -> None:
@@ -189,7 +189,7 @@ def _follow_target(desk: Desk, instrument: InstrumentState, stated: StatedTarget
     # A change of side is logged, and later events name that as their cause.
     side_before = before.side if before and not before.is_locked_out else 0
     if stated.unit == "fraction" and (before is None or stated.side != side_before):
-        name = instrument.lead.name
+        name = instrument.primary.name
         reason = stated.target.reason
         stated.cause = desk.emit(PositionWanted, name, stated.cause, instrument=name, position=size, reason=reason).id
 
@@ -224,7 +224,7 @@ def withdraw_entries(desk: Desk, instrument: InstrumentState) -> None:
 def dismiss_strategy(desk: Desk) -> None:
     """Drop the entries of a strategy that was replaced, and ignore its answers that are still on their way."""
     desk.received = ReceivedTargets(saw=desk.seq - 1)
-    for instrument in desk.listed:
+    for instrument in desk.instrument_list:
         withdraw_entries(desk, instrument)
 
         # Its stop and take-profit stay only with an open position.
@@ -253,10 +253,10 @@ def record_vote(desk: Desk, vote: ConsensusReached) -> None:
 
     As a new signal, it allows re-entry after a stop.
     """
-    instrument = desk.instruments[vote.instrument].trading
+    instrument = desk.instruments[vote.instrument].routed_listing
     signal = instrument.signal
     lifetime = desk.book.strategy.bias_ttl_min * NS_PER_MIN
-    signal.vote_ends_at = instrument.lead.clock.after(desk.now, lifetime)
+    signal.vote_ends_at = instrument.primary.clock.after(desk.now, lifetime)
     signal.vote = vote
     signal.is_vote_followed = False
     signal.locked_side = 0
@@ -266,10 +266,10 @@ def record_vote(desk: Desk, vote: ConsensusReached) -> None:
 
 def void_votes(desk: Desk, change: ModelStageChanged) -> None:
     """Discard each stored consensus that was supported by a model which has now lost its vote. Positions are kept."""
-    for instrument in desk.listed:
+    for instrument in desk.instrument_list:
         if instrument.signal.vote and is_voided(instrument.signal.vote, change):
             instrument.signal.vote = None
-            agenda.mark_dirty(desk, instrument.trading)
+            agenda.mark_dirty(desk, instrument.routed_listing)
 
 
 def vote_overrules(desk: Desk, instrument: InstrumentState) -> bool:
@@ -296,7 +296,7 @@ def vote_overrules(desk: Desk, instrument: InstrumentState) -> bool:
 def follow_vote(desk: Desk, instrument: InstrumentState) -> None:
     """Apply the models' vote: let it override the strategy or stop doing so, and close a position that it opposes."""
     # No vote applies to a manual trade. Of a routed symbol's listings, only the one that trades follows it.
-    if instrument.goal.request or instrument is not instrument.trading:
+    if instrument.goal.request or instrument is not instrument.routed_listing:
         return
     vote = votes.vote_on(desk, instrument)
     has_rule = desk.book.strategy.rule != "none"
@@ -358,7 +358,7 @@ def on_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], sc
         weight = weights.get(name, 0.0)
 
         # A changed weight is a new target. So is one that awaits an auction, or that risk has refused.
-        is_pending = name in desk.scheduled or (instrument.held_back and not instrument.held_back.for_exits_since)
+        is_pending = name in desk.scheduled or (instrument.deferral and not instrument.deferral.for_exits_since)
         if weight * scale != expected.get(name, 0.0) or is_pending:
             reason = _reason_for_weight(vote, name, weight, scale)
             target = Target(instrument=name, legs=(Leg(size=weight),), reason=reason)
@@ -390,7 +390,7 @@ def _reason_for_weight(vote: ConsensusReached, name: str, weight: float, scale: 
 def expire_weights(desk: Desk) -> None:
     """Drop the unfilled entries of a rebalance, because the models' vote on those weights has expired."""
     desk.received.votes_end_at = NEVER
-    for instrument in desk.listed:
+    for instrument in desk.instrument_list:
         missed.report_unreached(desk, instrument, "the vote has expired first")
         withdraw_entries(desk, instrument)
     agenda.mark_all_dirty(desk)

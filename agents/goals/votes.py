@@ -101,7 +101,7 @@ def question_before_open(desk: Desk, instrument: InstrumentState) -> int:
     """Return when the models will be asked before the market opens, if an entry should wait for that
     vote; otherwise 0.
     """
-    lead = instrument.lead
+    lead = instrument.primary
     schedule = desk.voting.questions.schedules.get(lead.spec.calendar)
     if not (schedule and lead.calendar and _waits_for_vote(desk, instrument)):
         return 0
@@ -116,12 +116,12 @@ def awaited_until(desk: Desk, instrument: InstrumentState) -> int:
 
     Once sent, a market order would fill before a veto could cancel it. The wait ends before the last price goes stale.
     """
-    schedule = desk.voting.questions.schedules.get(instrument.lead.spec.calendar)
+    schedule = desk.voting.questions.schedules.get(instrument.primary.spec.calendar)
     if not (schedule and _waits_for_vote(desk, instrument)):
         return 0
 
     # There is a vote to wait for only if its question is open, or is asked as soon as the last bar arrives.
-    lead = instrument.lead
+    lead = instrument.primary
     if lead.name not in schedule.awaited and not _has_open_question(desk, lead):
         return 0
 
@@ -157,7 +157,7 @@ def expected_weights(desk: Desk) -> dict[str, float]:
 
         # An entry that only waits for other positions' exits will go ahead, so it is not held up.
         is_held_up = desk.restriction_on(instrument, "stop", "close") or (
-            instrument.held_back and not instrument.held_back.for_exits_since
+            instrument.deferral and not instrument.deferral.for_exits_since
         )
         later = desk.scheduled.get(name)
         leg = None if is_held_up else goal.market_leg
@@ -168,7 +168,7 @@ def expected_weights(desk: Desk) -> dict[str, float]:
         elif leg and not leg.is_approved:
             weights[name] = goal.side * leg.size
         else:
-            staying = min(instrument.held(goal.side), goal.max_quantity)
+            staying = min(instrument.position_on(goal.side), goal.max_quantity)
             if quantity := max(staying, leg.quantity if leg else ZERO):
                 notional = abs(float(quantity * valuation.unit_value(desk, instrument, exact(instrument.market.price))))
                 weights[name] = goal.side * notional / equity

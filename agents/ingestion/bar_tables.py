@@ -27,6 +27,6 @@ class BarTable:
         bars = (
             (bar.open, bar.high, bar.low, bar.close, bar.volume, bar.start, row[1], i)
             for i, row in enumerate(frame.rows())
-            for bar in on_market_data(desk, desk.listed[row[1]], row)
+            for bar in on_market_data(desk, desk.instrument_list[row[1]], row)
         )
         return np.fromiter(bars, np.dtype((np.float64, ROW + 1)))

@@ -132,7 +132,7 @@ def bars_needed(book: Book) -> int:
 
 def measured_atr(desk: Desk, instrument: InstrumentState) -> Decimal:
     """Return an instrument's average true range, or 0 if it is based on too few bars or is far below one tick."""
-    market = instrument.lead.market
+    market = instrument.primary.market
     tick = float(instrument.spec.tick_size or 0)
     is_measured = market.bars >= desk.book.features.atr and market.atr >= LEAST_MOVE_TICKS * tick
     return exact(market.atr) if is_measured else ZERO

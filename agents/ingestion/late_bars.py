@@ -96,7 +96,7 @@ def are_fills_due(desk: Desk) -> bool:
         has_order_to_fill = any(
             0 < instrument.clock.age(order.placed_at, ended_at) <= length_ns
             for order in instrument.orders.working.values()
-            if not (order.terms.limit or order.terms.trigger)
+            if not (order.params.limit or order.params.trigger)
         )
         if has_order_to_fill and desk.now - observed_at < grace_ns(length_ns // NS_PER_S):
             return True

@@ -25,7 +25,7 @@ def doubted_move(desk: Desk, event: Event, text: str) -> DoubtedMove | None:
 
     for name in text_window.concerned(desk, event.key):
         instrument = desk.instruments[name]
-        is_closed = instrument.calendar and not instrument.calendar.closes_at(event.occurred_at)
+        is_closed = instrument.calendar and not instrument.calendar.is_open(event.occurred_at)
         # Prices can refute a claim only once the book has measured their recent range.
         has_history = instrument.market.bars > min(ANCHOR_BARS, desk.bars_per_day) and instrument.market.swing_low > 0.0
         if is_closed or not has_history:

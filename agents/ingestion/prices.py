@@ -44,6 +44,7 @@ def on_market_data(desk: Desk, instrument: InstrumentState, row: Row) -> Sequenc
         delay = observed_at - occurred_at
         if delay and occurred_at > desk.live_bar.ended_at:
             desk.live_bar = LiveBar(occurred_at, observed_at)
+            desk.has_late_bars = True
 
         # A bar of the book's own length is used as it is. Any other can only be a part of one.
         if length_ns == bar_s * NS_PER_S:
@@ -136,7 +137,7 @@ def record_bars(desk: Desk, stretch: Stretch) -> None:
 
     # Only the last bar sets the prices. `record_regular_bar` takes the close before it from `market.price`.
     for index, prices, row in zip(stretch.indexes, columns, rows, strict=True):
-        market = desk.listed[index].market
+        market = desk.instrument_list[index].market
         market.bars += unseen
         *earlier, last = map(Candle, starts, ends, *prices)
         for bar in earlier:

@@ -33,7 +33,7 @@ def _named(desk: Desk) -> dict[str, dict[str, int]]:
 
 
 def _clocks(desk: Desk) -> list[Clock]:
-    return [*dict.fromkeys(each.clock for each in desk.listed)]
+    return [*dict.fromkeys(each.clock for each in desk.instrument_list)]
 
 
 def concerned(desk: Desk, key: str) -> Collection[str]:
@@ -68,7 +68,7 @@ def keep_wording(desk: Desk, event: Event, source: str, text: str) -> None:
     while texts and _is_too_old(desk, texts[0].observed_at, unread_min(desk)):
         texts.pop(0)
 
-    room = min(max(MAX_TEXTS, TEXTS_PER_INSTRUMENT * len(desk.listed)), MOST_TEXTS)
+    room = min(max(MAX_TEXTS, TEXTS_PER_INSTRUMENT * len(desk.instrument_list)), MOST_TEXTS)
     if len(texts) >= room:  # a flood about one symbol must not displace the news of another
         [(busiest, _)] = Counter(each.key for each in texts).most_common(1)
         places = (n for n, each in enumerate(texts) if each.key == busiest and not each.is_filing)

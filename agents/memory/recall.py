@@ -12,7 +12,7 @@ from quorum.agents.memory.history import TradeHistory
 from quorum.agents.memory.search import matches
 from quorum.agents.memory.similar import similar, win_rate
 from quorum.agents.memory.situation import patterns_of, vector_of
-from quorum.agents.policy.rejections import Denial
+from quorum.agents.policy.rejections import Rejection
 from quorum.market.calendar import weekday_of
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.lessons import RagSettings, name_of
@@ -33,8 +33,8 @@ def _history(desk: Desk) -> TradeHistory:
 
 def situation_now(desk: Desk, instrument: InstrumentState, side: int) -> Situation:
     """Describe the current market for a proposed entry, so that it can be compared with past trades."""
-    name = instrument.lead.name
-    market = instrument.lead.market
+    name = instrument.primary.name
+    market = instrument.primary.market
     now = desk.now
     vote = vote_on(desk, instrument)
     regime = regime_of(market)
@@ -66,7 +66,7 @@ def is_unfamiliar(desk: Desk, instrument: InstrumentState) -> bool:
     rag = desk.book.rag or RagSettings()
     if _is_gathering(desk, rag):
         return False
-    if any(each.held_or_ordered(1) or each.held_or_ordered(-1) for each in instrument.listings):
+    if any(each.position_with_entries(1) or each.position_with_entries(-1) for each in instrument.listings):
         return False
     return all(len(similar_trades(desk, instrument, side)) < rag.min_similar_trades for side in (1, -1))
 
@@ -77,7 +77,7 @@ def _is_gathering(desk: Desk, rag: RagSettings) -> bool:
     return not rag.holds_unfamiliar or known < (rag.first_trades or 0)
 
 
-def check_entry(desk: Desk, instrument: InstrumentState, side: int, passed: list[Checked]) -> Denial | None:
+def check_entry(desk: Desk, instrument: InstrumentState, side: int, passed: list[Checked]) -> Rejection | None:
     """Return a denial if similar past trades, or a lesson about losing entries, argue against a new position.
 
     Checks that pass are appended to `passed`.
@@ -93,14 +93,14 @@ def check_entry(desk: Desk, instrument: InstrumentState, side: int, passed: list
             least = str(rag.min_similar_trades)
             count = str(len(neighbours))
             if rate is None:
-                return Denial("too few similar trades", limit, least, count)
+                return Rejection("too few similar trades", limit, least, count)
             passed.append(Checked(limit=limit, limit_value=least, value=count))
 
         if rate is not None:
             limit = "rag.min_weighted_win_rate"
             least = str(rag.min_weighted_win_rate)
             if rate < rag.min_weighted_win_rate:
-                return Denial("similar trades lost", limit, least, str(rate))
+                return Rejection("similar trades lost", limit, least, str(rate))
             passed.append(Checked(limit=limit, limit_value=least, value=str(rate)))
 
     return _losing_pattern(desk, situation, side) if desk.book.lessons.is_on else None
@@ -114,7 +114,7 @@ def _situation_when_proposed(desk: Desk, instrument: InstrumentState, side: int)
     return situation_now(desk, instrument, side)
 
 
-def _losing_pattern(desk: Desk, situation: Situation, side: int) -> Denial | None:
+def _losing_pattern(desk: Desk, situation: Situation, side: int) -> Rejection | None:
     """Return a denial if an entry matches `lessons.avoid`, or a learned lesson that is in force."""
     present = conditions_of("long" if side > 0 else "short", situation)
     lessons = [("lessons.avoid", conditions) for conditions in desk.book.lessons.avoid]
@@ -124,5 +124,5 @@ def _losing_pattern(desk: Desk, situation: Situation, side: int) -> Denial | Non
 
     for name, conditions in lessons:
         if matches(conditions, present):
-            return Denial("losing pattern", name, value=name_of(conditions))
+            return Rejection("losing pattern", name, value=name_of(conditions))
     return None

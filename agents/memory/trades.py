@@ -35,7 +35,7 @@ def note_proposal(desk: Desk, instrument: InstrumentState, side: int, proposal: 
     pending = desk.memory.pending
     if proposal not in pending:
         pending[proposal] = Opening(proposal=proposal, situation=situation_now(desk, instrument, side))
-    if len(pending) > MAX_PENDING + len(desk.listed):
+    if len(pending) > MAX_PENDING + len(desk.instrument_list):
         del pending[next(iter(pending))]
 
 
@@ -58,7 +58,7 @@ def note_fill(desk: Desk, instrument: InstrumentState, order: str) -> None:
     # Only an entry that makes up the whole position begins a trade.
     approved = desk.memory.pending.pop(lot.approval, None)
     opening = desk.memory.open.get(instrument.name)
-    if not opening and lot.held == instrument.held(lot.side):
+    if not opening and lot.held == instrument.position_on(lot.side):
         opening = approved
     if not opening:
         return

@@ -26,7 +26,7 @@ LONGEST_EXIT_BACKOFF_S = 60
 
 def note_executor(desk: Desk, record: Event) -> None:
     """Note if a live book's first settings, or an acceptance, show that its orders are not simulated."""
-    if desk.began_at and shows_own_executor(record):
+    if desk.is_live and shows_own_executor(record):
         desk.has_outside_executor = True
 
 
@@ -64,8 +64,8 @@ def on_order_end(desk: Desk, instrument: InstrumentState, id: str, reason: str) 
 
     # An end that the book did not expect is a refusal.
     is_asked_for = order.is_canceling or order.placed_at < order.expires_at <= desk.now
-    is_priced_again = order.is_post_only and not order.terms.limit  # with the next bar
-    is_complete = reason == NO_CASH and instrument.held(order.terms.side)  # its rest is not retried
+    is_priced_again = order.is_post_only and not order.params.limit  # with the next bar
+    is_complete = reason == NO_CASH and instrument.position_on(order.params.side)  # its rest is not retried
     if not (is_asked_for or is_priced_again or is_complete) and is_needed(instrument, order):
         _back_off(desk, instrument, order)
 
@@ -80,7 +80,7 @@ def _back_off(desk: Desk, instrument: InstrumentState, refused: Order) -> None:
     """Set when a refused order may be sent again: first at once, and then after a wait that doubles each time."""
     # A refused replacement of a stop or take-profit that still works is counted apart, as a `move`.
     backoffs = instrument.orders.backoffs
-    kind: Refused = "move" if instrument.orders.has_sibling(refused) else refused.terms.role
+    kind: Refused = "move" if instrument.orders.has_sibling(refused) else refused.params.role
     last = backoffs.get(kind)
     if last is None or refused.placed_at > last.until + LONGEST_BACKOFF_S * NS_PER_S:  # the count starts anew
         backoffs[kind] = Backoff(1, desk.seq, desk.now)
@@ -97,7 +97,7 @@ def is_needed(instrument: InstrumentState, order: Order) -> bool:
     if order.protects:
         lot = instrument.orders.lots.get(order.protects)
         return bool(lot and lot.held) or order.protects in instrument.orders.working
-    return order.terms.role == "entry" or bool(instrument.held(-order.terms.side))
+    return order.params.role == "entry" or bool(instrument.position_on(-order.params.side))
 
 
 def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: Order | None) -> None:
@@ -109,7 +109,7 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
         empty_lots(instrument)
         return
     orders = instrument.orders
-    if order.terms.role == "entry":
+    if order.params.role == "entry":
         _fill_lot(desk, instrument, fill)
 
     order.open = max(order.open - fill.quantity, ZERO)
@@ -117,7 +117,7 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
     if stalls.is_watched(desk, instrument, order):
         order.progressed_at = desk.now
     orders.stalls = 0
-    orders.backoffs.pop(order.terms.role, None)
+    orders.backoffs.pop(order.params.role, None)
     if not order.open:
         orders.working.pop(order.id, None)
         orders.protective.pop(order.id, None)
@@ -133,7 +133,7 @@ def _fill_lot(desk: Desk, instrument: InstrumentState, fill: OrderFilled) -> Non
         if ended_lot:
             lots[fill.order] = replace(ended_lot)
     lot = lots[fill.order]
-    opened = min(fill.quantity, instrument.held(lot.side))
+    opened = min(fill.quantity, instrument.position_on(lot.side))
     if not opened:
         return
 
@@ -157,7 +157,7 @@ def _fix_levels(desk: Desk, instrument: InstrumentState, lot: Lot, fill: OrderFi
     lot.stop, lot.take_profit = fixed(lot.stop, -lot.side), fixed(lot.take_profit, lot.side)
     for order in instrument.orders.protective.values():
         if order.protects == fill.order and order.level and order.level.distance:
-            order.level = lot.stop if order.terms.role == "stop" else lot.take_profit
+            order.level = lot.stop if order.params.role == "stop" else lot.take_profit
 
 
 def empty_lots(instrument: InstrumentState, first: str = "") -> None:
@@ -188,18 +188,18 @@ def split_orders(instrument: InstrumentState, split: CorporateActionApplied) -> 
     orders = instrument.orders
     orders.ended.clear()  # a fill of an order that is not remembered halts the book
     for order in (*orders.working.values(), *orders.protective.values()):
-        terms = order.terms
+        params = order.params
         order.market_price = order.market_price * split.factor
         order.open, order.level = (
-            new_lots(order.open, split, opens=terms.role == "entry"),
+            new_lots(order.open, split, opens=params.role == "entry"),
             split_level(order.level, split),
         )
-        order.terms = replace(
-            terms,
-            limit=new_level(terms.limit, split),
-            trigger=new_level(terms.trigger, split),
-            stop=split_level(terms.stop, split),
-            take_profit=split_level(terms.take_profit, split),
+        order.params = replace(
+            params,
+            limit=new_level(params.limit, split),
+            trigger=new_level(params.trigger, split),
+            stop=split_level(params.stop, split),
+            take_profit=split_level(params.take_profit, split),
         )
     for lot in orders.lots.values():
         lot.ordered, lot.held = new_lots(lot.ordered, split), new_lots(lot.held, split)

@@ -23,7 +23,7 @@ def reconcile_protection(desk: Desk, instrument: InstrumentState) -> None:
     resting: dict[tuple[str, OrderRole], list[Order]] = {}  # by the entry that they protect, and their role
     for order in orders.protective.values():
         if order.is_relied_on:
-            resting.setdefault((order.protects, order.terms.role), []).append(order)
+            resting.setdefault((order.protects, order.params.role), []).append(order)
 
     forget_closed_lots(desk, instrument)
     for entry, lot in list(orders.lots.items()):

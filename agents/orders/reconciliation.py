@@ -15,7 +15,7 @@ from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.orders.requests import cancel
 from quorum.agents.policy.rejections import DAY_IS_ENDING, VETOED
-from quorum.agents.state.orders import Order, OrderTerms, Refused
+from quorum.agents.state.orders import Order, OrderParams, Refused
 from quorum.ledger.money import ZERO
 
 NOT_WANTED = "the strategy no longer wants it"
@@ -43,7 +43,7 @@ def _leave_auctions(desk: Desk, instrument: InstrumentState) -> None:
 # Exits
 
 
-def wanted_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms, Decimal]:
+def wanted_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams, Decimal]:
     """Return the exit orders that should be open with their quantities: one at the market, and the scale-outs."""
     position = instrument.position.quantity
     if not position:
@@ -61,13 +61,13 @@ def wanted_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms, De
     # A stop that has begun to fill closes its own part. A reversal does not rely on that, and sends its own exit.
     if ended_by not in (None, "target") and goal.side != -side:
         surplus -= _being_stopped(instrument)
-    wanted = {OrderTerms("exit", -side): surplus} if surplus > ZERO else {}
+    wanted = {OrderParams("exit", -side): surplus} if surplus > ZERO else {}
 
     # Each scale-out sells down to the quantity that is to remain at its price.
     for leg in goal.scale_outs:
         if kept > leg.quantity:
-            terms = OrderTerms("exit", -side, leg.limit)
-            wanted[terms] = wanted.get(terms, ZERO) + kept - leg.quantity
+            params = OrderParams("exit", -side, leg.limit)
+            wanted[params] = wanted.get(params, ZERO) + kept - leg.quantity
             kept = leg.quantity
     return wanted
 
@@ -78,18 +78,20 @@ def _being_stopped(instrument: InstrumentState) -> Decimal:
     stopped = [
         order.protects
         for order in orders.protective.values()
-        if order.terms.role == "stop" and order.has_filled and order.is_relied_on
+        if order.params.role == "stop" and order.has_filled and order.is_relied_on
     ]
     return sum((lot.held for entry, lot in orders.lots.items() if entry in stopped), ZERO)
 
 
-def _exits_ahead_of_fills(instrument: InstrumentState) -> dict[OrderTerms, Decimal]:
+def _exits_ahead_of_fills(instrument: InstrumentState) -> dict[OrderParams, Decimal]:
     """Return exits for the entries at the market. A daily bar shows their fills only when it is too late to leave."""
     orders = (x for x in instrument.orders.working.values() if not x.is_canceling)
-    return {OrderTerms("exit", -x.terms.side): x.open for x in orders if x.terms == OrderTerms("entry", x.terms.side)}
+    return {
+        OrderParams("exit", -x.params.side): x.open for x in orders if x.params == OrderParams("entry", x.params.side)
+    }
 
 
-def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms, Decimal]:
+def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderParams, Decimal]:
     """Cancel the exit orders that are no longer wanted, and return those to place now.
 
     An exit whose cancel has no answer can still fill, so its successor waits. If the position must be closed, whatever
@@ -107,20 +109,20 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms,
     if (
         not position
         and DAY_IS_ENDING in instrument.restrictions
-        and (instrument.held_or_ordered(1) or instrument.held_or_ordered(-1))
+        and (instrument.position_with_entries(1) or instrument.position_with_entries(-1))
     ):
         return _exits_ahead_of_fills(instrument)
 
     # A working exit stays if it is not larger than wanted. One that closes everything may be, as it can only reduce.
-    at_market = OrderTerms("exit", -1 if position > ZERO else 1)
+    at_market = OrderParams("exit", -1 if position > ZERO else 1)
     closes_all = missing.get(at_market) == abs(position)
     canceling = ZERO
     for order in orders.working.values():
-        if order.terms.role != "exit":
+        if order.params.role != "exit":
             continue
-        fits = order.open <= missing.get(order.terms, ZERO) or (closes_all and order.terms == at_market)
-        if fits and not order.is_canceling and order.terms in missing:
-            missing[order.terms] -= order.open
+        fits = order.open <= missing.get(order.params, ZERO) or (closes_all and order.params == at_market)
+        if fits and not order.is_canceling and order.params in missing:
+            missing[order.params] -= order.open
         else:
             cancel(desk, instrument, order, NOT_WANTED if position else "position closed")
             canceling += order.open
@@ -135,7 +137,7 @@ def reconcile_exits(desk: Desk, instrument: InstrumentState) -> dict[OrderTerms,
 
     # Less than one lot is sent only as the last of a position.
     lot_size = instrument.spec.lot_size
-    return {terms: left for terms, left in missing.items() if left >= lot_size or (closes_all and left > ZERO)}
+    return {params: left for params, left in missing.items() if left >= lot_size or (closes_all and left > ZERO)}
 
 
 def must_close(desk: Desk, instrument: InstrumentState) -> bool:
@@ -159,28 +161,28 @@ def missing_entries(instrument: InstrumentState) -> tuple[list[OrderIntent], lis
     reached: dict[int, Decimal] = {}  # by side, the position once the entries listed so far have filled
     for leg in goal.entries:
         side = leg.side
-        held = instrument.held(side)
+        held = instrument.position_on(side)
         reached_below = reached.get(side, held)
 
         # A position does not grow while it is being reduced. A ladder does not go on until a reversal has opened it.
         is_reducing = held and (side != goal.side or held > goal.max_quantity or is_ending)
-        is_behind_reversal = side in reached and instrument.held(-side)
+        is_behind_reversal = side in reached and instrument.position_on(-side)
         is_reached = leg.is_approved and leg.quantity <= reached_below
         if is_reducing or is_behind_reversal or is_reached:
             continue
 
         stop, take_profit = protection_of(instrument, leg)
         if leg is goal.market_leg:
-            terms = OrderTerms("entry", side)
+            params = OrderParams("entry", side)
         else:
-            terms = OrderTerms("entry", side, leg.limit, leg.trigger, stop, take_profit)
+            params = OrderParams("entry", side, leg.limit, leg.trigger, stop, take_profit)
         reached[side] = max(leg.quantity, reached_below)
-        wanted.append(OrderIntent(instrument, leg, terms, reached[side] - reached_below, stop, take_profit))
+        wanted.append(OrderIntent(instrument, leg, params, reached[side] - reached_below, stop, take_profit))
 
     # Each working entry takes its quantity from the list, or else is unwanted.
     unwanted = []
     for order in instrument.orders.working.values():
-        if order.terms.role != "entry":
+        if order.params.role != "entry":
             continue
         entry = _served_by(instrument, order, wanted)
         if entry is None:
@@ -189,7 +191,7 @@ def missing_entries(instrument: InstrumentState) -> tuple[list[OrderIntent], lis
 
         # What a market order leaves missing is entered only once that order has ended.
         entry.quantity -= order.open
-        if not entry.quantity or not (order.terms.limit or order.terms.trigger):
+        if not entry.quantity or not (order.params.limit or order.params.trigger):
             wanted.remove(entry)
     return wanted, unwanted
 
@@ -201,8 +203,8 @@ def _served_by(instrument: InstrumentState, order: Order, wanted: list[OrderInte
     for entry in wanted:
         # A partly filled order needs only the same side and prices. Its stop and take-profit may differ, because they
         # already follow the position's.
-        goes_on = order.has_filled and order.terms.is_entry(entry.leg.side, entry.leg.limit, entry.leg.trigger)
-        if (goes_on or entry.terms == order.terms) and _has_fitting_size(instrument, order, entry):
+        goes_on = order.has_filled and order.params.is_entry(entry.leg.side, entry.leg.limit, entry.leg.trigger)
+        if (goes_on or entry.params == order.params) and _has_fitting_size(instrument, order, entry):
             return entry
     return None
 
@@ -212,7 +214,7 @@ def _has_fitting_size(instrument: InstrumentState, order: Order, entry: OrderInt
 
     A second order for the difference would have a stop and a minimum fee of its own. Only a roll enters in parts.
     """
-    is_waiting = (order.terms.limit or order.terms.trigger) and not order.has_filled
+    is_waiting = (order.params.limit or order.params.trigger) and not order.has_filled
     if is_waiting and not (entry.leg.is_approved or (instrument.trade and instrument.trade.rolled)):
         return order.open == entry.quantity
     return order.open <= entry.quantity
@@ -256,11 +258,11 @@ def _cancel_barred_entries(desk: Desk, instrument: InstrumentState) -> None:
     if instrument.orders.backoffs and is_backing_off(desk, instrument, "stop"):
         barred = "the venue refuses stops"
     for order in instrument.orders.working.values():
-        if order.terms.role != "entry":
+        if order.params.role != "entry":
             continue
         if barred:
             cancel(desk, instrument, order, barred)
-        elif desk.has_voters and votes.vetoes(desk, instrument, order.terms.side):
+        elif desk.has_voters and votes.vetoes(desk, instrument, order.params.side):
             cancel(desk, instrument, order, VETOED)
 
 
@@ -300,14 +302,14 @@ def is_at_rest(desk: Desk, instrument: InstrumentState) -> bool:
 
     has_levels = orders.protective or goal.levels or goal.resting_entries or goal.scale_outs
     is_restricted = (
-        instrument.restrictions or desk.breakers.restrictions or instrument.doubted_fills or instrument.held_back
+        instrument.restrictions or desk.breakers.restrictions or instrument.doubted_fills or instrument.deferral
     )
     is_special = goal.source != "strategy" or instrument.spec.expiry or instrument.is_routed
     if has_levels or is_restricted or is_special:
         return False
 
     # A working exit has either filled in part, or is no longer wanted.
-    if any(order.terms.role == "exit" for order in orders.working.values()) or wanted_exits(desk, instrument):
+    if any(order.params.role == "exit" for order in orders.working.values()) or wanted_exits(desk, instrument):
         return False
     missing, unwanted = missing_entries(instrument)
     return not (missing or unwanted)

@@ -7,7 +7,7 @@ from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.state.goals import PriceLevel
-from quorum.agents.state.orders import Lot, Order, OrderTerms
+from quorum.agents.state.orders import Lot, Order, OrderParams
 from quorum.ledger.money import distance_on_tick, level_on_tick
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import TradeApproved
@@ -20,7 +20,7 @@ def place_entry(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> None
     request = _request_entry(desk, instrument, approval)
     instrument.orders.working[request.id] = Order(
         id=request.id,
-        terms=entry.terms,
+        params=entry.params,
         open=approval.quantity,
         seq=desk.seq,
         placed_at=desk.now,
@@ -82,7 +82,7 @@ def _lot_of(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> Lot:
 
     # A leg's quantity is the whole position that it aims for. The lot gets its share of the leg's size.
     size = entry.leg.size * float(approval.quantity / entry.leg.quantity)
-    lot = Lot(entry.terms.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit)
+    lot = Lot(entry.params.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit)
 
     # A stop that follows ticks is moved by the venue, so it must know its distance from the start.
     if following.follows_ticks(desk):
@@ -92,7 +92,7 @@ def _lot_of(desk: Desk, entry: OrderIntent, approval: TradeApproved) -> Lot:
     return lot
 
 
-def place_exit(desk: Desk, instrument: InstrumentState, terms: OrderTerms, approval: TradeApproved) -> None:
+def place_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, approval: TradeApproved) -> None:
     """Request an order that can only reduce the position."""
     place_from, auction = auctions.when_to_place(desk, instrument)
     request = desk.emit(
@@ -101,11 +101,11 @@ def place_exit(desk: Desk, instrument: InstrumentState, terms: OrderTerms, appro
         approval.id,
         instrument=instrument.name,
         side=approval.side,
-        order_type="limit" if terms.limit else "market",
+        order_type="limit" if params.limit else "market",
         quantity=approval.quantity,
         role="exit",
         approval=approval.id,
-        limit_price=terms.limit,
+        limit_price=params.limit,
         reduce_only=True,
         place_from=place_from,
         auction=auction,
@@ -115,7 +115,7 @@ def place_exit(desk: Desk, instrument: InstrumentState, terms: OrderTerms, appro
 
     instrument.orders.working[request.id] = Order(
         id=request.id,
-        terms=terms,
+        params=params,
         open=approval.quantity,
         seq=desk.seq,
         placed_at=desk.now,
@@ -172,7 +172,7 @@ def place_protection(
     )
     instrument.orders.protective[request.id] = Order(
         id=request.id,
-        terms=OrderTerms(role, -lot.side),
+        params=OrderParams(role, -lot.side),
         open=lot.ordered,
         seq=desk.seq,
         placed_at=desk.now,
@@ -194,7 +194,7 @@ def cancel(desk: Desk, instrument: InstrumentState, order: Order, reason: str) -
 def cancel_entries(desk: Desk, instrument: InstrumentState, reason: str) -> None:
     """Cancel an instrument's entry orders. Any that are still wanted go through the risk checks again afterwards."""
     for order in instrument.orders.working.values():
-        if order.terms.role == "entry":
+        if order.params.role == "entry":
             cancel(desk, instrument, order, reason)
 
 
@@ -216,5 +216,5 @@ def _may_know_more(desk: Desk, instrument: InstrumentState) -> bool:
         return True
 
     # The voters may have answered a question that news has set off.
-    asked_at = desk.voting.questions.news_asked_at.get(instrument.lead.name, 0)
+    asked_at = desk.voting.questions.news_asked_at.get(instrument.primary.name, 0)
     return desk.now < asked_at + book.analysts.deadline_s * NS_PER_S + NS_PER_MIN

@@ -28,10 +28,10 @@ def is_watched(desk: Desk, instrument: InstrumentState, order: Order) -> bool:
     if account and account.kind != "own":
         return False
 
-    terms = order.terms
-    if terms.role == "exit":
-        return not (terms.limit or order.held_until)
-    return terms.role == "stop" and order.has_filled
+    params = order.params
+    if params.role == "exit":
+        return not (params.limit or order.held_until)
+    return params.role == "stop" and order.has_filled
 
 
 def cancel_stalled(desk: Desk, instrument: InstrumentState) -> None:

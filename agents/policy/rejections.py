@@ -72,7 +72,7 @@ RETRY_S = 3600
 """Seconds until a trade is proposed again after a rejection that may pass with time."""
 
 
-class Denial(msgspec.Struct, frozen=True):
+class Rejection(msgspec.Struct, frozen=True):
     """Why the risk checks reject an entry or a wider stop: the reason, the limit, and the value that broke it."""
 
     reason: Reason

@@ -17,7 +17,7 @@ from quorum.agents.goals.sizer import is_too_small, kept
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
-from quorum.agents.policy.rejections import VETOED, Denial, Reason
+from quorum.agents.policy.rejections import VETOED, Reason, Rejection
 from quorum.agents.risk import decisions
 from quorum.agents.risk.headroom import ApprovedSize
 from quorum.agents.state.goals import LegKey, SizedLeg
@@ -33,7 +33,7 @@ _SILENCE = EntryCap(check="risk.code", notional=0.0, reason="the risk file did n
 
 def obtain(
     desk: Desk, instrument: InstrumentState, entry: OrderIntent, cut: ApprovedSize
-) -> ApprovedSize | Denial | None:
+) -> ApprovedSize | Rejection | None:
     """Get an entry cleared by the user's risk file and, if needed, by a person.
 
     Return the entry at its permitted size, a denial, or None while an answer is pending.
@@ -45,8 +45,8 @@ def obtain(
         check = _answered_check(desk, instrument, entry, cut)
         if check is None:
             return None
-        if denial := _apply_caps(instrument, check, cut):
-            return denial
+        if rejection := _apply_caps(instrument, check, cut):
+            return rejection
         approvals.checks.remove(check)
 
     # A person's consent is applied after the caps, or a cap that halves would do so twice.
@@ -100,15 +100,15 @@ def end_obsolete(desk: Desk, instrument: InstrumentState) -> None:
     wanted = {leg.key for leg in instrument.goal.entries}
     for pending in list(approvals.confirmations):
         if pending.leg not in wanted:
-            _end(desk, instrument, pending, Denial("a newer proposal takes its place"))
+            _end(desk, instrument, pending, Rejection("a newer proposal takes its place"))
         elif votes.vetoes(desk, instrument, pending.leg.side):
-            _end(desk, instrument, pending, Denial(VETOED))
-        elif instrument.held_or_ordered(pending.leg.side) != pending.adds_to:
-            _end(desk, instrument, pending, Denial("the position has changed since"))
+            _end(desk, instrument, pending, Rejection(VETOED))
+        elif instrument.position_with_entries(pending.leg.side) != pending.adds_to:
+            _end(desk, instrument, pending, Rejection("the position has changed since"))
         elif pending.expires_at <= desk.now:
-            refuse(desk, instrument, pending, Denial("not confirmed in time"))
+            refuse(desk, instrument, pending, Rejection("not confirmed in time"))
     if approvals.manual and approvals.manual[1].expires_at <= desk.now:
-        refuse(desk, instrument, approvals.manual[1], Denial("not confirmed in time"))
+        refuse(desk, instrument, approvals.manual[1], Rejection("not confirmed in time"))
     _expire_checks(desk, instrument)
     for pending in (*awaiting_person(instrument), *(each for each in approvals.checks if not each.is_answered)):
         agenda.set_timer(desk, pending.expires_at, instrument)
@@ -150,7 +150,7 @@ def caps_at_stop(
     """
     # A question about a stop is stored like one about an entry of no size, with the stop in place of its trigger.
     key = LegKey(side, 0.0, None, stop)
-    quantity = max(kept(instrument, side).quantity, instrument.held_or_ordered(side))
+    quantity = max(kept(instrument, side).quantity, instrument.position_with_entries(side))
     notional = float(quantity * valuation.unit_value(desk, instrument, entry))
 
     checks = instrument.pending.checks
@@ -177,10 +177,15 @@ def _request_check(
     side = key.side
     goal = instrument.goal.cause
     expires_at = desk.now + ANSWER_WITHIN_NS
-    terms = {"price": float(price), "notional": notional, "stop_price": None if stop is None else float(stop)}
-    id = desk.emit(CheckRequested, instrument.name, goal, side="buy" if side > 0 else "sell", **terms).id
+    params = {"price": float(price), "notional": notional, "stop_price": None if stop is None else float(stop)}
+    id = desk.emit(CheckRequested, instrument.name, goal, side="buy" if side > 0 else "sell", **params).id
     pending = PendingApproval(
-        id=id, leg=key, quantity=quantity, adds_to=instrument.held_or_ordered(side), expires_at=expires_at, goal=goal
+        id=id,
+        leg=key,
+        quantity=quantity,
+        adds_to=instrument.position_with_entries(side),
+        expires_at=expires_at,
+        goal=goal,
     )
     instrument.pending.checks.append(pending)
     agenda.set_timer(desk, expires_at, instrument)
@@ -211,16 +216,16 @@ def record_check(desk: Desk, instrument: InstrumentState, event: EntryChecked) -
             agenda.mark_dirty(desk, instrument)
 
 
-def _apply_caps(instrument: InstrumentState, check: PendingApproval, cut: ApprovedSize) -> Denial | None:
+def _apply_caps(instrument: InstrumentState, check: PendingApproval, cut: ApprovedSize) -> Rejection | None:
     """Reduce an entry's size to the caps that the user's risk file has answered. Return a denial if nothing is left."""
     cut.quantity = min(cut.quantity, check.quantity)  # the answer does not cover more than was asked about
     for cap in check.caps:
         if not cap.notional > 0.0:  # also for NaN
-            return Denial("risk rule", cap.check, value=cap.reason)
+            return Rejection("risk rule", cap.check, value=cap.reason)
 
         # The cap also bounds the fill, in case the price rises before it.
         most = plain(floor_to_step(exact(min(cap.notional, 1e18)), COST_STEP))  # 1e18 keeps it finite
-        cut.max_notional = min(cut.max_notional, instrument.held_or_ordered(check.leg.side) * cut.unit + most)
+        cut.max_notional = min(cut.max_notional, instrument.position_with_entries(check.leg.side) * cut.unit + most)
         notional = cut.quantity * cut.unit
         if notional <= most:
             continue
@@ -230,7 +235,7 @@ def _apply_caps(instrument: InstrumentState, check: PendingApproval, cut: Approv
         cut.quantity = floor_to_step(most / cut.unit, instrument.spec.lot_size)
         cut.is_final = True
         if is_too_small(instrument, cut.quantity, cut.price):
-            return Denial("too small", cap.check, f"{most:f}", str(after))
+            return Rejection("too small", cap.check, f"{most:f}", str(after))
     return None
 
 
@@ -265,7 +270,7 @@ def needs_person(desk: Desk, instrument: InstrumentState, side: int, cut: Approv
         return True
     if (most := desk.exact.get("confirm_above_notional")) is None:
         return False
-    if (cut.quantity + instrument.held_or_ordered(side)) * cut.unit > most:  # adds must not creep past it
+    if (cut.quantity + instrument.position_with_entries(side)) * cut.unit > most:  # adds must not creep past it
         return True
     cut.max_notional = min(cut.max_notional, most)
     return False
@@ -301,7 +306,7 @@ def ask_person(
         **manual,
     )
     agenda.set_timer(desk, expires_at, instrument)
-    adds_to = instrument.held_or_ordered(leg.side)
+    adds_to = instrument.position_with_entries(leg.side)
     return PendingApproval(
         id=request.id, leg=leg.key, quantity=quantity, adds_to=adds_to, expires_at=expires_at, proposal=proposal
     )
@@ -347,10 +352,10 @@ def awaiting_person(instrument: InstrumentState) -> list[PendingApproval]:
     return [*approvals.confirmations, approvals.manual[1]] if approvals.manual else [*approvals.confirmations]
 
 
-def refuse(desk: Desk, instrument: InstrumentState, pending: PendingApproval, denial: Denial) -> None:
+def refuse(desk: Desk, instrument: InstrumentState, pending: PendingApproval, rejection: Rejection) -> None:
     """Reject a trade that a person has not confirmed. It is not proposed again before a new signal."""
     is_about_goal = pending in instrument.pending.confirmations  # a manual trade that waits is not the goal yet
-    _end(desk, instrument, pending, denial)
+    _end(desk, instrument, pending, rejection)
     if is_about_goal:
         for leg in [leg for leg in instrument.goal.entries if leg.key == pending.leg]:
             drop_leg(desk, instrument, leg)
@@ -360,10 +365,10 @@ def end_all(desk: Desk, instrument: InstrumentState, reason: Reason) -> None:
     """Cancel an instrument's pending confirmations and custom risk checks. Entries that are still wanted ask again."""
     instrument.pending.checks.clear()
     for pending in awaiting_person(instrument):
-        _end(desk, instrument, pending, Denial(reason))
+        _end(desk, instrument, pending, Rejection(reason))
 
 
-def _end(desk: Desk, instrument: InstrumentState, pending: PendingApproval, denial: Denial) -> None:
+def _end(desk: Desk, instrument: InstrumentState, pending: PendingApproval, rejection: Rejection) -> None:
     """Drop a request for confirmation, and log the rejection of its proposal."""
     if manual_trade := manual_trade_of(instrument, pending):
         request = manual_trade.id
@@ -371,4 +376,4 @@ def _end(desk: Desk, instrument: InstrumentState, pending: PendingApproval, deni
     else:
         request = instrument.goal.request
         instrument.pending.confirmations.remove(pending)
-    decisions.log_rejection(desk, instrument, pending.proposal, denial, request, pending.adds_to)
+    decisions.log_rejection(desk, instrument, pending.proposal, rejection, request, pending.adds_to)

@@ -22,14 +22,14 @@ FULLY_INVESTED = 1.000001
 
 def divide(desk: Desk, entries: list[OrderIntent]) -> None:
     """Set each purchase's `max_cost`. Simultaneous purchases divide the cash in proportion to their notionals."""
-    purchases = [entry for entry in entries if entry.terms.side > 0 and _is_paid(desk, entry.instrument)]
+    purchases = [entry for entry in entries if entry.params.side > 0 and _is_paid(desk, entry.instrument)]
     if not purchases or is_loan_wanted(desk):
         return
 
     # Short sales at the market bring cash at the same time.
     cash = expected_cash(desk)
     for entry in entries:
-        if entry.terms.side < 0 and not (entry.terms.limit or entry.terms.trigger):
+        if entry.params.side < 0 and not (entry.params.limit or entry.params.trigger):
             cash -= _expected_cost(desk, entry.instrument, -entry.quantity, entry.leg.price)
 
     notionals = [entry.quantity * valuation.unit_value(desk, entry.instrument, entry.leg.price) for entry in purchases]
@@ -45,7 +45,7 @@ def is_loan_wanted(desk: Desk) -> bool:
     """
     if desk.limits.min_cash_pct is not None:
         return False
-    shares = [_wanted_share(desk, instrument) for instrument in desk.listed if _is_spot(instrument)]
+    shares = [_wanted_share(desk, instrument) for instrument in desk.instrument_list if _is_spot(instrument)]
     if slots := desk.limits.max_positions:  # signals that wait for a slot are never held together with the others
         shares = nlargest(slots, shares)
     return fsum(shares) > FULLY_INVESTED
@@ -73,12 +73,12 @@ def expected_cash(desk: Desk) -> Decimal:
             cash += valuation.position_value(desk, instrument)
             continue
         for order in instrument.orders.working.values():
-            terms = order.terms
-            level = terms.limit or terms.trigger
-            is_purchase = terms.role == "entry" and terms.side > 0
+            params = order.params
+            level = params.limit or params.trigger
+            is_purchase = params.role == "entry" and params.side > 0
             if not order.is_canceling and (is_purchase or not level):
                 cash -= _expected_cost(
-                    desk, instrument, terms.side * order.open, level or exact(instrument.market.price)
+                    desk, instrument, params.side * order.open, level or exact(instrument.market.price)
                 )
     return cash
 

@@ -12,9 +12,9 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals.levels import price_of
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
-from quorum.agents.policy.rejections import Denial, Reason
+from quorum.agents.policy.rejections import Reason, Rejection
 from quorum.agents.risk import slots
-from quorum.agents.state.orders import OrderTerms
+from quorum.agents.state.orders import OrderParams
 from quorum.ledger import margin
 from quorum.ledger.money import FINEST_TICK, ZERO, exact, figure, level_on_tick, moved_by_bps, price_step
 from quorum.ledger.rates import MAX_RATE_AGE_NS
@@ -38,7 +38,7 @@ class PreTradeCheck(NamedTuple):
     measure: Callable[[Desk, InstrumentState, OrderIntent], Reading | None]
 
 
-def halted(desk: Desk, instrument: InstrumentState) -> Denial | None:
+def halted(desk: Desk, instrument: InstrumentState) -> Rejection | None:
     """Return a denial if a pause, a circuit breaker or the calendar currently forbids entries in an instrument."""
     if not (name := desk.restriction_on(instrument, "stop", "close")):
         return None
@@ -46,12 +46,12 @@ def halted(desk: Desk, instrument: InstrumentState) -> Denial | None:
 
     # A name that is not found here is that of a breaker at another venue of a routed symbol.
     is_breaker = own is None or own.source == "breaker"
-    return Denial("breaker", name) if is_breaker else Denial(cast("Reason", name))
+    return Rejection("breaker", name) if is_breaker else Rejection(cast("Reason", name))
 
 
 def apply(
     table: list[PreTradeCheck], desk: Desk, instrument: InstrumentState, entry: OrderIntent, passed: list[Checked]
-) -> Denial | None:
+) -> Rejection | None:
     """Run pre-trade checks in order, and return a denial for the first that fails. Add the others to `passed`."""
     for check in table:
         reading = check.measure(desk, instrument, entry)
@@ -59,24 +59,24 @@ def apply(
             continue
         is_passed, limit_value, value = reading
         if not is_passed:
-            return Denial(check.reason, check.limit, str(limit_value), str(value))
+            return Rejection(check.reason, check.limit, str(limit_value), str(value))
         passed.append(Checked(limit=check.limit, limit_value=str(limit_value), value=str(value)))
     return None
 
 
-def failures(desk: Desk, instrument: InstrumentState, entry: OrderIntent, denial: Denial) -> tuple[Checked, ...]:
+def failures(desk: Desk, instrument: InstrumentState, entry: OrderIntent, rejection: Rejection) -> tuple[Checked, ...]:
     """Return the check that rejected an entry (`denial`), followed by all other pre-trade checks that it would fail."""
-    denials = [denial]
+    rejections = [rejection]
     if instrument.market.price > 0.0 and entry.leg.price > ZERO:  # the checks need prices
         for check in desk.derived(single_checks) + desk.derived(count_checks):
             other = apply([check], desk, instrument, entry, [])
-            if other and other not in denials:
-                denials.append(other)
+            if other and other not in rejections:
+                rejections.append(other)
 
     # A denial for too small a size has already listed the limits that are full.
-    return denial.checks + tuple(
+    return rejection.checks + tuple(
         Checked(limit=each.limit, limit_value=each.limit_value, value=each.value, reason=each.reason)
-        for each in denials
+        for each in rejections
         if not each.checks
     )
 
@@ -93,12 +93,12 @@ def _restricted(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Read
 
 
 def _short_sale(_: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading | None:
-    return FAILED if entry.terms.side < 0 and not instrument.spec.shortable else None
+    return FAILED if entry.params.side < 0 and not instrument.spec.shortable else None
 
 
 def _hours(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> Reading | None:
     hours = instrument.entry_hours
-    if not hours or hours.closes_at(desk.now):
+    if not hours or hours.is_open(desk.now):
         return None
     minutes = -((desk.now - hours.next_open(desk.now)) // NS_PER_MIN)  # rounded up
     return False, "", f"opens in {minutes} min"
@@ -132,8 +132,8 @@ def _exchange_rate(desk: Desk, instrument: InstrumentState, _: OrderIntent) -> R
 
     # The `legs` of a rate are the one or two currency pairs that convert to the book's currency.
     for index, _is_inverse in desk.rates.legs.get(desk.rates.currency(instrument.index), ()):
-        if desk.listed[index].market.priced_at < oldest:
-            return False, "", desk.listed[index].name
+        if desk.instrument_list[index].market.priced_at < oldest:
+            return False, "", desk.instrument_list[index].name
     return None
 
 
@@ -151,18 +151,18 @@ def _collar(
     """Check that an order's price is within `most_bps` basis points of a reference price."""
     if not reference:
         return False, figure(most_bps), "no fresh quote"
-    terms = entry.terms
+    params = entry.params
 
     # A stop-limit entry is compared with its trigger, if the price has yet to reach that.
-    if terms.limit:
-        reference = _when_traded(terms, reference)
+    if params.limit:
+        reference = _when_traded(params, reference)
 
     # The order's price is its limit, else the quote that it would hit, else the last price.
     market_price = exact(instrument.market.price)
     if quote := _fresh_quote(desk, instrument):
         bid, ask = quote
-        market_price = ask if terms.side > 0 else bid
-    price = terms.limit or entry.limit or market_price
+        market_price = ask if params.side > 0 else bid
+    price = params.limit or entry.limit or market_price
 
     bps = abs(price - reference) * 10_000 / reference
     return bps <= most_bps, figure(most_bps), figure(bps)
@@ -181,19 +181,19 @@ def _mid(desk: Desk, instrument: InstrumentState) -> Decimal:
     return sum(_fresh_quote(desk, instrument), ZERO) / 2
 
 
-def _when_traded(terms: OrderTerms, reference: Decimal) -> Decimal:
+def _when_traded(params: OrderParams, reference: Decimal) -> Decimal:
     """Return a collar's reference as it will be when an entry trades. For a stop entry, that is its trigger."""
-    if not terms.trigger:
+    if not params.trigger:
         return reference
-    return max(reference, terms.trigger) if terms.side > 0 else min(reference, terms.trigger)
+    return max(reference, params.trigger) if params.side > 0 else min(reference, params.trigger)
 
 
-def collar_price(desk: Desk, instrument: InstrumentState, terms: OrderTerms) -> Decimal | None:
+def collar_price(desk: Desk, instrument: InstrumentState, params: OrderParams) -> Decimal | None:
     """Return the worst price that the price collars allow for an order; None without collars, or if the venue cannot
     apply them.
     """
     limits = desk.limits
-    side = terms.side
+    side = params.side
     if not (limits.collar_last_bps or limits.collar_mid_bps):
         return None
     account = desk.book.accounts.get(venue_of(instrument.name))
@@ -202,7 +202,7 @@ def collar_price(desk: Desk, instrument: InstrumentState, terms: OrderTerms) -> 
 
     # Of two collars the narrower one counts, rounded to a tick inside it.
     collars = (exact(instrument.market.price), limits.collar_last_bps), (_mid(desk, instrument), limits.collar_mid_bps)
-    edges = [moved_by_bps(_when_traded(terms, reference), side * bps) for reference, bps in collars if bps]
+    edges = [moved_by_bps(_when_traded(params, reference), side * bps) for reference, bps in collars if bps]
     nearest = min(edges) if side > 0 else max(edges)
     return level_on_tick(nearest, instrument.spec.at(desk.now).tick_size, -side)
 
@@ -267,14 +267,14 @@ def reward_to_risk(
 def _isolated_distance(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> Reading | None:
     """Measure the move that liquidates an isolated position, in percent. Only its leverage matters, not its size."""
     spec = instrument.spec
-    side = entry.terms.side
+    side = entry.params.side
     price = exact(instrument.market.price)
     if spec.kind == "spot" or spec.margin_mode == "cross":
         return None
 
     # Try one unit at the last price, and the position that it would add to. The nearer liquidation counts.
     parts = [margin.MarkedPosition(spec, Decimal(side), side * price * spec.multiplier, price)]
-    if instrument.held(side):
+    if instrument.position_on(side):
         parts.append(margin.MarkedPosition(spec, instrument.position.quantity, instrument.position.cost, price))
     move = min(side * (price - margin.price_after(part, margin.cushion(part, ZERO, ()))) for part in parts)
     least = desk.exact["min_liquidation_distance_pct"]

@@ -13,12 +13,12 @@ from quorum.agents.goals.progress import drop_leg
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import trades
-from quorum.agents.policy.rejections import EXIT_BARS, Denial, When, proposed_again, retry_bars
+from quorum.agents.policy.rejections import EXIT_BARS, Rejection, When, proposed_again, retry_bars
 from quorum.agents.policy.sizing import before_close, fill_timeout_s
 from quorum.agents.risk.checks import collar_price, failures
 from quorum.agents.state.goals import PriceLevel, StatedReason
-from quorum.agents.state.orders import OrderTerms
-from quorum.agents.state.risk import HeldBack
+from quorum.agents.state.orders import OrderParams
+from quorum.agents.state.risk import Deferral
 from quorum.agents.state.snapshot import NEVER
 from quorum.ledger.money import COST_STEP, FINEST_TICK, exact, plain
 from quorum.schemas.base import NS_PER_S, venue_of
@@ -30,19 +30,19 @@ from quorum.schemas.zones import utc_minute
 _NO_LEVEL = PriceLevel()
 
 
-def _why_exit(desk: Desk, instrument: InstrumentState, terms: OrderTerms) -> tuple[StatedReason, ExitKind | None]:
+def _why_exit(desk: Desk, instrument: InstrumentState, params: OrderParams) -> tuple[StatedReason, ExitKind | None]:
     """Return what has caused an exit, and its kind. The kind is None for a plain close."""
     trade = instrument.trade
     ended_by = trade.ended_by if trade else None
     restriction = desk.restriction_on(instrument, "close")
     if restriction or ended_by == "long only":
         return StatedReason(f"the position must be closed: {restriction or 'not shortable'}"), None
-    if terms.limit:
+    if params.limit:
         return instrument.goal.reason, "limit_exit"
 
     # Nothing has forced this exit: a target or a vote simply wants less.
     if ended_by in (None, "target"):
-        return _why_unwanted(instrument, -terms.side)
+        return _why_unwanted(instrument, -params.side)
 
     if trade and trade.exit_state and trade.exit_state.exit_kind and ended_by == "exit":
         return StatedReason(trade.exit_state.reason), trade.exit_state.exit_kind
@@ -86,7 +86,7 @@ def _why_entry(desk: Desk, instrument: InstrumentState) -> str:
 
 def _dated_reason(instrument: InstrumentState, reason: StatedReason) -> str:
     """Return a reason's text. If a bar has closed since it was given, its figures are old, and its time is added."""
-    if not reason.text or not 0 < reason.given_at < instrument.lead.market.closed_at:
+    if not reason.text or not 0 < reason.given_at < instrument.primary.market.closed_at:
         return reason.text
     when = f" (as of {utc_minute(reason.given_at)})"
     return reason.text[: MAX_NOTE_CHARS - len(when)] + when
@@ -102,12 +102,12 @@ def _vote_id(desk: Desk, instrument: InstrumentState) -> str:
 
 
 def propose_exit(
-    desk: Desk, instrument: InstrumentState, terms: OrderTerms, *, needs_confirmation: bool = False
+    desk: Desk, instrument: InstrumentState, params: OrderParams, *, needs_confirmation: bool = False
 ) -> TradeProposed:
     """Emit and return the `TradeProposed` for an order that reduces or closes a position, with the reason for it."""
     goal = instrument.goal
     name = instrument.name
-    reason, kind = _why_exit(desk, instrument, terms)
+    reason, kind = _why_exit(desk, instrument, params)
     is_forced = desk.restriction_on(instrument, "close")
     return desk.emit(
         TradeProposed,
@@ -127,9 +127,9 @@ def propose_exit(
     )
 
 
-def approve_exit(desk: Desk, instrument: InstrumentState, terms: OrderTerms, quantity: Decimal) -> TradeApproved:
+def approve_exit(desk: Desk, instrument: InstrumentState, params: OrderParams, quantity: Decimal) -> TradeApproved:
     """Approve an exit. No limit ever holds one back."""
-    proposal = propose_exit(desk, instrument, terms)
+    proposal = propose_exit(desk, instrument, params)
     name = instrument.name
     return desk.emit(
         TradeApproved,
@@ -137,11 +137,11 @@ def approve_exit(desk: Desk, instrument: InstrumentState, terms: OrderTerms, qua
         proposal.id,
         instrument=name,
         proposal=proposal.id,
-        side="buy" if terms.side > 0 else "sell",
+        side="buy" if params.side > 0 else "sell",
         quantity=plain(quantity),
         price=plain(exact(proposal.price)),
         reduce_only=True,
-        limit_price=terms.limit,
+        limit_price=params.limit,
         exit_kind=proposal.exit_kind,
         request=proposal.request,
     )
@@ -164,11 +164,11 @@ def propose(desk: Desk, instrument: InstrumentState, entry: OrderIntent, *, need
         return entry.proposal
     goal = instrument.goal
     trade = instrument.trade
-    terms = entry.terms
+    params = entry.params
     name = instrument.name
     reason = _why_entry(desk, instrument)
-    vote = votes.backing(desk, instrument, terms.side) if instrument.signal.vote else None
-    adds = instrument.held_or_ordered(terms.side)
+    vote = votes.backing(desk, instrument, params.side) if instrument.signal.vote else None
+    adds = instrument.position_with_entries(params.side)
     if trade and trade.rolled and name in desk.predecessors:
         reason = f"roll from {desk.predecessors[name].name}"
     proposal = desk.emit(
@@ -177,13 +177,13 @@ def propose(desk: Desk, instrument: InstrumentState, entry: OrderIntent, *, need
         goal.cause,
         instrument=name,
         mode=desk.book.strategy.mode,
-        target="long" if terms.side > 0 else "short",
-        conviction=votes.conviction(desk, instrument, terms.side),
+        target="long" if params.side > 0 else "short",
+        conviction=votes.conviction(desk, instrument, params.side),
         confidence=vote.confidence if vote and vote.size_hint is not None else None,
         price=instrument.market.price or float(FINEST_TICK),
         reason=reason,
-        limit_price=terms.limit and float(terms.limit),
-        trigger_price=terms.trigger and float(terms.trigger),
+        limit_price=params.limit and float(params.limit),
+        trigger_price=params.trigger and float(params.trigger),
         adds=bool(adds),
         weight=_weight(instrument),
         consensus=_vote_id(desk, instrument),
@@ -191,7 +191,7 @@ def propose(desk: Desk, instrument: InstrumentState, entry: OrderIntent, *, need
         needs_confirmation=needs_confirmation,
     )
     if desk.keeps_trades and not adds:
-        trades.show_recalled(desk, instrument, terms.side, proposal.id)
+        trades.show_recalled(desk, instrument, params.side, proposal.id)
     entry.proposal = proposal.id
     return proposal.id
 
@@ -213,10 +213,10 @@ def approve_entry(
     proposal = propose(desk, instrument, entry)
     _count_order(desk)
 
-    terms = entry.terms
+    params = entry.params
     stop = entry.stop or _NO_LEVEL
     profit = entry.take_profit or _NO_LEVEL
-    collar = collar_price(desk, instrument, terms)
+    collar = collar_price(desk, instrument, params)
 
     # An order that waits for an auction or for the open gets its time to be placed from then on.
     place_from, _ = auctions.when_to_place(desk, instrument)
@@ -229,7 +229,7 @@ def approve_entry(
         proposal,
         instrument=instrument.name,
         proposal=proposal,
-        side="buy" if terms.side > 0 else "sell",
+        side="buy" if params.side > 0 else "sell",
         quantity=plain(quantity),
         price=plain(exact(instrument.market.price)),
         reduce_only=False,
@@ -241,13 +241,13 @@ def approve_entry(
         take_profit_price=profit.price,
         take_profit_distance=profit.distance,
         take_profit_pct=profit.percent,
-        limit_price=terms.limit or entry.limit,
+        limit_price=params.limit or entry.limit,
         style=desk.book.execution.style if entry.limit else "",
         routes=entry.routes,
         request=instrument.goal.request,
-        trigger_price=terms.trigger,
+        trigger_price=params.trigger,
         collar_price=collar,
-        adds_to=plain(instrument.held_or_ordered(terms.side)) or None,
+        adds_to=plain(instrument.position_with_entries(params.side)) or None,
         max_notional=_bound_at_venue(desk, instrument, max_notional),
         max_cost=max_cost,
         place_by=sent_at + desk.limits.max_order_delay_s * NS_PER_S,
@@ -276,7 +276,7 @@ def _order_expiry(desk: Desk, entry: OrderIntent, sent_at: int, *, has_collar: b
     expires_at = NEVER
     if entry.limit:
         expires_at = instrument.clock.after(desk.now, styles.lifetime_s(desk) * NS_PER_S)
-    elif has_collar and not (entry.terms.limit or entry.terms.trigger):
+    elif has_collar and not (entry.params.limit or entry.params.trigger):
         expires_at = instrument.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
 
     # No entry may fill once the book must be flat for the night, or outside its trading hours.
@@ -306,56 +306,56 @@ def _in_quote_currency(desk: Desk, instrument: InstrumentState, cash: Decimal) -
 
 
 def reject(
-    desk: Desk, instrument: InstrumentState, entry: OrderIntent, denial: Denial, earlier: HeldBack | None
+    desk: Desk, instrument: InstrumentState, entry: OrderIntent, rejection: Rejection, earlier: Deferral | None
 ) -> None:
     """Reject an entry. Drop it if the reason is final, and otherwise check it again once the reason may have passed.
 
     `earlier` is why the instrument was held back at the decision before, if it was.
     """
     goal = instrument.goal
-    side = entry.terms.side
-    when = proposed_again(denial.reason)
+    side = entry.params.side
+    when = proposed_again(rejection.reason)
     is_final = goal.request and when is not When.EXIT  # a manual trade is tried once
 
     # A rejection that only repeats the earlier one is logged once an hour, or once a bar if bars are longer.
     # `logs_from` counts closed bars. A proposal that is already in the log always gets its rejection.
     logs_from = 0
     if earlier and earlier.cause == goal.cause:
-        logs_from = earlier.reasons.get(denial.reason, 0)
+        logs_from = earlier.reasons.get(rejection.reason, 0)
     if instrument.market.bars >= logs_from or entry.proposal or is_final:
         logs_from = instrument.market.bars + retry_bars(desk.bar_s)
-        log_rejected_entry(desk, instrument, entry, denial)
+        log_rejected_entry(desk, instrument, entry, rejection)
         instrument.pending.confirmations = [x for x in instrument.pending.confirmations if x.proposal != entry.proposal]
 
     # Some reasons end a new position's signal for good. A vote's stop says nothing against the strategy's signal.
     first_leg = next((leg for leg in goal.entries if leg.side == side), None)
-    opens_position = entry.leg is first_leg and not instrument.held_or_ordered(side)
-    is_due_to_vote = denial.limit == "stop_price" and is_voted_stop(instrument, entry.leg, entry.stop)
+    opens_position = entry.leg is first_leg and not instrument.position_with_entries(side)
+    is_due_to_vote = rejection.limit == "stop_price" and is_voted_stop(instrument, entry.leg, entry.stop)
     is_signal_intact = is_due_to_vote and goal.source == "strategy"
     if is_final or (when is When.NEW_SIGNAL and opens_position and not is_signal_intact):
-        has_passed_level = denial.limit in ("stop_price", "take_profit_price")
+        has_passed_level = rejection.limit in ("stop_price", "take_profit_price")
         drop_leg(desk, instrument, entry.leg, "passed" if has_passed_level else "refused")
         return
 
     # Otherwise the entry stays wanted. A wait for exits keeps its first start, so that it can time out.
-    instrument.held_back = instrument.held_back or HeldBack(goal.cause)
-    instrument.held_back.reasons[denial.reason] = logs_from
+    instrument.deferral = instrument.deferral or Deferral(goal.cause)
+    instrument.deferral.reasons[rejection.reason] = logs_from
     if when is When.EXIT:
-        instrument.held_back.for_exits_since = (earlier and earlier.for_exits_since) or desk.now
-    _plan_retry(desk, instrument, denial, instrument.held_back)
+        instrument.deferral.for_exits_since = (earlier and earlier.for_exits_since) or desk.now
+    _plan_retry(desk, instrument, rejection, instrument.deferral)
 
 
-def _plan_retry(desk: Desk, instrument: InstrumentState, denial: Denial, wait: HeldBack) -> None:
+def _plan_retry(desk: Desk, instrument: InstrumentState, rejection: Rejection, wait: Deferral) -> None:
     """Ask for a decision at the first time, price or bar at which the reason for a denial may have passed."""
-    when = proposed_again(denial.reason)
+    when = proposed_again(rejection.reason)
     if when is When.EXIT:
         agenda.set_timer(desk, patience_ends(desk, instrument, wait.for_exits_since), instrument)
-    elif denial.reason == "stale price":
+    elif rejection.reason == "stale price":
         instrument.watch_next_price()
-    elif denial.limit == "hours" and instrument.entry_hours:
+    elif rejection.limit == "hours" and instrument.entry_hours:
         agenda.set_timer(desk, instrument.entry_hours.next_open(desk.now), instrument)
     elif when is When.LATER:
-        instrument.watch_close(wait.reasons[denial.reason])
+        instrument.watch_close(wait.reasons[rejection.reason])
     elif when is not When.EVENT:
         instrument.watch_next_close()
 
@@ -364,18 +364,23 @@ def _plan_retry(desk: Desk, instrument: InstrumentState, denial: Denial, wait: H
         agenda.wait_for_headroom(desk, instrument)
 
 
-def log_rejected_entry(desk: Desk, instrument: InstrumentState, entry: OrderIntent, denial: Denial) -> None:
+def log_rejected_entry(desk: Desk, instrument: InstrumentState, entry: OrderIntent, rejection: Rejection) -> None:
     """Emit an entry's proposal and its rejection."""
     if desk.limits.log_checks:
-        denial = replace(denial, checks=failures(desk, instrument, entry, denial))
+        rejection = replace(rejection, checks=failures(desk, instrument, entry, rejection))
     proposal = propose(desk, instrument, entry)
     log_rejection(
-        desk, instrument, proposal, denial, instrument.goal.request, instrument.held_or_ordered(entry.terms.side)
+        desk,
+        instrument,
+        proposal,
+        rejection,
+        instrument.goal.request,
+        instrument.position_with_entries(entry.params.side),
     )
 
 
 def log_rejection(
-    desk: Desk, instrument: InstrumentState, proposal: str, denial: Denial, request: str, adds_to: Decimal
+    desk: Desk, instrument: InstrumentState, proposal: str, rejection: Rejection, request: str, adds_to: Decimal
 ) -> None:
     """Emit the `TradeRejected` for the proposal with the id `proposal`.
 
@@ -383,7 +388,7 @@ def log_rejection(
     would have added to, or 0 for a new position.
     """
     name = instrument.name
-    why = asdict(denial)
+    why = asdict(rejection)
     desk.emit(
         TradeRejected, name, proposal, instrument=name, proposal=proposal, adds=bool(adds_to), request=request, **why
     )
@@ -396,5 +401,5 @@ def patience_ends(desk: Desk, instrument: InstrumentState, since: int) -> int:
 
 def awaits_exits(desk: Desk) -> bool:
     """Return whether any entry is waiting for other positions to close, to free headroom under the risk limits."""
-    waits = (desk.instruments[name].held_back for name in desk.waiting)
+    waits = (desk.instruments[name].deferral for name in desk.waiting)
     return any(wait.for_exits_since for wait in waits if wait)

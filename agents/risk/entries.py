@@ -13,11 +13,11 @@ from quorum.agents.goals.sizer import is_too_small
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
 from quorum.agents.memory import recall
-from quorum.agents.policy.rejections import NO_ROOM, WAITING_FOR_EXITS, Denial
+from quorum.agents.policy.rejections import NO_ROOM, WAITING_FOR_EXITS, Rejection
 from quorum.agents.risk import approvals, cash, checks, decisions, slots
 from quorum.agents.risk.headroom import ApprovedSize, Asks, Bound, Headroom
 from quorum.agents.risk.limits import Exposure, Limit, exposure_of
-from quorum.agents.state.risk import HeldBack
+from quorum.agents.state.risk import Deferral
 from quorum.ledger.money import UNLIMITED, ZERO, figure, floor_to_step, level_on_tick, plain, to_cent
 from quorum.schemas.events.decisions import Checked, Clamp, Route, TradeApproved
 from quorum.schemas.events.weights import IncreasesProposed
@@ -31,13 +31,13 @@ MANY_LOTS = 10
 class Screening(Struct, gc=False):
     """What risk has found out about an instrument's entries before they are sized."""
 
-    denial: Denial | None
+    rejection: Rejection | None
     """Why none of them may be placed, if that is so."""
     side: int
     """That of the first entry. `passed` and `routes` apply only to the entries on this side."""
     passed: list[Checked]
     routes: tuple[Route, ...]
-    held_back: HeldBack | None
+    deferral: Deferral | None
     """Why the instrument was held back at the decision before."""
 
 
@@ -46,18 +46,20 @@ def log_increases(desk: Desk, intents: dict[InstrumentState, list[OrderIntent]])
     if next(iter(intents)).goal.unit != "weight":
         return
     firsts = (own[0] for own in intents.values())
-    quantities = {first.instrument.name: plain(first.quantity * first.terms.side) for first in firsts}
+    quantities = {first.instrument.name: plain(first.quantity * first.params.side) for first in firsts}
     desk.emit(IncreasesProposed, desk.book.name, desk.cause, quantities=quantities)
 
 
 def screen(desk: Desk, instrument: InstrumentState, first: OrderIntent) -> Screening:
     """Run the checks that need no size on an instrument's first entry: restrictions, and the book's past trades."""
-    screening = Screening(checks.halted(desk, instrument), first.leg.side, [], first.routes, instrument.held_back)
-    instrument.held_back = None
+    screening = Screening(checks.halted(desk, instrument), first.leg.side, [], first.routes, instrument.deferral)
+    instrument.deferral = None
 
     # A rejection by past trades takes priority over a halt. Otherwise the signal would be retried when the halt ends.
     if desk.keeps_trades and _is_new_signal(instrument, first):
-        screening.denial = recall.check_entry(desk, instrument, first.leg.side, screening.passed) or screening.denial
+        screening.rejection = (
+            recall.check_entry(desk, instrument, first.leg.side, screening.passed) or screening.rejection
+        )
     return screening
 
 
@@ -67,20 +69,20 @@ def check(
     """Run the pass-or-fail checks on an instrument's sized entries. Reject those that fail, and return the others."""
     if instrument.pending.confirmations:
         entries = approvals.not_awaiting_person(instrument, entries)
-    if screening.denial and entries:
-        decisions.reject(desk, instrument, entries[0], screening.denial, screening.held_back)
+    if screening.rejection and entries:
+        decisions.reject(desk, instrument, entries[0], screening.rejection, screening.deferral)
         return []
 
     passed = []
     refused_sides = []
     for entry in entries:
-        side = entry.terms.side
+        side = entry.params.side
         if side in refused_sides:  # it was sized on top of a leg that is refused
             continue
-        denial = _prepare(desk, entry, screening)
+        rejection = _prepare(desk, entry, screening)
 
         # An add that is too small to trade counts as done. Such a new position is rejected later, with the limits.
-        if is_too_small(instrument, entry.quantity, entry.leg.price) and instrument.held_or_ordered(side):
+        if is_too_small(instrument, entry.quantity, entry.leg.price) and instrument.position_with_entries(side):
             _leave_out(desk, instrument, entry)
             continue
 
@@ -90,28 +92,28 @@ def check(
             refused_sides.append(side)
             continue
 
-        denial = denial or checks.apply(desk.derived(checks.single_checks), desk, instrument, entry, entry.passed)
-        if denial:
-            decisions.reject(desk, instrument, entry, denial, entry.held_back)
+        rejection = rejection or checks.apply(desk.derived(checks.single_checks), desk, instrument, entry, entry.passed)
+        if rejection:
+            decisions.reject(desk, instrument, entry, rejection, entry.deferral)
             refused_sides.append(side)
         else:
             passed.append(entry)
     return passed
 
 
-def _prepare(desk: Desk, entry: OrderIntent, screening: Screening) -> Denial | None:
+def _prepare(desk: Desk, entry: OrderIntent, screening: Screening) -> Rejection | None:
     """Give an entry its limit price and the results of the screening. Return a denial if past trades are against it."""
     instrument = entry.instrument
     entry.limit = styles.limit_price(desk, instrument, entry.leg)
-    entry.held_back = screening.held_back
-    if entry.terms.side == screening.side:
+    entry.deferral = screening.deferral
+    if entry.params.side == screening.side:
         entry.routes = screening.routes
         entry.passed = list(screening.passed)
         return None
 
     # A stop entry on the other side is a signal of its own.
     if desk.keeps_trades and _is_new_signal(instrument, entry):
-        return recall.check_entry(desk, instrument, entry.terms.side, entry.passed)
+        return recall.check_entry(desk, instrument, entry.params.side, entry.passed)
     return None
 
 
@@ -160,21 +162,21 @@ def _fit_whole(headroom: Headroom, batch: list[OrderIntent], opening: list[Order
     return not any(_lack_of_room(headroom, entry, shares) for entry in opening)
 
 
-def _lack_of_room(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks]) -> Denial | None:
+def _lack_of_room(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks]) -> Rejection | None:
     """Return a denial if other positions leave too little of a limit or of the cash for the whole of an entry."""
     exposure = _exposure(headroom.desk, entry)
-    bounds = list(headroom.bounds(exposure, entry.terms.side))
+    bounds = list(headroom.bounds(exposure, entry.params.side))
 
     # A limit on the instrument itself, such as `max_position_pct`, says what a whole position is.
     caps = [bound.left for bound in bounds if not bound.limit.is_shared]
     least = slots.WHOLE * min([entry.quantity * exposure.unit, *caps])
 
     for bound in bounds:
-        share = shares.get(bound.limit, {}).get((entry.instrument.name, entry.terms.side), bound.left)
+        share = shares.get(bound.limit, {}).get((entry.instrument.name, entry.params.side), bound.left)
         if min(share, bound.left) < least:
-            return Denial(NO_ROOM, bound.limit.name, bound.limit.text, _measured_text(headroom, bound, least))
+            return Rejection(NO_ROOM, bound.limit.name, bound.limit.text, _measured_text(headroom, bound, least))
     if entry.max_cost is not None and entry.max_cost < least:
-        return Denial(NO_ROOM)
+        return Rejection(NO_ROOM)
     return None
 
 
@@ -183,7 +185,7 @@ def _approve_together(
 ) -> Iterator[tuple[OrderIntent, TradeApproved]]:
     """Divide the headroom and the cash among entries, and yield those that are approved."""
     headroom = Headroom(desk, equity)
-    shares = _divide_headroom(headroom, entries) if len(desk.listed) > 1 else {}
+    shares = _divide_headroom(headroom, entries) if len(desk.instrument_list) > 1 else {}
     reductions = {limit: headroom.oldest_reduction(limit) for limit in shares}
     cash.divide(desk, entries)
 
@@ -197,20 +199,20 @@ def _approve_together(
 
         if answer is None:  # a person or the user's risk file has been asked
             asked.add((instrument, entry.leg.side))
-        elif isinstance(answer, Denial):
-            decisions.reject(desk, instrument, entry, answer, entry.held_back)
+        elif isinstance(answer, Rejection):
+            decisions.reject(desk, instrument, entry, answer, entry.deferral)
         else:
             yield entry, _approve(headroom, entry, answer, shares)
             headroom.changed(instrument)
 
 
-def dry_run(desk: Desk, entry: OrderIntent) -> ApprovedSize | Denial:
+def dry_run(desk: Desk, entry: OrderIntent) -> ApprovedSize | Rejection:
     """Return the size that the checks and limits would allow one entry, or a denial. Nothing is logged or approved."""
     instrument = entry.instrument
-    denial = checks.halted(desk, instrument) or checks.apply(
+    rejection = checks.halted(desk, instrument) or checks.apply(
         desk.derived(checks.single_checks), desk, instrument, entry, []
     )
-    return denial or _cut_to_limits(Headroom(desk, max(valuation.equity(desk), ZERO)), entry, {})
+    return rejection or _cut_to_limits(Headroom(desk, max(valuation.equity(desk), ZERO)), entry, {})
 
 
 def _leave_out(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> None:
@@ -218,7 +220,7 @@ def _leave_out(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> N
     leg = entry.leg
 
     # A rest of less than one lot beside a large position is rounding, and is not worth a rejection in the log.
-    is_many_lots = instrument.held(leg.side) >= MANY_LOTS * instrument.spec.lot_size
+    is_many_lots = instrument.position_on(leg.side) >= MANY_LOTS * instrument.spec.lot_size
     is_rounding = leg is instrument.goal.market_leg and not entry.quantity and is_many_lots
     is_whole_add = not (leg.is_approved or leg.has_filled or is_rounding)
     if is_whole_add and instrument.goal.unit == "fraction":
@@ -226,26 +228,26 @@ def _leave_out(desk: Desk, instrument: InstrumentState, entry: OrderIntent) -> N
         least = plain(getattr(instrument.spec, name))
         notional = entry.quantity * valuation.unit_value(desk, instrument, leg.price)
         decisions.log_rejected_entry(
-            desk, instrument, entry, Denial("too small", name, f"{least:f}", str(to_cent(notional)))
+            desk, instrument, entry, Rejection("too small", name, f"{least:f}", str(to_cent(notional)))
         )
     settle_for(instrument, leg, leg.quantity - entry.quantity)
 
 
 def _is_new_signal(instrument: InstrumentState, entry: OrderIntent) -> bool:
     """Return whether an entry opens a new position for the strategy. An add, a roll and a manual trade do not."""
-    goes_on = instrument.held_or_ordered(entry.leg.side) or (instrument.trade and instrument.trade.rolled)
+    goes_on = instrument.position_with_entries(entry.leg.side) or (instrument.trade and instrument.trade.rolled)
     return not (goes_on or instrument.goal.request)
 
 
 def _exposure(desk: Desk, entry: OrderIntent) -> Exposure:
     """Return the exposure that an entry adds to, valued at its own price if that lies above the market."""
-    terms = entry.terms
+    params = entry.params
 
     # Only a buy stop and a sell limit wait for a higher price.
-    if terms.trigger:
-        price_above = terms.trigger if terms.side > 0 else None
+    if params.trigger:
+        price_above = params.trigger if params.side > 0 else None
     else:
-        price_above = terms.limit if terms.side < 0 else None
+        price_above = params.limit if params.side < 0 else None
     return exposure_of(desk, entry.instrument, price_above or ZERO)
 
 
@@ -255,7 +257,7 @@ def _divide_headroom(headroom: Headroom, entries: list[OrderIntent]) -> dict[Lim
     exposures: dict[str, Exposure] = {}
     for entry in entries:
         name = entry.instrument.name
-        side = entry.terms.side
+        side = entry.params.side
         exposure = _exposure(headroom.desk, entry)
         exposures[name] = exposure
 
@@ -272,23 +274,23 @@ def _divide_headroom(headroom: Headroom, entries: list[OrderIntent]) -> dict[Lim
 
 def _wait_or_cut(
     headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks], reductions: dict[Limit, list[tuple[int, str]]]
-) -> ApprovedSize | Denial:
+) -> ApprovedSize | Rejection:
     """Return the size that the limits allow an entry, unless it should wait for headroom that is about to be freed.
 
     `reductions` has, for each limit in `shares`, the times and instruments of the oldest orders that will free it.
     """
     desk = headroom.desk
     instrument = entry.instrument
-    waits_since = (entry.held_back and entry.held_back.for_exits_since) or desk.now
+    waits_since = (entry.deferral and entry.deferral.for_exits_since) or desk.now
 
     # It waits only for orders from before its wait began. Otherwise new weights with each bar would wait for ever.
     may_get_more = False
     for limit, granted in shares.items():
         placed = [at for at, name in reductions[limit] if name != instrument.name]
-        if placed and (instrument.name, entry.terms.side) in granted:
+        if placed and (instrument.name, entry.params.side) in granted:
             may_get_more = True
             if min(placed) <= waits_since and desk.now < decisions.patience_ends(desk, instrument, waits_since):
-                return Denial(WAITING_FOR_EXITS, limit.name, figure(limit.value))
+                return Rejection(WAITING_FOR_EXITS, limit.name, figure(limit.value))
 
     # When its wait has ended, a portfolio's entry takes the headroom that there is, and orders the rest later.
     cut = _cut_to_limits(headroom, entry, shares)
@@ -297,15 +299,15 @@ def _wait_or_cut(
     return cut
 
 
-def _cut_to_limits(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks]) -> ApprovedSize | Denial:
+def _cut_to_limits(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, Asks]) -> ApprovedSize | Rejection:
     """Return what the limits and its share of the headroom leave of an entry, unless that is too small to trade."""
     desk = headroom.desk
     instrument = entry.instrument
-    side = entry.terms.side
-    if denial := checks.apply(desk.derived(checks.count_checks), desk, instrument, entry, entry.passed):
-        return denial
-    if slots.needs_slot(desk, instrument) and (denial := _lack_of_room(headroom, entry, shares)):
-        return denial
+    side = entry.params.side
+    if rejection := checks.apply(desk.derived(checks.count_checks), desk, instrument, entry, entry.passed):
+        return rejection
+    if slots.needs_slot(desk, instrument) and (rejection := _lack_of_room(headroom, entry, shares)):
+        return rejection
 
     exposure = _exposure(desk, entry)
     price = _order_price(desk, entry) or exposure.price
@@ -347,8 +349,8 @@ def _cut_to_limits(headroom: Headroom, entry: OrderIntent, shares: dict[Limit, A
 
 def _order_price(desk: Desk, entry: OrderIntent) -> Decimal | None:
     """Return the price at which the venue values an entry's order, or None if that is the last price."""
-    terms = entry.terms
-    return terms.limit or entry.limit or checks.collar_price(desk, entry.instrument, terms) or terms.trigger
+    params = entry.params
+    return params.limit or entry.limit or checks.collar_price(desk, entry.instrument, params) or params.trigger
 
 
 def _max_notional(headroom: Headroom, bounds: list[Bound], held: Decimal, notional: Decimal) -> Decimal:
@@ -371,17 +373,17 @@ def _too_small(
     quantity: Decimal,
     notional: Decimal,
     full: tuple[Checked, ...],
-) -> Denial:
+) -> Rejection:
     """Return the denial of an entry that is below the venue's minimum, in the name of the limit that made it so."""
     if not headroom.equity:
-        return Denial("no equity is left")
+        return Rejection("no equity is left")
     if tightest:
         name = tightest.name
         value = tightest.value
     else:
         name = "min_notional" if quantity else "lot_size"
         value = getattr(instrument.spec, name)
-    return Denial("too small", name, f"{plain(value):f}", str(to_cent(notional)), full)
+    return Rejection("too small", name, f"{plain(value):f}", str(to_cent(notional)), full)
 
 
 def _measured_text(headroom: Headroom, bound: Bound, notional: Decimal) -> str:

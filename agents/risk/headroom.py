@@ -171,8 +171,8 @@ class Headroom:
         users = (name for name, used in self._used[limit].items() if used > ZERO)
         for name in users:
             for order in self.desk.instruments[name].orders.working.values():
-                is_canceled_entry = order.terms.role == "entry" and order.is_canceling
-                is_market_exit = order.terms.role != "entry" and not (order.terms.limit or order.is_canceling)
+                is_canceled_entry = order.params.role == "entry" and order.is_canceling
+                is_market_exit = order.params.role != "entry" and not (order.params.limit or order.is_canceling)
                 if is_canceled_entry or is_market_exit:
                     placed_at.setdefault(name, order.placed_at)
         return sorted((at, name) for name, at in placed_at.items())[:2]

@@ -49,14 +49,14 @@ def exposure_of(desk: Desk, instrument: InstrumentState, highest: Decimal = ZERO
     long = max(ZERO, position)
     short = ZERO if position > ZERO else -position
     for order in instrument.orders.working.values():
-        terms = order.terms
-        if terms.role != "entry":
+        params = order.params
+        if params.role != "entry":
             continue
-        if terms.side > 0:
+        if params.side > 0:
             long += order.open
         else:
             short += order.open
-        highest = max(highest, terms.trigger or terms.limit or ZERO)
+        highest = max(highest, params.trigger or params.limit or ZERO)
 
     price = exact(instrument.market.price)
     return Exposure(instrument, price, valuation.unit_value(desk, instrument, max(highest, abs(price))), long, short)
@@ -116,7 +116,7 @@ class Weighted(Limit):
 
     def __init__(self, desk: Desk, name: str, value: Decimal, weight: Callable[[InstrumentState], Decimal]) -> None:
         super().__init__(desk, name, value)
-        self._rates = [weight(each) for each in desk.listed]
+        self._rates = [weight(each) for each in desk.instrument_list]
 
     def rate(self, exposure: Exposure, side: int) -> Decimal:
         return self._rates[exposure.instrument.index]
@@ -173,8 +173,8 @@ class Net(Limit):
         instrument = exposure.instrument
 
         # The hedge is the opposite position, less what its working exits will close.
-        exits = (x.open for x in instrument.orders.working.values() if x.terms.role == "exit")
-        hedge = max(instrument.held(-self._side) - sum(exits, ZERO), ZERO)
+        exits = (x.open for x in instrument.orders.working.values() if x.params.role == "exit")
+        hedge = max(instrument.position_on(-self._side) - sum(exits, ZERO), ZERO)
         return exposure.on(self._side) - hedge * valuation.unit_value(self.desk, instrument, abs(exposure.price))
 
 

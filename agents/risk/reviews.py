@@ -8,7 +8,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import rescale
 from quorum.agents.goals.sizer import kept, loss_at_stop
 from quorum.agents.instrument import InstrumentState
-from quorum.agents.policy.rejections import RETRY_S, Denial
+from quorum.agents.policy.rejections import RETRY_S, Rejection
 from quorum.agents.risk.approvals import caps_at_stop
 from quorum.agents.risk.checks import halted, reward_to_risk
 from quorum.agents.risk.headroom import ROUNDING, Headroom, scale_of_weights
@@ -37,7 +37,7 @@ def scale_again(desk: Desk) -> None:
     weights = {name: leg.size for name, stated in targets.items() for leg in stated.target.legs if leg.size}
     scale, _ = scale_of_weights(desk, weights)
     for name, stated in targets.items():
-        rescale(desk.instruments[name].trading, stated, scale)
+        rescale(desk.instruments[name].routed_listing, stated, scale)
 
 
 def allows_wider_stop(desk: Desk, instrument: InstrumentState, trade: Trade, stop: Decimal | None) -> bool | None:
@@ -49,21 +49,26 @@ def allows_wider_stop(desk: Desk, instrument: InstrumentState, trade: Trade, sto
     entry_price = max(entry_price, FINEST_TICK)
 
     # A stop that can lose money must meet every limit that an entry's stop must meet.
-    denial = halted(desk, instrument)
+    rejection = halted(desk, instrument)
     risks_loss = stop is None or trade.side * (stop - entry_price) < ZERO
-    if risks_loss and not denial:
-        denial = _too_wide(desk, instrument, trade, entry_price, stop)
-    if risks_loss and not denial and desk.book.risk.code:
+    if risks_loss and not rejection:
+        rejection = _too_wide(desk, instrument, trade, entry_price, stop)
+    if risks_loss and not rejection and desk.book.risk.code:
         exceeded = caps_at_stop(desk, instrument, trade.side, entry_price, stop)
         if exceeded is None:
             return None
         if exceeded:
-            denial = Denial("risk rule", exceeded[0].check, value=exceeded[0].reason)
+            rejection = Rejection("risk rule", exceeded[0].check, value=exceeded[0].reason)
 
     name = instrument.name
     proposal = desk.emit(StopProposed, name, desk.cause, instrument=name, stop_price=stop)
-    if denial:
-        why = {"reason": denial.reason, "limit": denial.limit, "limit_value": denial.limit_value, "value": denial.value}
+    if rejection:
+        why = {
+            "reason": rejection.reason,
+            "limit": rejection.limit,
+            "limit_value": rejection.limit_value,
+            "value": rejection.value,
+        }
         desk.emit(TradeRejected, name, proposal.id, instrument=name, proposal=proposal.id, adds=True, **why)
         return False
     desk.emit(StopApproved, name, proposal.id, instrument=name, stop_price=stop)
@@ -72,22 +77,22 @@ def allows_wider_stop(desk: Desk, instrument: InstrumentState, trade: Trade, sto
 
 def _too_wide(
     desk: Desk, instrument: InstrumentState, trade: Trade, entry: Decimal, stop: Decimal | None
-) -> Denial | None:
+) -> Rejection | None:
     """Return a denial if a position with this entry price would risk too much at a new stop, or gain too little."""
     if desk.limits.sizing == "risk_per_trade":
         # Without a stop, the whole entry price counts as the loss per unit.
         loss = loss_at_stop(desk, instrument, trade.side, entry, PriceLevel(stop)) if stop else float(entry)
         most = desk.exact["risk_per_trade_pct"]
-        quantity = max(kept(instrument, trade.side).quantity, instrument.held_or_ordered(trade.side))
+        quantity = max(kept(instrument, trade.side).quantity, instrument.position_with_entries(trade.side))
         if (
-            isinstance(loss, Denial)
+            isinstance(loss, Rejection)
             or quantity * valuation.unit_value(desk, instrument, exact(loss)) * 100 > valuation.equity(desk) * most
         ):
-            return Denial("the stop is too wide", "risk_per_trade_pct", figure(most))
+            return Rejection("the stop is too wide", "risk_per_trade_pct", figure(most))
     if desk.limits.min_reward_to_risk:
         is_passed, least, ratio = reward_to_risk(desk, instrument, entry, stop, trade.take_profit)
         if not is_passed:
-            return Denial("the stop is too wide", "min_reward_to_risk", str(least), str(ratio))
+            return Rejection("the stop is too wide", "min_reward_to_risk", str(least), str(ratio))
     return None
 
 
@@ -107,8 +112,8 @@ def oversized(desk: Desk) -> Iterator[InstrumentState]:
         instrument = desk.instruments[name]
         if not instrument.orders.working:
             continue
-        entries = [x for x in instrument.orders.working.values() if x.terms.role == "entry" and not x.is_canceling]
-        for side in dict.fromkeys(order.terms.side for order in entries):
+        entries = [x for x in instrument.orders.working.values() if x.params.role == "entry" and not x.is_canceling]
+        for side in dict.fromkeys(order.params.side for order in entries):
             headroom = headroom or Headroom(desk, max(valuation.equity(desk), ZERO) * ROUNDING)
             bounds = headroom.bounds(_at_own_prices(desk, instrument, side), side)
 
@@ -123,11 +128,11 @@ def _at_own_prices(desk: Desk, instrument: InstrumentState, side: int) -> Exposu
     exposure = exposure_of(desk, instrument)
     prices = []
     for order in instrument.orders.working.values():
-        terms = order.terms
-        if terms.role == "entry" and terms.side == side:
+        params = order.params
+        if params.role == "entry" and params.side == side:
             # A buy stop and a sell limit fill above the market, and the other two below it.
-            own_price = terms.trigger or terms.limit or exposure.price
-            fills_above = bool(terms.trigger) == (side > 0)
+            own_price = params.trigger or params.limit or exposure.price
+            fills_above = bool(params.trigger) == (side > 0)
             prices.append(max(own_price, exposure.price) if fills_above else min(own_price, exposure.price))
     exposure.unit = valuation.unit_value(desk, instrument, abs(max(prices)))
     return exposure

@@ -11,7 +11,7 @@ from quorum.agents.goals.conversions import move_to_listing, tried_at
 from quorum.agents.goals.sizer import size_entries
 from quorum.agents.instrument import InstrumentState
 from quorum.agents.intents import OrderIntent
-from quorum.agents.policy.rejections import MAX_LAG_NS, Denial
+from quorum.agents.policy.rejections import MAX_LAG_NS, Rejection
 from quorum.agents.risk.decisions import reject
 from quorum.agents.risk.entries import dry_run
 from quorum.agents.risk.headroom import ApprovedSize
@@ -28,9 +28,9 @@ def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -
         return []
 
     # A position that has begun here stays here.
-    is_entering = any(order.terms.role == "entry" for order in instrument.orders.working.values())
+    is_entering = any(order.params.role == "entry" for order in instrument.orders.working.values())
     is_asked = instrument.pending.confirmations or instrument.pending.checks
-    if is_entering or is_asked or instrument.held(instrument.goal.side):
+    if is_entering or is_asked or instrument.position_on(instrument.goal.side):
         return entries
 
     # Each listing is tried with the first entry. The best has the lowest net price to buy, or the highest to sell.
@@ -46,15 +46,15 @@ def route(desk: Desk, instrument: InstrumentState, entries: list[OrderIntent]) -
     if best is not instrument:
         if not (instrument.position.quantity or instrument.orders.working):
             move_to_listing(instrument, best)
-            instrument.held_back = None
+            instrument.deferral = None
             agenda.mark_dirty(desk, best)
         return []
 
     # The goal stays here even if no listing is usable. It must not enter at a price that lags the other venues'.
     if _lags(instrument):
-        earlier = instrument.held_back
-        instrument.held_back = None
-        reject(desk, instrument, first, Denial("stale price"), earlier)
+        earlier = instrument.deferral
+        instrument.deferral = None
+        reject(desk, instrument, first, Rejection("stale price"), earlier)
         return []
     first.routes = tuple(routes.values()) if usable else ()
     return entries
@@ -65,7 +65,7 @@ def _lags(listing: InstrumentState) -> bool:
     return max(each.market.priced_at for each in listing.listings) - listing.market.priced_at > MAX_LAG_NS
 
 
-def _try_at(desk: Desk, listing: InstrumentState, goal: Goal, entry: OrderIntent) -> ApprovedSize | Denial:
+def _try_at(desk: Desk, listing: InstrumentState, goal: Goal, entry: OrderIntent) -> ApprovedSize | Rejection:
     """Size and check a copy of an entry by a listing's own price and lots."""
     leg = replace(entry.leg)
     if entry.leg is goal.market_leg:
@@ -73,22 +73,24 @@ def _try_at(desk: Desk, listing: InstrumentState, goal: Goal, entry: OrderIntent
     else:
         only_leg = replace(goal, market_leg=None, resting_entries=[leg])
     with tried_at(listing, only_leg):
-        denial = size_entries(desk, listing, max(valuation.equity(desk), ZERO))
-        return denial or dry_run(desk, OrderIntent(listing, leg, entry.terms, leg.quantity, leg.stop, leg.take_profit))
+        rejection = size_entries(desk, listing, max(valuation.equity(desk), ZERO))
+        return rejection or dry_run(
+            desk, OrderIntent(listing, leg, entry.params, leg.quantity, leg.stop, leg.take_profit)
+        )
 
 
 def _route(desk: Desk, listing: InstrumentState, goal: Goal, entry: OrderIntent) -> Route:
     """Return what an entry would cost at one listing after fees, and why it could not be placed there, if so."""
-    tried = Denial("stale price") if _lags(listing) else _try_at(desk, listing, goal, entry)
-    excluded = tried.reason if isinstance(tried, Denial) else ""
+    tried = Rejection("stale price") if _lags(listing) else _try_at(desk, listing, goal, entry)
+    excluded = tried.reason if isinstance(tried, Rejection) else ""
 
     # An order that rests in the book pays the maker's fee.
     price = max(exact(listing.market.price), ZERO)
     side = entry.leg.side
-    limit = entry.terms.limit
+    limit = entry.params.limit
     rests = side * (price - limit) > ZERO if limit else desk.book.execution.rests
     fees = desk.book.venue.at(listing.name)
-    fee_bps = fees.in_bps(listing.spec, listing.market.price, side, rests=rests and not entry.terms.trigger)
+    fee_bps = fees.in_bps(listing.spec, listing.market.price, side, rests=rests and not entry.params.trigger)
 
     net = max(moved_by_bps(price, side * fee_bps), ZERO)
     return Route(instrument=listing.name, price=plain(price), fee_bps=fee_bps, net_price=plain(net), excluded=excluded)

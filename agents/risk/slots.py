@@ -17,7 +17,7 @@ def taken(desk: Desk) -> set[str]:
     """Return the symbols that take a slot, by their lead listings."""
     # A future keeps its slot between the exit from one contract and the entry into the next.
     candidates = (desk.instruments[name] for name in (*desk.active, *desk.predecessors))
-    return {instrument.lead.name for instrument in candidates if _takes_slot(instrument)}
+    return {instrument.primary.name for instrument in candidates if _takes_slot(instrument)}
 
 
 def needs_slot(desk: Desk, instrument: InstrumentState) -> bool:
@@ -27,4 +27,4 @@ def needs_slot(desk: Desk, instrument: InstrumentState) -> bool:
 
 def _takes_slot(instrument: InstrumentState) -> bool:
     is_rolling_in = instrument.trade is not None and instrument.trade.rolled is not None
-    return bool(instrument.held_or_ordered(1) or instrument.held_or_ordered(-1) or is_rolling_in)
+    return bool(instrument.position_with_entries(1) or instrument.position_with_entries(-1) or is_rolling_in)

@@ -6,14 +6,14 @@ A side is 1 (buy) or -1 (sell). Quantities have no sign. Times are in ns.
 from decimal import Decimal
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from quorum.agents.state.goals import PriceLevel
 from quorum.ledger.money import ZERO
 from quorum.schemas.events.execution import OrderRole, Trail
 
 
-class OrderTerms(Struct, frozen=True, gc=False):
+class OrderParams(Struct, frozen=True, gc=False):
     """The role, side and prices of an entry or exit order, but not its quantity. Equal terms are interchangeable."""
 
     role: OrderRole
@@ -33,7 +33,7 @@ class Order(Struct, gc=False):
     """The desk's record of an order that it has requested. It counts as open until the executor reports its end."""
 
     id: str
-    terms: OrderTerms
+    params: OrderParams = field(name="terms")
     open: Decimal
     seq: int
     """The journal record that has led to it."""
@@ -66,7 +66,7 @@ class Order(Struct, gc=False):
 
         Return 0 for a stop or a take-profit that is still only a distance from a future fill.
         """
-        own = self.level.price if self.level else self.terms.trigger or self.terms.limit
+        own = self.level.price if self.level else self.params.trigger or self.params.limit
         return float(own) if own else self.market_price
 
 
@@ -122,4 +122,6 @@ class Orders(Struct):
 
     def has_sibling(self, ended: Order) -> bool:
         """Return whether another stop or take-profit still protects the same entry as the one that has ended."""
-        return any(x.protects == ended.protects and x.terms.role == ended.terms.role for x in self.protective.values())
+        return any(
+            x.protects == ended.protects and x.params.role == ended.params.role for x in self.protective.values()
+        )

@@ -10,7 +10,7 @@ from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.targets import EntryCap
 
 
-class HeldBack(Struct):
+class Deferral(Struct):
     """Why an instrument's entries were held back at its last decision."""
 
     cause: str

@@ -1,6 +1,6 @@
 """The protocol of feeds, which publish events to a sink until they are canceled or their source fails.
 
-The host (streams/workers/feeds/feed_host.py) writes to the topics, drops duplicates, reconnects with backoff and
+The host (streams/workers/feeds/feed_runner.py) writes to the topics, drops duplicates, reconnects with backoff and
 collects metrics. A feed stores no cursor: `since` contains the newest event of each stream, and ids from the source
 make duplicates recognizable.
 """

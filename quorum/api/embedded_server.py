@@ -10,12 +10,12 @@ from quorum.api.served_books import ServedBooks
 from quorum.api.server import server_of
 from quorum.schemas.errors import LogError
 from quorum.streams.event_log import EventLog
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 
 TURN_S = 1.0
 
 
-class EmbeddedServer(WorkerPart):
+class EmbeddedServer(WorkerService):
     """Serves the web UI and the API for live books, from inside the process that trades them."""
 
     def __init__(

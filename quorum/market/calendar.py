@@ -57,6 +57,10 @@ class Calendar:
         return max(now, int(self.opens[_first_after(self.closes, now)]))
 
     @_remembered
+    def is_open(self, now: int) -> bool:
+        """Return whether the market is open at a time in ns."""
+        return self.opens_at(now) == now
+
     def closes_at(self, now: int) -> int:
         """Return when the market next closes, in ns, or 0 if it is closed at `now`. Adjoining sessions count as one."""
         return min(int(self._pauses[_first_after(self._pauses, now)]), LATEST_NS) if self.opens_at(now) == now else 0

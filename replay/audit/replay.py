@@ -14,7 +14,7 @@ import msgspec
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.agents.accounts.agent import next_mark_at
+from quorum.agents.accounts.stage import next_mark_at
 from quorum.archive.parquet import read_parquet
 from quorum.archive.reader.archive import InputFiles, archived_inputs, open_archive
 from quorum.archive.reader.files import Place

@@ -16,7 +16,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, DivergedError
 from quorum.schemas.events.targets import EntryChecked, HaltRequested, StrategyWarned, TargetsStated
-from quorum.strategies.host.follower import StrategyFollower
+from quorum.strategies.host.follower import StrategyRunner
 from quorum.strategies.host.loading import load_file
 from quorum.strategies.library import built_in_name, library
 
@@ -126,7 +126,7 @@ class JournaledAnswers:
         raise NotImplementedError
 
 
-class CheckingFollower(StrategyFollower):
+class CheckingFollower(StrategyRunner):
     """Runs a live session's strategy again in an audit, to check its outputs against those in the log."""
 
     def __init__(self, name: str, book: Book | None, code: AllowedCode) -> None:

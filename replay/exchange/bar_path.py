@@ -60,7 +60,7 @@ def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> 
         if starts_at > last_at:
             return None
         continues_intraday = interval_ns < NS_PER_DAY and previous_at == stated_start
-        if continues_intraday and not calendar.closes_at(previous_at - 1):
+        if continues_intraday and not calendar.is_open(previous_at - 1):
             starts_at = previous_at  # the data includes the time before the session, and so may this bar's open
     elif kind == BAR:
         # A bar starts one interval before it closes, and its last trade came before the close. One that is a little
@@ -75,7 +75,7 @@ def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> 
 
     # `closes_at` is 0 while the market is closed.
     if kind == BAR:
-        may_gap = not calendar or previous_at != starts_at or not calendar.closes_at(starts_at - 1)
+        may_gap = not calendar or previous_at != starts_at or not calendar.is_open(starts_at - 1)
     else:
         may_gap = calendar is not None and calendar.closes_at(previous_at) <= occurred_at
     is_coarse = kind == TRADE and is_quoted(seen, occurred_at)

@@ -20,7 +20,7 @@ from quorum.streams.hosting.process import Process
 from quorum.streams.supervisor.monitoring.pages import LOCAL
 from quorum.streams.transports.embedded.archiver import EmbeddedArchiver
 from quorum.streams.transports.embedded.executor import EmbeddedVenueExecutor
-from quorum.streams.transports.embedded.host import EmbeddedHost
+from quorum.streams.transports.embedded.host import EmbeddedRunner
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.worker import EmbeddedWorker
 from quorum.streams.workers.executor.live_executor import outage_during, require_safe
@@ -105,7 +105,7 @@ def take_waiting_changes(event_log: EmbeddedLog) -> None:
     store = event_log.store
     rows = (row for page in store.pages({CONTROL: store.fact("inputs_read")}) for row in page)
     if waiting := [row.position for row in rows if isinstance(store.event(row), BookChangeRequested | RulesChanged)]:
-        host = EmbeddedHost(event_log)
+        host = EmbeddedRunner(event_log)
         host.recover()
         while store.fact("inputs_read") < waiting[-1]:
             host.turn()

@@ -18,7 +18,7 @@ from quorum.streams.supervisor import shutdown
 from quorum.streams.supervisor.monitoring import logs
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.pages import serve
-from quorum.streams.supervisor.restart_loop import WorkerPart
+from quorum.streams.supervisor.restart_loop import WorkerService
 from quorum.streams.workers.sequencer.registry import Registry
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class Process:
         self.health = Health(name)
         self.registry = Registry(event_log)
         self.opened = ExitStack()
-        self.parts: dict[str, Callable[[], WorkerPart]] = {}
+        self.parts: dict[str, Callable[[], WorkerService]] = {}
         """Factories of the parts to run besides the roles, by name."""
         self.past: EventLog | None = event_log
         """The log, or None if it did not exist at the start."""

@@ -21,7 +21,7 @@ from quorum.streams.hosting.process import Process, keys_of
 from quorum.streams.hosting.recovery import starts_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import Start
-from quorum.streams.supervisor.restart_loop import Threads, WorkerPart
+from quorum.streams.supervisor.restart_loop import Threads, WorkerService
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.transports.kafka import admin, topic_check
 from quorum.streams.transports.kafka.access_errors import await_rights
@@ -185,7 +185,7 @@ class Service(Process):
 
         await_kafka = cache(partial(wait_until, try_kafka, inf))
 
-        def deliver_when_ready() -> WorkerPart:
+        def deliver_when_ready() -> WorkerService:
             await_kafka()
             return deliver()
 
@@ -240,13 +240,13 @@ class Service(Process):
 
 def feed_service(name: str, settings: Kind, worker: str, port: int, host: str) -> Service:
     """Build the `Service` that runs only the feed `name`. `host` and `port` are for its health pages."""
-    from quorum.streams.workers.feeds.feed_host import FeedHost
     from quorum.streams.workers.feeds.feed_kinds import open_feed
+    from quorum.streams.workers.feeds.feed_runner import FeedRunner
 
     feed = open_feed(name, settings)
     service = Service(worker, f"feed-{name}", port, host, secrets_of(settings))
     service.acts_as += feed_roles(TOPIC_OF[kind] for kind, _ in feed.streams)
-    service.parts[f"feed {name}"] = lambda: FeedHost(
+    service.parts[f"feed {name}"] = lambda: FeedRunner(
         service.event_log, name, feed, service.health, stale_s=settings.stale_s
     )
     return service

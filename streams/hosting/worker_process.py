@@ -22,7 +22,7 @@ from quorum.schemas.topics import JOURNAL, ORDERS, PARTITIONS
 from quorum.streams.hosting.agent_parts import DeskPart, StrategyPart
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Probe, Threads, Turns, WorkerPart, supervise, tune_interpreter
+from quorum.streams.supervisor.restart_loop import Probe, Threads, Turns, WorkerService, supervise, tune_interpreter
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.transports.kafka import permissions
 from quorum.streams.transports.kafka.blocked_partitions import TransactionWatch
@@ -105,7 +105,7 @@ class Worker:
         *,
         name: str = "",
         start: Literal["earliest", "latest"] = "latest",
-        extra_roles: Mapping[str, Callable[[], WorkerPart]] | None = None,
+        extra_roles: Mapping[str, Callable[[], WorkerService]] | None = None,
         may_idle: bool = False,
     ) -> None:
         """Create a worker; nothing runs yet.
@@ -135,14 +135,14 @@ class Worker:
             self._registry.load()
         member = partial(Membership, self._kafka, worker=self._name, health=self._health)
         executor = partial(PaperExecutor, self._kafka, clock=self._clock)
-        makers: dict[Role, Callable[[], WorkerPart]] = {
+        makers: dict[Role, Callable[[], WorkerService]] = {
             "sequencer": partial(member, "sequencer", JOURNAL, self._sequencer),
             "executor": partial(member, "executor", ORDERS, executor, is_needed=self._has_paper_book),
             "gateway": partial(FollowingPart, self._registry, attrgetter("asked"), self._gateway),
         }
         if "sequencer" not in self._roles:
             makers["strategy"] = partial(StrategyPart, self._kafka, self._name, self._clock)
-        parts: dict[str, Callable[[], WorkerPart]] = {role: makers[role] for role in self._roles if role in makers}
+        parts: dict[str, Callable[[], WorkerService]] = {role: makers[role] for role in self._roles if role in makers}
         parts |= self._helpers() | self._extra_roles
         run = partial(supervise, KafkaLog(self._kafka).why_failed, self._health)
         threads = Threads(END_S)
@@ -153,9 +153,9 @@ class Worker:
         stopping.wait()
         threads.stop(*parts)
 
-    def _helpers(self) -> dict[str, Callable[[], WorkerPart]]:
+    def _helpers(self) -> dict[str, Callable[[], WorkerService]]:
         """Return the parts that the roles need besides their own."""
-        helpers: dict[str, Callable[[], WorkerPart]] = {}
+        helpers: dict[str, Callable[[], WorkerService]] = {}
         if self._roles:
             reachability = Probe(partial(why_unreachable, self._kafka), EVERY_S)
             self._health.probe("kafka", lambda: reachability.reason)
@@ -189,7 +189,7 @@ class Worker:
         names = [book.name for book in self._registry.books if not book.accounts]
         return any(partition_of(name) == partition for name in [*names, *self._registry.unreadable])
 
-    def _sequencer(self, partition: int) -> WorkerPart:
+    def _sequencer(self, partition: int) -> WorkerService:
         """Return a partition's sequencer, and beside it its strategies if they are this worker's role too."""
         clock = self._clock
         strategies = None
@@ -211,14 +211,14 @@ class Worker:
             return sequencer
         return _WithStrategies(sequencer, strategies, f"strategy-{partition}", self._kafka, self._health)
 
-    def _gateway(self, books: Sequence[Book]) -> WorkerPart:
+    def _gateway(self, books: Sequence[Book]) -> WorkerService:
         from quorum.streams.workers.gateway.answering import askable
         from quorum.streams.workers.gateway.gateway import KafkaGateway
 
         return KafkaGateway(self._kafka, askable(books), worker=self._name, health=self._health, clock=self._clock)
 
 
-class _WithStrategies(WorkerPart):
+class _WithStrategies(WorkerService):
     """A sequencer whose strategies run while it has books. They end with it, as they may have seen a failed commit."""
 
     def __init__(

@@ -19,14 +19,14 @@ from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
 from quorum.streams.event_log import EventLog
 from quorum.streams.ops.command_signing import signed
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.sequencer.registry import LOST_SETTINGS, Registry
 from quorum.user_code.trust import may_run_live
 
 
-def present_state(event_log: EventLog, name: str) -> BookHost:
+def present_state(event_log: EventLog, name: str) -> BookRunner:
     """Return a book restored from its newest snapshot and brought to the end of its journal. Publishes nothing."""
-    host = BookHost(name)
+    host = BookRunner(name)
     for entries in event_log.journal(name, host):
         host.feed(entries)
     return host

@@ -35,11 +35,11 @@ from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, Timelin
 from quorum.streams.ops.overview import HANDLED_TYPES, PORTFOLIO, Overview, Watcher
 from quorum.streams.transports.kafka.blocked_partitions import Blocked, TransactionWatch, about_blocked
 from quorum.streams.transports.kafka.cluster import Cluster, no_topic
-from quorum.streams.transports.kafka.lag import bounds_of, current_places
+from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.reading import Reader, offset_at, read_back
-from quorum.streams.transports.kafka.records import entries_of, header_of, position_of, read_own, report_skipped
+from quorum.streams.transports.kafka.records import entries_of, header_of, position_of, read_trusted, report_skipped
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import PARTITIONS_OF, Place, SequencerCheckpoint, places_of
+from quorum.streams.transports.kafka.wire import PARTITIONS_OF, PartitionId, SequencerCheckpoint, partitions_of
 
 MIN_OFFSETS = 2_000
 MAX_OFFSETS = 500_000
@@ -54,7 +54,7 @@ CLOCKS_MS = 60_000
 _STATEFUL_TOPICS = frozenset({PORTFOLIO, "risk-decisions", ORDERS})
 """Topics whose older records may concern something that is still open."""
 _HANDLED_TYPES = frozenset(map(str.encode, HANDLED_TYPES))
-_PLACES = places_of(topic for topic in PARTITIONS_OF if topic in READ)
+_PLACES = partitions_of(topic for topic in PARTITIONS_OF if topic in READ)
 _TRADING_TOPICS = (*(topic.name for topic in TOPICS if topic.is_input), JOURNAL, REQUESTS, ORDERS, PROGRESS, BOOKS)
 _PLACED_BY_TIME = OrderAnswer | PlacementStarted | PlacementChanged
 
@@ -84,7 +84,7 @@ class KafkaWatcher(Watcher):
 
     def __enter__(self) -> Self:
         blocked = self._blocked()  # first, because it may take a while, and what is read should be fresh
-        places = current_places(self._kafka, self._newest)
+        places = current_partitions(self._kafka, self._newest)
         starts = {}
         bounds = bounds_of(self._kafka, places)
         since = self._since_yesterday() if PORTFOLIO in self._newest else {}
@@ -105,16 +105,16 @@ class KafkaWatcher(Watcher):
     def __exit__(self, *_: object) -> None:
         self._reader.close()
 
-    def _since_yesterday(self) -> dict[Place, int]:
+    def _since_yesterday(self) -> dict[PartitionId, int]:
         """Return the offsets at which yesterday's `portfolio` records begin.
 
         A mark from before midnight shows which one is today's first.
         """
         now = time.time_ns()
         yesterday_ms = (now - now % NS_PER_DAY - NS_PER_DAY) // NS_PER_MS
-        return self._reader.offsets_at(dict.fromkeys(places_of([PORTFOLIO]), yesterday_ms))
+        return self._reader.offsets_at(dict.fromkeys(partitions_of([PORTFOLIO]), yesterday_ms))
 
-    def _since_orders(self, starts: Mapping[Place, int]) -> dict[Place, int]:
+    def _since_orders(self, starts: Mapping[PartitionId, int]) -> dict[PartitionId, int]:
         """Return the offsets at which the fills begin that may answer the orders read from `starts` on.
 
         If an answer were missed, a completed order would appear as open.
@@ -218,12 +218,12 @@ class KafkaFollower(TimelineFollower):
                 self._on_entries(entries_of(message))
                 if position := position_of(message):
                     self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
-            elif (event := read_own(message, Event)) and TOPIC_OF[type(event)] == topic:
+            elif (event := read_trusted(message, Event)) and TOPIC_OF[type(event)] == topic:
                 self._on_output(event)
 
     # The window
 
-    def _starts(self) -> tuple[dict[Place, int], dict[int, SequencerCheckpoint]]:
+    def _starts(self) -> tuple[dict[PartitionId, int], dict[int, SequencerCheckpoint]]:
         """Return the offset at which to begin each partition, and how far each shortened journal had come by then."""
         kafka = self._kafka
         bounds = bounds_of(self._kafka, _PLACES)
@@ -244,10 +244,10 @@ class KafkaFollower(TimelineFollower):
     def _add_skipped_inputs(self, skipped: Mapping[int, SequencerCheckpoint]) -> None:
         """Queue the commands and the venue's answers that were journaled before the window, from their own topics."""
         inputs: dict[str, list[Event]] = defaultdict(list)
-        for topic, n in current_places(self._kafka, (CONTROL, *FILL_TOPICS)) if skipped else ():
+        for topic, n in current_partitions(self._kafka, (CONTROL, *FILL_TOPICS)) if skipped else ():
             if any(position.offsets.get(topic, {}).get(str(n)) for position in skipped.values()):
                 for message in read_back(self._kafka, topic, n, 0):
-                    event = read_own(message, Event)
+                    event = read_trusted(message, Event)
                     if event is None or not self.overview.trusts(topic, event):
                         continue
                     book = event.key if topic == CONTROL else event.book

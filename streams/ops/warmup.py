@@ -8,14 +8,14 @@ from quorum.schemas.refusals import DUPLICATE, reason_class
 from quorum.schemas.topics import BOOKS
 from quorum.streams.event_log import EventLog
 from quorum.streams.ops.commands import command
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 
 WAIT_S = 10.0
 PAUSE_S = 0.5
 log = getLogger("quorum.warmup")
 
 
-class WarmUpSender(WorkerPart):
+class WarmUpSender(WorkerService):
     """Sends each book the historical bars on which its indicators warm up. A book that already has them keeps them."""
 
     def __init__(self, event_log: EventLog, histories: Callable[[], Iterable[HistoryGiven]]) -> None:

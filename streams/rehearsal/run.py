@@ -24,7 +24,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import Exported, export
 from quorum.streams.rehearsal.stage import RehearsalExecutor, RehearsalSequencer
 from quorum.streams.rehearsal.strategy import RehearsalStrategy
-from quorum.streams.supervisor.restart_loop import Threads, WorkerPart
+from quorum.streams.supervisor.restart_loop import Threads, WorkerService
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics
 from quorum.streams.transports.kafka.settings import FOREVER, Kafka, partition_of
 from quorum.streams.workers.gateway.gateway import KafkaGateway
@@ -68,7 +68,7 @@ def rehearse(
         sequencer = RehearsalSequencer(stage, strategy, source, on_progress=show)
         if settings.speed is not None:
             sequencer.pacer = WallPacer(settings.speed, lambda: None)
-        parts: dict[str, WorkerPart] = {
+        parts: dict[str, WorkerService] = {
             "executor": RehearsalExecutor(stage, partition_of(book.name), book),
             "gateway": KafkaGateway(stage, [book], rehearsal=recorded),
             "desk": DeskPart(stage, "", [book]),
@@ -81,7 +81,7 @@ def rehearse(
         return exported
 
 
-def _run(parts: dict[str, WorkerPart], done: threading.Event, stopping: threading.Event) -> None:
+def _run(parts: dict[str, WorkerService], done: threading.Event, stopping: threading.Event) -> None:
     """Run all parts until the archive is finished or one of them fails."""
     with Threads(END_S) as threads:
         for name, part in parts.items():

@@ -25,20 +25,20 @@ from quorum.replay.exchange.overnight_costs import is_night_after
 from quorum.replay.pace import WallPacer
 from quorum.schemas.base import NS_PER_MIN, Event, derived_id
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused
 from quorum.schemas.events.verdicts import ModelEvent, QuestionAsked
 from quorum.schemas.fields import LATEST_NS
 from quorum.schemas.topics import FILLS, PROGRESS, REQUESTS, TOPIC_OF
 from quorum.streams.rehearsal.strategy import RehearsalStrategy
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 from quorum.streams.transports.kafka.publisher import ANY_PARTITION, produce
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.records import header_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
-from quorum.streams.transports.kafka.wire import places_of
+from quorum.streams.transports.kafka.wire import partitions_of
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.desk.progress import part_key, processed
 from quorum.streams.workers.paper.account import PaperBook, snapshot_key
@@ -98,15 +98,15 @@ class RehearsalExecutor(PaperExecutor):
     def _process(self, message: Message) -> None:
         if message.key() == passed_key(self._book.name).encode():
             self._next_offsets[PROGRESS] = cast("int", message.offset()) + 1
-            passed = decode_own(message.value() or b"")
+            passed = decode_trusted(message.value() or b"")
             row = header_of(message, ROW)
-            self._book.advance_exchange(passed.observed_at, decode_own(row) if row else None)
+            self._book.advance_exchange(passed.observed_at, decode_trusted(row) if row else None)
             self._last_cause = passed.id
         elif message.key() != snapshot_key(self._book.name).encode():
             super()._process(message)
 
 
-class RehearsalSequencer(WorkerPart):
+class RehearsalSequencer(WorkerService):
     """Publishes historical data to Kafka and writes one book's journal from it, on the data's own time."""
 
     def __init__(
@@ -122,7 +122,7 @@ class RehearsalSequencer(WorkerPart):
         self._refused: list[RecordRefused] = []
         self._name = book.name
         self._on_progress = on_progress
-        self._places = places_of(topic.name for topic in INPUTS)
+        self._places = partitions_of(topic.name for topic in INPUTS)
         self._places += [(PROGRESS, self._partition), (REQUESTS, self._partition)]
         self._publisher = new_client(Producer, kafka.producer() | {"linger.ms": 5})
         self._archive = self._in_order(source)
@@ -333,9 +333,9 @@ class RehearsalSequencer(WorkerPart):
         topic = self._reader.topic_of(message)
         value = message.value() or b""
         if topic == PROGRESS:
-            self._update_progress(decode_own(value))
+            self._update_progress(decode_trusted(value))
         elif topic == REQUESTS:
-            asked = cast("QuestionAsked", decode_own(value))
+            asked = cast("QuestionAsked", decode_trusted(value))
             self._asked.add(asked.id)
             for request in asked.requests():
                 self._questions.setdefault(request.id, len(self._questions))

@@ -23,7 +23,7 @@ from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import QuorumError
 from quorum.streams.supervisor.monitoring import logs, metrics
 from quorum.streams.supervisor.monitoring.health import Health, PartStatus
-from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerPart, until_stopped
+from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerService, until_stopped
 from quorum.streams.supervisor.shutdown import SIGNALS
 from quorum.user_code.consent import Handover
 
@@ -58,7 +58,7 @@ class _Report(NamedTuple):
     metrics: list[Metric]
 
 
-class Child(WorkerPart):
+class Child(WorkerService):
     """Starts a process, and passes on its health, metrics and crashes."""
 
     def __init__(self, name: str, job: ChildJob, health: Health) -> None:

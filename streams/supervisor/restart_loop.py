@@ -28,7 +28,7 @@ def tune_interpreter() -> None:
     tune_collector(has_batches=True)
 
 
-class WorkerPart(ABC):
+class WorkerService(ABC):
     """A component of a worker that runs in its own thread, such as a feed or one partition's sequencer."""
 
     @abstractmethod
@@ -47,14 +47,14 @@ class WorkerPart(ABC):
 
 
 def until_stopped() -> suppress:
-    """Return a context manager to put around the loop in `WorkerPart.turns`.
+    """Return a context manager to put around the loop in `WorkerService.turns`.
 
     The code after the block runs on a normal shutdown, but not after an error.
     """
     return suppress(GeneratorExit)
 
 
-class Probe(WorkerPart):
+class Probe(WorkerService):
     """Repeats a check that is too slow for a health page, and keeps its result."""
 
     def __init__(self, check: Callable[[], str], every_s: float) -> None:
@@ -93,7 +93,7 @@ class Threads:
         self.running[name] = thread, stop
         thread.start()
 
-    def run_once(self, name: str, part: WorkerPart) -> None:
+    def run_once(self, name: str, part: WorkerService) -> None:
         """Run a part in a new thread without restarts. Its error is stored in `failures` for the caller to raise."""
 
         def work(stop: threading.Event) -> None:
@@ -120,7 +120,7 @@ def why_failed(_part: str, error: BaseException) -> str:
 
 
 def supervise(
-    explain: Explain, health: Health, name: str, make: Callable[[], WorkerPart], stopping: threading.Event
+    explain: Explain, health: Health, name: str, make: Callable[[], WorkerService], stopping: threading.Event
 ) -> None:
     """Build a part with `make`, and run it until `stopping` is set. After a failure, wait and build a new one.
 

@@ -5,7 +5,7 @@ from contextlib import suppress
 import msgspec
 
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
-from quorum.schemas.codec import UNREADABLE, checksum_of, decode_own, encode
+from quorum.schemas.codec import UNREADABLE, checksum_of, decode_trusted, encode
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import FILLS, TOPIC_OF
 
@@ -31,7 +31,7 @@ class RawRecord(msgspec.Struct, gc=False):
         return f"{self.topic}/{self.partition}/{self.offset}"
 
 
-def own_record(topic: str, event: Event, partition: int, now: int) -> RawRecord:
+def local_record(topic: str, event: Event, partition: int, now: int) -> RawRecord:
     """Return the record of an input that comes from this process, without its topic. `now` is the time in ns."""
     return RawRecord(topic, partition, now, now // NS_PER_MS, encode(event))
 
@@ -70,5 +70,5 @@ def read_recalled(line: bytes) -> EntryHead:
     head = read_head(line)
     if head.type in _EXECUTOR_TYPES:
         with suppress(*UNREADABLE):  # a newer version may have written it
-            head.checksum = checksum_of(decode_own(line))
+            head.checksum = checksum_of(decode_trusted(line))
     return head

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.accounts import agent as accounts
+from quorum.agents.accounts import stage as accounts
 from quorum.agents.desk import Desk
 from quorum.ledger.money import CONTEXT
 from quorum.schemas.base import NS_PER_MIN
@@ -87,7 +87,7 @@ def booked(trades: Sequence[Trade], lot: Decimal) -> list[PositionChanged]:
     desk = Desk(book)
     with localcontext(CONTEXT):
         for number, trade in enumerate(trades):
-            accounts.book(desk, desk.listed[0], _fill(number, trade))
+            accounts.book(desk, desk.instrument_list[0], _fill(number, trade))
     return [each for each in desk.events if isinstance(each, PositionChanged)]
 
 

@@ -25,7 +25,7 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged
 from quorum.streams.ops.command_signing import public_key
 from quorum.streams.transports.kafka.reading import read_back
-from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.alerts.chat_listener import REPEATED
 from quorum.streams.workers.gateway.budgets import alert_of
@@ -64,7 +64,7 @@ def start_alerts(session: Session, routes: str) -> Any:
 
 
 def events_on(kafka: Kafka, topic: str) -> list[Event | None]:
-    return [read_own(message, Event) for message in read_back(kafka, topic, 0, 0)]
+    return [read_trusted(message, Event) for message in read_back(kafka, topic, 0, 0)]
 
 
 @pytest.mark.nightly

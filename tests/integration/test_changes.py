@@ -14,7 +14,7 @@ from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import decode_trusted
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
@@ -43,7 +43,7 @@ def holdings(kafka: Kafka, book: str) -> dict[str, Decimal]:
 
 def entries(kafka: Kafka, book: str) -> int:
     """Count the orders that may open a position."""
-    orders = [decode_own(message.value() or b"") for message in read_back(kafka, ORDERS, partition_of(book), 0)]
+    orders = [decode_trusted(message.value() or b"") for message in read_back(kafka, ORDERS, partition_of(book), 0)]
     return sum(isinstance(order, OrderRequested) and not order.reduce_only for order in orders)
 
 

@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Producer
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.market import TradeTicked
@@ -62,7 +62,7 @@ def sequencing(kafka: Kafka, wall_clock: WallClock) -> Iterator[Sequencer]:
 
 def journal(kafka: Kafka) -> list[Event]:
     return [
-        decode_own(line)
+        decode_trusted(line)
         for message in read_back(kafka, JOURNAL, PARTITION, 0)
         for line in unpack(message.value() or b"")
     ]

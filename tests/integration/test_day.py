@@ -15,7 +15,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import decode
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.feeds.feed_host import FeedHost
+from quorum.streams.workers.feeds.feed_runner import FeedRunner
 from quorum.streams.workers.feeds.file_feed import Files
 from tests.support.cli.commands import quorum
 from tests.support.connectors.feeds.servers import Binance, Item
@@ -66,7 +66,7 @@ def stories(path: Path) -> None:
             file.write(json.dumps(story | {"title": f"Bitcoin {words[hour % 3]} ({hour})", "text": "Bitcoin."}) + "\n")
 
 
-class PastHost(FeedHost):
+class PastHost(FeedRunner):
     """Stamps events as if that day were today: observed 50 ms after they occurred."""
 
     def _send(self, event: Event) -> None:

@@ -14,7 +14,7 @@ import pytest
 from confluent_kafka import Producer
 
 from quorum.schemas.book.book import settings_of
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS, SNAPSHOTS, TOPIC_OF
@@ -114,7 +114,7 @@ def test_a_desk_that_is_behind_reports_its_progress_once_for_all_records_of_a_fe
     desk.process(records[10:])
     assert outputs(kafka) == by_topic(expected())
     publisher.confirm()
-    reported = [decode_own(message.value() or b"").seq for message in read_back(kafka, PROGRESS, PARTITION, 0)]
+    reported = [decode_trusted(message.value() or b"").seq for message in read_back(kafka, PROGRESS, PARTITION, 0)]
     assert reported == [last[9], last[-1]]
     process_all(kafka, 5)
     assert duplicates(outputs(kafka)) == 0
@@ -136,7 +136,7 @@ def test_a_desk_resends_all_outputs_if_the_progress_record_differs(kafka: Kafka,
     publish(kafka, HISTORY, 4)
     process_all(kafka)
     (*_, newest) = read_back(kafka, PROGRESS, PARTITION, 0)
-    progress = decode_own(newest.value() or b"")
+    progress = decode_trusted(newest.value() or b"")
     assert isinstance(progress, JournalProcessed)
     odd: dict[str, dict[str, Any]] = {
         "another version": {"orders": progress.orders + 1},

@@ -12,7 +12,7 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
-from quorum.streams.workers.feeds.feed_host import newest_events
+from quorum.streams.workers.feeds.feed_runner import newest_events
 from tests.support.connectors.feeds.servers import Binance, Item, binance_ticks
 from tests.support.integration.feeding import fed, published, wait_for_published
 from tests.support.integration.session import ROOT

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from quorum.schemas.codec import decode, decode_own, encode
+from quorum.schemas.codec import decode, decode_trusted, encode
 from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
@@ -38,7 +38,7 @@ GARBAGE = (b"", b"\x00\xff", b"{}", b'{"type":"Unheard"}', b"[" * 100_000, encod
 
 
 def alerts(kafka: Kafka) -> list[AlertRaised]:
-    events = [decode_own(message.value() or b"") for message in read_back(kafka, "alerts", 0, 0)]
+    events = [decode_trusted(message.value() or b"") for message in read_back(kafka, "alerts", 0, 0)]
     return [event for event in events if isinstance(event, AlertRaised)]
 
 
@@ -49,7 +49,7 @@ def test_a_desk_skips_forged_journal_records_and_keeps_them_as_dead_letters(kafk
     forge(kafka, JOURNAL, PARTITION, *foreign)
     process_all(kafka)
     assert outputs(kafka) == by_topic(expected())
-    letters = [decode_own(message.value() or b"") for message in read_back(kafka, DEAD_LETTERS, 0, 0)]
+    letters = [decode_trusted(message.value() or b"") for message in read_back(kafka, DEAD_LETTERS, 0, 0)]
     assert {letter.payload for letter in letters if isinstance(letter, RecordRefused)} >= set(foreign[1:5])
 
 

@@ -14,7 +14,7 @@ from quorum.lake.format.kafka_record import KafkaRecord, unpacked
 from quorum.lake.format.manifests import ManifestChain
 from quorum.lake.restoring.restore import record_of, restore
 from quorum.schemas.base import NS_PER_MS
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import KafkaError, StoreError
 from quorum.schemas.wire import Headers, headers_of, key_of
 from quorum.streams.transports.kafka.admin import create_topics, delete_topics, trim
@@ -123,7 +123,7 @@ def test_restores_topics_byte_for_byte_at_their_offsets(
         assert held(target, *place) == found
     assert bounds_of(target, PLACES) == bounds_of(kafka, PLACES)
     again = restore(target, store)
-    last = decode_own(unpack(records["journal", 1][-1].value or b"")[-1])
+    last = decode_trusted(unpack(records["journal", 1][-1].value or b"")[-1])
     assert {each.ends_at for each in (*done, *again) if each.topic == "journal"} == {last.observed_at}
     assert [(each.records, each.there) for each in again] == [(0, each.records) for each in done]
     for place, found in records.items():

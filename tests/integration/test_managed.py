@@ -10,7 +10,7 @@ import yaml
 
 from quorum.books.files import load_book
 from quorum.schemas.base import NS_PER_MIN
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import decode_trusted
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import OrderRequested
@@ -75,7 +75,7 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
     audit = quorum("audit", run)
     assert audit.code == 0, audit
 
-    log = [decode_own(line) for file in (run / "log").glob("*.jsonl") for line in file.read_bytes().splitlines()]
+    log = [decode_trusted(line) for file in (run / "log").glob("*.jsonl") for line in file.read_bytes().splitlines()]
     (entry,) = (each for each in all_of(TradeApproved, log) if not each.reduce_only)
     assert "collar_last_bps" in {check.limit for check in entry.checks}
     assert "max_net_exposure_pct" in {clamp.limit for clamp in entry.clamps}

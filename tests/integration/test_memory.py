@@ -13,7 +13,7 @@ from quorum.schemas.topics import BOOKS, SNAPSHOTS
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.desk import worker
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import Snapshots
 from tests.support.agents.memories import fill_memory
 from tests.support.integration.desk import HISTORY, PARTITION, process_all, publish
@@ -25,7 +25,7 @@ def test_a_new_release_takes_over_150_000_trades(kafka: Kafka, tmp_path: Path, m
     monkeypatch.setattr(worker, "SNAPSHOT_EVERY_NS", 0)
     rag = RagSettings(max_trades=150_000, max_age_days=0.1)
     records = publish(kafka, HISTORY, 1)
-    old = BookHost(HISTORY.book.name, replace(HISTORY.book, rag=rag))
+    old = BookRunner(HISTORY.book.name, replace(HISTORY.book, rag=rag))
     old.feed(HISTORY.journal[: records[0]])
     assert old.running.desk
     fill_memory(old.running.desk, rag.max_trades, old.now)

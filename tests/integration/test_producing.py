@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Message, Producer
 
-from quorum.schemas.codec import decode, decode_own
+from quorum.schemas.codec import decode, decode_trusted
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, PARTITIONS
 from quorum.streams.kafka_log import KafkaLog
@@ -70,7 +70,7 @@ def test_events_of_the_example_producer_enter_the_journal_once(
     running.join()
     wait_for_commits(kafka, JOURNAL, DEAD_LETTERS)
     journal = read_back(kafka, JOURNAL, partition_of(book.name), 0)
-    entries = [decode_own(line) for record in journal for line in unpack(record.value() or b"")]
+    entries = [decode_trusted(line) for record in journal for line in unpack(record.value() or b"")]
     assert [entry.id for entry in entries if type(entry).__name__ == kind] == [
         decode(message.value() or b"").id for message in sent
     ]

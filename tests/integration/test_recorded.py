@@ -29,7 +29,7 @@ from quorum.runs.log import DERIVED_TOPICS, JOURNAL
 from quorum.runs.time_span import parse_span
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import decode_trusted
 from quorum.schemas.events.control import (
     BookChangeRequested,
     BookPaused,
@@ -48,7 +48,7 @@ from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.admin import create_topics
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from tests.support.integration.faults import Tail
 from tests.support.integration.readings import differing_topics, is_crash_warning
 from tests.support.integration.session import Session, archived_events
@@ -184,7 +184,7 @@ class Operator:
         for message in self._consumer.consume(1_000, 0):
             if message.error() is not None:
                 continue  # the broker is down; the consumer recovers by itself
-            event = decode_own(message.value() or b"")
+            event = decode_trusted(message.value() or b"")
             if isinstance(event, JournalProcessed):
                 self._processed[event.book] = max(self._processed[event.book], event.seq)
                 continue
@@ -355,13 +355,13 @@ def by_feed(events: Iterable[Event]) -> dict[tuple[str, str], list[Event]]:
 
 def derived_in_one_batch(book: Book, entries: Sequence[Event]) -> list[Event]:
     """Process a journal in one batch, not entry by entry like the audit; return what the desk derives."""
-    host = BookHost(book.name)
+    host = BookRunner(book.name)
     return [host.software_event(entries[0].observed_at), *host.feed(entries)]
 
 
 def events_of(run: Path, topics: Iterable[str]) -> list[Event]:
     lines = (line for topic in topics for line in (run / "log" / f"{topic}.jsonl").read_bytes().splitlines())
-    return [decode_own(line) for line in lines]
+    return [decode_trusted(line) for line in lines]
 
 
 def hours(events: Sequence[Event]) -> float:
@@ -394,7 +394,7 @@ def test_recorded_weeks_with_restarts_and_commands_replay_identically(
         wait_until_settled(session, books, inputs)
         supervisor.end()
         exported = {book.name: export(KafkaLog(kafka), book.name, tmp_path / "runs" / book.name) for book in books}
-        letters = [decode_own(letter.value() or b"") for letter in read_back(kafka, "dead-letters", 0, 0)]
+        letters = [decode_trusted(letter.value() or b"") for letter in read_back(kafka, "dead-letters", 0, 0)]
     finally:
         operator.close()
         session.close()

@@ -15,7 +15,7 @@ from quorum.lake.format.manifests import ManifestChain
 from quorum.lake.restoring.restore import restore
 from quorum.replay.code_version import Software
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import (
     ACCOUNTS,
@@ -36,7 +36,7 @@ from quorum.streams.transports.kafka.reading import Reader, read_back, read_even
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import OFFSET, SequencerCheckpoint, frame_headers, pack
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import PIECE
 from quorum.streams.workers.desk.worker import DeskPartition
 from quorum.streams.workers.paper.account import Offsets, PaperBook
@@ -60,7 +60,7 @@ class Life:
         self.store = FolderStore(folder / "lake")
         self.topics = defaultdict[str, list[KafkaRecord]](list)
         self._book = write_live_book(folder / "alpha.yaml", BOOK)
-        host = BookHost(BOOK)
+        host = BookRunner(BOOK)
         host.software = software or host.software
         account = PaperBook(BOOK, self._book)
         self.topics[PAPER_FILLS].append(kafka_record(0, pause(0)))
@@ -126,7 +126,7 @@ def test_the_desk_publishes_what_the_lake_lacks_and_little_more(
 
     DeskPartition(kafka, N, (), KafkaPublisher(kafka)).process(map(JournalRecord.of, read_back(kafka, JOURNAL, N, 0)))
     lived = [
-        decode_own(x.value or b"").id for x in life.topics[PORTFOLIO] if minute_of(x) <= ends.get(JOURNAL, MINUTES)
+        decode_trusted(x.value or b"").id for x in life.topics[PORTFOLIO] if minute_of(x) <= ends.get(JOURNAL, MINUTES)
     ]
     published = [each.id for each in read_events(kafka, PORTFOLIO, N, Event)]
     assert ([*dict.fromkeys(published)], len(published) - len(lived)) == (lived, repeated)

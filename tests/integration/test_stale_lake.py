@@ -31,7 +31,7 @@ from quorum.streams.transports.kafka.admin import create_topics, delete_topics, 
 from quorum.streams.transports.kafka.cluster import topic_ids
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.sequencer.registry import loaded_registry
 from quorum.streams.workers.sequencer.writer import Journal
 from tests.support.cli.commands import quorum, refusal
@@ -52,7 +52,7 @@ class Scene:
         self.loose = write_live_book(folder / "alpha.yaml", "alpha")
         self.tight = replace(self.loose, risk=replace(self.loose.risk, order_pct=2))
         self._journal = Journal(kafka, N)
-        self._host = BookHost("alpha")
+        self._host = BookRunner("alpha")
         self._journal.open()
         self.decide(change_request(self.loose, "test"))
         self.archive(BOOKS)

@@ -7,7 +7,7 @@ import pytest
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.feeds.feed_host import newest_events
+from quorum.streams.workers.feeds.feed_runner import newest_events
 from tests.support.connectors.feeds.text_sources import TOKENS, XSource
 from tests.support.integration.feeding import fed, published, wait_for_published
 

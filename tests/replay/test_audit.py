@@ -79,7 +79,7 @@ def test_audit_reports_a_difference_before_a_later_agent_failure(copy: Path, mon
     def book(_desk: object, _holding: object, fill: OrderFilled) -> None:
         raise ZeroDivisionError(fill.id)
 
-    monkeypatch.setattr("quorum.agents.accounts.agent.book", book)
+    monkeypatch.setattr("quorum.agents.accounts.stage.book", book)
     assert "desk failed" in audit_error(copy)
     spoil(copy, "proposals", 0)
     assert audit_error(copy).startswith("proposals.jsonl differs")

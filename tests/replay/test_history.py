@@ -30,11 +30,11 @@ NOW = DAY + 300 * NS_PER_MIN
 
 def indicators(desk: Desk) -> list[object]:
     read = attrgetter("bars", "close", "ema_fast", "ema_slow", "atr", "variance", "usual_variance", "gain", "loss")
-    return [read(each.market) for each in desk.listed]
+    return [read(each.market) for each in desk.instrument_list]
 
 
 def missing_bars(desk: Desk) -> int:
-    return max(0, bars_needed(desk.book) - min(each.market.bars for each in desk.listed))
+    return max(0, bars_needed(desk.book) - min(each.market.bars for each in desk.instrument_list))
 
 
 def seen(root: Path, start_ns: int) -> Desk:

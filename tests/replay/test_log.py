@@ -11,7 +11,7 @@ from quorum.runs import log as log_module
 from quorum.runs.log import DECISION_TOPICS, JOURNAL, DecisionLog, FileLog, Log, NoLog, open_log
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import Event
-from quorum.schemas.codec import decode_own, encode_lines
+from quorum.schemas.codec import decode_trusted, encode_lines
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.topics import TOPIC_OF
@@ -20,7 +20,7 @@ from tests.support.replay.memorylog import MemoryLog
 GOLDEN = Path(__file__).parents[1] / "golden" / "session" / "log"
 EVENTS = sorted(
     (
-        (path.stem, decode_own(line))
+        (path.stem, decode_trusted(line))
         for path in sorted(GOLDEN.glob("*.jsonl"))
         for line in path.read_bytes().splitlines()
     ),
@@ -97,7 +97,7 @@ def test_a_decision_log_matches_the_decisions_of_a_full_log(tmp_path: Path) -> N
     full = [line for path in sorted(GOLDEN.glob("*.jsonl")) for line in path.read_bytes().splitlines(keepends=True)]
     assert {path.stem for path in log.root.glob("*.jsonl")} == set(DECISION_TOPICS)
     for topic in DECISION_TOPICS:
-        of_topic = [line for line in full if TOPIC_OF[type(decode_own(line))] == topic]
+        of_topic = [line for line in full if TOPIC_OF[type(decode_trusted(line))] == topic]
         scores = b'{"type":"OutcomeMeasured"', b'{"type":"MoveMeasured"'
         decisions = [line for line in of_topic if not line.startswith(scores)]
         assert (log.root / f"{topic}.jsonl").read_bytes() == b"".join(decisions)

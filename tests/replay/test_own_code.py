@@ -22,7 +22,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.targets import EntryChecked, HaltRequested, Leg, Target, TargetsStated
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from tests.support.agents.builders import at, bar
 from tests.support.cli.commands import quorum, refusal
 from tests.support.cli.markets import dates, import_bars, summary_of, write_book
@@ -75,7 +75,7 @@ def write_session(run: Path, book: Book, journal: Iterable[Event]) -> None:
     for entry in journal:
         log.journal(entry)
         if entry.seq == 1:
-            log.derived(BookHost(book.name).software_event(entry.observed_at))
+            log.derived(BookRunner(book.name).software_event(entry.observed_at))
         for event in running.process(entry):
             log.derived(event)
     log.close()

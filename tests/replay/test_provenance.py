@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from quorum.replay.audit.software import compare_software
 from quorum.replay.provenance import Provenance, this_provenance
 from quorum.schemas.codec import encode
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from tests.support.agents.builders import T0
 from tests.support.architecture.tree import ROOT
 from tests.support.cli.commands import quorum
@@ -71,7 +71,7 @@ def test_the_notice_says_what_differs(tmp_path: Path, fields: dict[str, Any], sa
 
 
 def test_a_live_log_names_the_code_of_each_upgrade(tmp_path: Path) -> None:
-    own = BookHost("btc").software_event(T0)
+    own = BookRunner("btc").software_event(T0)
     books = tmp_path / "log/books.jsonl"
     books.parent.mkdir()
     assert compare_software(tmp_path).notice.startswith("UNKNOWN CODE")

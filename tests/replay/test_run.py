@@ -114,7 +114,7 @@ def test_audit_reproduces_an_agent_failure(tmp_path: Path, monkeypatch: pytest.M
     def book(_desk: object, _holding: object, fill: OrderFilled) -> None:
         raise ZeroDivisionError(fill.id)
 
-    monkeypatch.setattr("quorum.agents.accounts.agent.book", book)
+    monkeypatch.setattr("quorum.agents.accounts.stage.book", book)
     with pytest.raises(StoppedError, match="desk failed on") as raised:
         _run(tmp_path)
     with pytest.raises(StoppedError) as again:

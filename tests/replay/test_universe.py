@@ -202,7 +202,7 @@ def test_a_running_book_follows_new_dates() -> None:
     for n, (instrument, is_member) in enumerate([(member(B, 4), False), (B, True), (member(B, 5), False)]):
         desk = continued(desk, rule_book(DEAREST, [instrument, A]))
         step(desk, clock_tick(n))
-        assert [NO_MEMBER not in each.restrictions for each in desk.listed] == [is_member, True]
+        assert [NO_MEMBER not in each.restrictions for each in desk.instrument_list] == [is_member, True]
 
 
 SEEDS = [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12))]

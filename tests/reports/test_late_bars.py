@@ -37,7 +37,7 @@ def late_for_the_book(book: Book, frame: Frame) -> Iterator[int]:
     desk = Desk(book)
     for i, row in enumerate(frame.rows()):
         on_market_data(desk, row)
-        if desk.listed[row[1]].market.price != i + 1:
+        if desk.instrument_list[row[1]].market.price != i + 1:
             yield i
 
 

@@ -40,7 +40,7 @@ def seen(book: Book, frame: Frame, every_ns: int) -> Samples:
         if frame.kind[row] == BAR and 0 < time - frame.occurred_at[row] <= min(frame.values[row, 5] / 10, 59e9):
             time = max(latest[k], int(frame.occurred_at[row]))  # a mark waits for it
         latest[k] = time
-        samples[frame.instruments[k], (time - 1) // every_ns] = time, desk.listed[k].market.price
+        samples[frame.instruments[k], (time - 1) // every_ns] = time, desk.instrument_list[k].market.price
     return samples
 
 

@@ -239,7 +239,7 @@ def test_trades_csv_adds_up_to_the_account_at_any_price(
         fill = run.filled(order, START + n, paid)
         changed = only(PositionChanged, step(desk, fill))
         run.append(changed)
-        held = desk.listed[0].position
+        held = desk.instrument_list[0].position
         assert abs(changed.average_price * changed.quantity - held.cost) < CENT
         worths.append(desk.accounts.cash + held.quantity * paid)
     finish(run.write(), {}, report=False)

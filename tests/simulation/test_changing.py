@@ -12,12 +12,12 @@ import pytest
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.decisions import ConsensusReached, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from tests.support.simulation.harness import (
     faults_of,
     run,
@@ -63,12 +63,12 @@ def test_replaying_the_journal_in_any_batches_with_restarts_gives_the_same_event
     simulated = with_changes(seed)
     random = Random(seed)
     name = simulated.journal[0].book
-    journal = [decode_own(encode(entry)) for entry in simulated.journal]
+    journal = [decode_trusted(encode(entry)) for entry in simulated.journal]
     again = RunningBook(name)
     assert [[encode(event) for event in again.process(entry)] for entry in journal] == [
         [encode(event) for event in answers] for answers in simulated.answers
     ]
-    host = BookHost(name)
+    host = BookRunner(name)
     emitted = list[bytes]()
     lo = 0
     while lo < len(journal):
@@ -77,7 +77,7 @@ def test_replaying_the_journal_in_any_batches_with_restarts_gives_the_same_event
         lo = hi
         if random.random() < 0.1:
             saved = host.saved()
-            host = BookHost(name)
+            host = BookRunner(name)
             assert host.restore(saved)
     assert emitted == [encode(event) for answers in simulated.answers for event in answers]
 

@@ -25,7 +25,7 @@ from quorum.streams.ops.changes import Start
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.workers.alerts.events import kind_of
 from quorum.streams.workers.feeds.book_feeds import alerts_of
-from quorum.streams.workers.feeds.feed_host import FeedAlert
+from quorum.streams.workers.feeds.feed_runner import FeedAlert
 from quorum.streams.workers.gateway.budgets import BudgetAccount
 from quorum.streams.workers.sequencer.registry import loaded_registry
 from tests.support.cli.commands import quorum

@@ -87,4 +87,4 @@ def test_longer_bars_are_the_same_for_a_timeframe_for_the_book_and_for_its_featu
     for _, high, low, last, _, start, _, _ in expected:
         step(from_bars, bar(start + 5, last, high, low, interval_s=300))
     measured = attrgetter("bars", "close", "atr", "variance", "ema_fast", "ema_slow", "gain", "loss", "peak")
-    assert measured(from_parts.listed[0].market) == measured(from_bars.listed[0].market)
+    assert measured(from_parts.instrument_list[0].market) == measured(from_bars.instrument_list[0].market)

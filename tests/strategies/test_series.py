@@ -157,7 +157,7 @@ def test_a_series_warms_up_a_replay_and_a_live_book_and_is_audited(tmp_path: Pat
     scene = Scene(build_book(read_settings(path), path))
     scene.send(*histories(tmp_path / "archive", scene.desk.book, 1_710_300_000 * NS_PER_S, "me"))
     assert scene.host.strategy
-    assert scene.host.strategy.inputs.published.value("x", scene.desk.listed[0]) == 9
+    assert scene.host.strategy.inputs.published.value("x", scene.desk.instrument_list[0]) == 9
     prepared(tmp_path, text.replace(",3", ",4"), 'x=sma(3, of=series("x"))')
     assert quorum(*audit).code != 0
 

@@ -18,7 +18,7 @@ from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.topic_rules import planned
 from quorum.streams.transports.kafka.transactions import open_transactions
-from quorum.streams.transports.kafka.wire import places_of
+from quorum.streams.transports.kafka.wire import partitions_of
 from tests.support.patience import PATIENCE_S, wait_for
 
 SHARED = "TESTS_KAFKA_BOOTSTRAP"
@@ -68,7 +68,7 @@ def create_topics_of(kafka: Kafka, roles: Collection[str]) -> None:
     for answer in cluster.admin.create_topics(new, operation_timeout=PATIENCE_S).values():
         answer.result()
     wait_for(lambda: {(plan.name, plan.partitions) for plan in plans} <= cluster.partitions()[0].items())
-    bounds_of(kafka, places_of(topic.name for topic in topics), PATIENCE_S)
+    bounds_of(kafka, partitions_of(topic.name for topic in topics), PATIENCE_S)
 
 
 @pytest.hookimpl(tryfirst=True)  # before pytest-xdist starts its workers

@@ -15,7 +15,7 @@ from quorum.schemas.topics import JOURNAL
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
 from quorum.streams.transports.kafka.reading import read_back
-from quorum.streams.transports.kafka.records import JournalRecord, entries_of, read_own
+from quorum.streams.transports.kafka.records import JournalRecord, entries_of, read_trusted
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.sequencer.registry import Registry
@@ -96,7 +96,7 @@ def test_the_checks_notice_a_book_that_trades_on_after_a_split_has_overtaken_its
     book = next(book for book in books if book.instruments[0].id == STOCK and book.venue.latency_ms > 1_000)
     plan = replace(CALM, books=(book,), workers=(("sequencer", "desk", "strategy", "executor"),))
     bug = Bug(
-        "desk", 0, "agents.breakers.agent", 'fill.occurred_at < instrument.market.actions.get("split", 0)', "False"
+        "desk", 0, "agents.breakers.stage", 'fill.occurred_at < instrument.market.actions.get("split", 0)', "False"
     )
     with planted("no halt", {"no halt": bug}):
         failures = (Simulation(seed, plan).run().failure for seed in range(50))
@@ -119,7 +119,7 @@ def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current(caplo
             desk = DeskAgent(KAFKA)
             desk.process(PARTITION, share)
             desk.save()
-        assert not any(read_own(each, ProcessingFailed) for each in read_back(KAFKA, "alerts", 0, 0))
+        assert not any(read_trusted(each, ProcessingFailed) for each in read_back(KAFKA, "alerts", 0, 0))
         assert desk.partitions[PARTITION].hosts[BOOK.name].seq == 3
         assert "snapshot skipped" not in caplog.text  # the second defence, which would hide a wrong offset
 

@@ -39,14 +39,14 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.transports.kafka.reading import Reader, newest_position, read_back, read_events
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions
-from quorum.streams.transports.kafka.wire import places_of
-from quorum.streams.workers.desk import bookhost, worker
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.transports.kafka.wire import partitions_of
+from quorum.streams.workers.desk import book_runner, worker
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import restore
 from quorum.streams.workers.desk.worker import DeskAgent
 from quorum.streams.workers.paper.executor import PaperExecutor
@@ -77,7 +77,7 @@ BOOK: Book = msgspec.structs.replace(
 N = partition_of(BOOK.name)
 
 
-class FromStart(WorkerPart):
+class FromStart(WorkerService):
     """Reads the journal from its start, as an agent does whose group has lost its offsets."""
 
     def __init__(self, agent: DeskAgent | StrategyAgent) -> None:
@@ -119,7 +119,7 @@ class Stage:
             self.kernel.sleep(1)
 
     @contextmanager
-    def running(self, *parts: WorkerPart) -> Iterator[None]:
+    def running(self, *parts: WorkerService) -> Iterator[None]:
         stop = threads.Event(self.kernel)
         started = [
             threads.Thread(
@@ -178,9 +178,11 @@ def check_agreement(executor: PaperExecutor) -> Decimal:
     assert not any(isinstance(each, DifferenceFound) for each in answers)
     assert set(Counter(each.id for each in answers).values()) == {1}
     exchange = unpack(executor.books[BOOK.name].exchange.snapshot(), ExchangeState)
-    assert filled(answers) == desk.listed[0].position.quantity == exchange.held[0].quantity
+    assert filled(answers) == desk.instrument_list[0].position.quantity == exchange.held[0].quantity
     assert desk.accounts.cash == BOOK.cash - exchange.net_outflow
-    assert {*desk.listed[0].orders.working, *desk.listed[0].orders.protective} == exchange.held[0].orders.keys()
+    assert {*desk.instrument_list[0].orders.working, *desk.instrument_list[0].orders.protective} == exchange.held[
+        0
+    ].orders.keys()
     ended = {each.order for each in answers if isinstance(each, OrderAnswer) and ends_order(each)}
     assert {each.id for each in events(ORDERS) if isinstance(each, OrderRequested)} - ended == {
         *exchange.held[0].orders
@@ -193,9 +195,11 @@ def booked(executor: PaperExecutor) -> Decimal:
     desk = present_state(KafkaLog(KAFKA), BOOK.name).running.desk
     assert desk is not None
     exchange = unpack(executor.books[BOOK.name].exchange.snapshot(), ExchangeState)
-    assert desk.listed[0].position.quantity == exchange.held[0].quantity
+    assert desk.instrument_list[0].position.quantity == exchange.held[0].quantity
     assert desk.accounts.cash == BOOK.cash - exchange.net_outflow
-    assert {*desk.listed[0].orders.working, *desk.listed[0].orders.protective} == exchange.held[0].orders.keys()
+    assert {*desk.instrument_list[0].orders.working, *desk.instrument_list[0].orders.protective} == exchange.held[
+        0
+    ].orders.keys()
     return exchange.held[0].quantity
 
 
@@ -259,11 +263,11 @@ def test_a_desk_skips_a_snapshot_from_before_the_restore_although_the_journal_ha
             stage.kernel.sleep(3)
             journal = stage.end(JOURNAL)
             stage.kernel.sleep(4)
-        assert restore(KAFKA, N, {BOOK.name: BookHost(BOOK.name)})[BOOK.name] > journal
+        assert restore(KAFKA, N, {BOOK.name: BookRunner(BOOK.name)})[BOOK.name] > journal
         stage.cut(JOURNAL, journal)
         with stage.running(Sequencer(KAFKA, N, Registry(KafkaLog(KAFKA), [BOOK]))):
             stage.kernel.sleep(8)
-        assert restore(KAFKA, N, {BOOK.name: BookHost(BOOK.name)})[BOOK.name] == 0
+        assert restore(KAFKA, N, {BOOK.name: BookRunner(BOOK.name)})[BOOK.name] == 0
 
     Stage().play(scene)
 
@@ -316,7 +320,7 @@ def test_a_book_without_a_snapshot_skips_what_its_partition_had_before_it(monkey
         stage.cut(SNAPSHOTS, 0)
         records = map(JournalRecord.of, read_back(KAFKA, JOURNAL, N, 0))
         first = next(each.offset for each in records if any(entry.book == name for entry in each.entries() or ()))
-        starts = restore(KAFKA, N, {each: BookHost(each) for each in (BOOK.name, name)})
+        starts = restore(KAFKA, N, {each: BookRunner(each) for each in (BOOK.name, name)})
         assert starts[BOOK.name] == 0 < first - 6 <= starts[name] <= first
         with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
             stage.trade(32)
@@ -331,7 +335,7 @@ def test_a_book_that_was_upgraded_goes_on_after_a_restore(monkeypatch: pytest.Mo
             stage.trade(20)
         earlier = events(ORDERS)
         upgraded_at = events(PROGRESS)[-1].seq
-        for module in (bookhost, worker):
+        for module in (book_runner, worker):
             monkeypatch.setattr(module, "this_software", lambda: Software("9.9.9", "ab" * 32))
         with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
             stage.trade(6)
@@ -453,7 +457,7 @@ def test_an_audit_names_the_losses_if_topics_were_restored_to_different_times(jo
             stage.command(BookResumed, operator="test")  # the fill of a lost order halts the book
             stage.trade(26)
         export(KafkaLog(KAFKA), BOOK.name, tmp_path)
-        for place in places_of(FileLog.topics):
+        for place in partitions_of(FileLog.topics):
             if records := [*map(record_of, read_back(KAFKA, *place, 0))]:
                 ManifestChain(FolderStore(tmp_path / "lake"), *place).commit(0, records[-1].offset + 1, records)
 
@@ -632,7 +636,7 @@ def test_an_upgrade_keeps_an_account_whose_answers_are_on_their_way(restarts: in
 
 def loss_alerts() -> set[str]:
     """Return the severities of the book's alerts about deleted inputs."""
-    found = (x for place in places_of(["alerts"]) for x in read_events(KAFKA, *place, AlertRaised))
+    found = (x for place in partitions_of(["alerts"]) for x in read_events(KAFKA, *place, AlertRaised))
     return {x.severity for x in found if x.book == BOOK.name and "runbook.md#deleted-inputs" in x.text}
 
 

@@ -12,7 +12,7 @@ from quorum.replay.audit.run import audit
 from quorum.runs.rundir import RunDir
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.lifecycle import SoftwareChanged
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from tests.support.upgrades.recordings import RECORDED, Recording
 
 
@@ -22,7 +22,7 @@ def test_only_the_state_that_the_journal_leads_to_passes(
     state: str, finding: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run = Recording(RECORDED[-1], tmp_path).runs[0]
-    host = BookHost(run.name)
+    host = BookRunner(run.name)
     events = RunDir.events
     host.feed([*islice(read_journal(run / "log" / "journal.jsonl"), 20)])
     assert host.running.desk

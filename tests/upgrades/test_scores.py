@@ -17,7 +17,7 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import SNAPSHOTS
 from quorum.streams.transports.kafka.wire import unpack as lines_in
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from tests.support.upgrades.recordings import Recording
 
 ETH = "ETH/USDT@x"
@@ -32,7 +32,7 @@ def recording(tmp_path_factory):
 def host(recording):
     """Return the book `voting` as it was saved last, with three SELLs that began at a price of 200."""
     saved = [decode(line) for record in recording.records()[SNAPSHOTS] for line in lines_in(record.value)]
-    restored = BookHost("voting")
+    restored = BookRunner("voting")
     assert restored.restore([each for each in saved if each.book == "voting"][-1])
     return restored
 

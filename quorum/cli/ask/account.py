@@ -115,7 +115,7 @@ class UserAccount:
         desk = Desk(replace(self._desk.book, cash=self._equity))
         desk.now = self._desk.now
         desk.dirty = {}  # it would close the positions that none of its votes has opened
-        for instrument in desk.listed:
+        for instrument in desk.instrument_list:
             instrument.market = deepcopy(self._desk.instruments[instrument.name].market)
             if quantity := quantities.get(instrument.name):
                 cost = quantity * instrument.spec.multiplier * exact(instrument.market.price)

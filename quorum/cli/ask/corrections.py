@@ -35,7 +35,7 @@ SAME_PRICE = 1e-6
 def catch_up(session: AskSession, inputs: ArchiveInputs) -> None:
     """Journal the prices since the last visit. Where earlier ones have changed, have the calls scored again."""
     desk = session.desk
-    priced = [each for each in desk.listed if each.market.closed_at] if desk else []
+    priced = [each for each in desk.instrument_list if each.market.closed_at] if desk else []
     if not (desk and priced):
         return
     closed_at = {each.name: each.market.closed_at for each in priced}

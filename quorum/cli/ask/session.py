@@ -33,7 +33,7 @@ from quorum.schemas.events.parts import AccountPart
 from quorum.schemas.events.verdicts import ANALYSIS, VerdictFailed, VerdictGiven
 from quorum.schemas.topics import BOOKS, DEAD_LETTERS, JOURNAL
 from quorum.streams.ops.export import export
-from quorum.streams.transports.embedded.host import EmbeddedHost
+from quorum.streams.transports.embedded.host import EmbeddedRunner
 from quorum.streams.transports.embedded.log import EmbeddedLog
 
 STATE = ".state"
@@ -51,7 +51,7 @@ class AskSession:
         """All records so far."""
         self._now = self.journal[-1].observed_at if self.journal else 0
         self._by_id = {record.id: record for record in self.journal}
-        self._host = EmbeddedHost(log, lambda: self._now)
+        self._host = EmbeddedRunner(log, lambda: self._now)
         self._publisher = log.publisher(lambda: self._now)
         self._dead_letters = log.tail(DEAD_LETTERS, since=self._now + 1)
         self._host.recover()

@@ -141,7 +141,7 @@ def _with_session(folder: AskFolder, instruments: Sequence[str], now: int) -> li
 def _has_session(instrument: str, today: date, now: int) -> bool:
     ticker = parse_ticker(instrument)
     if calendar := ticker.calendar:
-        return ns_on(today) in calendar.days or bool(calendar.closes_at(now))
+        return ns_on(today) in calendar.days or calendar.is_open(now)
     return ticker.is_coin or today.isoweekday() <= 5  # noqa: PLR2004 - Friday
 
 
@@ -174,14 +174,16 @@ class _Visit:
         """Download and journal the prices since the last visit, under this visit's settings. Return the desk."""
         session = self._session
         own = [each.id for each in self._book.instruments]
-        earlier = [each.name for each in session.desk.listed if self._is_followed(each)] if session.desk else []
+        earlier = (
+            [each.name for each in session.desk.instrument_list if self._is_followed(each)] if session.desk else []
+        )
         tickers = {name: parse_ticker(name) for name in (*own, *earlier)}
         self._downloads.add_prices(tickers.values())
 
         # The days since the last visit pass under the old settings, so that yesterday's orders still fill.
         catch_up(session, self._inputs)
         desk = session.change_settings(for_desk(self._book, session.desk.book if session.desk else None))
-        for name in [each.name for each in desk.listed if not each.market.priced_at]:
+        for name in [each.name for each in desk.instrument_list if not each.market.priced_at]:
             try:
                 history, prices = self._inputs.start_of(desk.book, name)
             except NoMarketDataError:

@@ -32,14 +32,14 @@ from quorum.lake.format.layout import Fields
 from quorum.schemas.errors import KafkaError, QuorumError
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 from quorum.streams.transports.kafka.cluster import NO_TOPIC, Cluster, no_topic, topic_ids
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.permissions import ARCHIVER_GROUP
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.records import headers_in
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka.wire import PARTITIONS_OF, Place, is_filler
+from quorum.streams.transports.kafka.wire import PARTITIONS_OF, PartitionId, is_filler
 
 EVERY_S = 60.0
 """Maximum time that a record waits for its segment to fill."""
@@ -57,7 +57,7 @@ COMMIT_S = 10.0
 log = getLogger("quorum.archiver")
 
 
-class Archiver(WorkerPart):
+class Archiver(WorkerService):
     """One member of the archiver's consumer group, run as part of a worker process."""
 
     def __init__(
@@ -77,7 +77,7 @@ class Archiver(WorkerPart):
         self._worker = worker
         self._every_s = every_s
         self._topics = {kafka.name(name): name for name in topics or PARTITIONS_OF}
-        self._archivers: dict[Place, PartitionArchiver] = {}
+        self._archivers: dict[PartitionId, PartitionArchiver] = {}
         self._held_bytes = 0
         self._reported_at = self._committed_at = 0.0
 
@@ -147,7 +147,7 @@ class Archiver(WorkerPart):
         self._release([(place.topic, place.partition) for place in partitions])
         consumer.incremental_unassign(list(partitions))
 
-    def _release(self, places: Sequence[Place]) -> None:
+    def _release(self, places: Sequence[PartitionId]) -> None:
         released = [self._archivers.pop(place) for place in places if place in self._archivers]
         for archiver in released:
             self._held_bytes -= archiver.held_bytes
@@ -155,7 +155,7 @@ class Archiver(WorkerPart):
         left = {archiver.topic for archiver in self._archivers.values()}
         metrics.remove_series(metrics.UNARCHIVED_S, {archiver.topic for archiver in released} - left)
 
-    def _add(self, place: Place, messages: Sequence[Message], now: float) -> None:
+    def _add(self, place: PartitionId, messages: Sequence[Message], now: float) -> None:
         """Buffer a partition's new records in offset order."""
         notices = [*filter(Message.error, messages)]
         archiver = self._archivers.get(place)
@@ -165,7 +165,7 @@ class Archiver(WorkerPart):
         for notice in notices:
             self._on_error(place, cast("Code", notice.error()), cast("int", notice.offset()))
 
-    def _on_error(self, place: Place, error: Code, offset: int) -> None:
+    def _on_error(self, place: PartitionId, error: Code, offset: int) -> None:
         """Handle an error or an end-of-partition notice."""
         if error.code() == Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
             if place in self._archivers:
@@ -214,7 +214,7 @@ class Archiver(WorkerPart):
             archive_unless_recreated, self._kafka, archiver.topic, archiver.position, end, records
         )
 
-    def _finish(self, place: Place, archiver: PartitionArchiver, job: Future[Done]) -> None:
+    def _finish(self, place: PartitionId, archiver: PartitionArchiver, job: Future[Done]) -> None:
         """Process a job's result. If the job failed, the partition is read again from the end of its chain."""
         archiver.job = None
         try:
@@ -244,7 +244,7 @@ class Archiver(WorkerPart):
         metrics.ARCHIVED_BYTES.labels(archiver.topic).inc(sum(file.bytes for file in manifest.files))
         metrics.SEGMENTS.labels(archiver.topic).inc()
 
-    def _fail(self, place: Place, error: QuorumError) -> None:
+    def _fail(self, place: PartitionId, error: QuorumError) -> None:
         """Drop a partition's buffer, report the error, and look up its position again after a pause."""
         archiver = self._archivers[place]
         self._held_bytes -= archiver.held_bytes
@@ -255,7 +255,7 @@ class Archiver(WorkerPart):
         log.warning("partition not archived", extra={"part": archiver.name, "error": str(error)})
 
     def _locate(
-        self, topic: str, partition: int, ids: Mapping[str, str], bounds: Mapping[Place, tuple[int, int]]
+        self, topic: str, partition: int, ids: Mapping[str, str], bounds: Mapping[PartitionId, tuple[int, int]]
     ) -> ArchiveOffset:
         """Find where a partition continues. The topics' `ids` must have been read before their `bounds`."""
         position = locate(self._store, topic, partition, bounds)
@@ -283,12 +283,12 @@ class Archiver(WorkerPart):
             metrics.UNARCHIVED_S.labels(topic).set(age_ms / 1000)
 
 
-def _by_place(messages: Sequence[Message]) -> Iterator[tuple[Place, Sequence[Message]]]:
+def _by_place(messages: Sequence[Message]) -> Iterator[tuple[PartitionId, Sequence[Message]]]:
     """Yield the runs of messages that come from one partition."""
     lo = 0
     for place, run in groupby(zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)):
         hi = lo + countOf(run, place)
-        yield cast("Place", place), messages[lo:hi]
+        yield cast("PartitionId", place), messages[lo:hi]
         lo = hi
 
 

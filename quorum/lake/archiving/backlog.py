@@ -8,10 +8,10 @@ from quorum.lake.format.chains import Partition
 from quorum.lake.format.verify import threads
 from quorum.lake.restoring.restore import THREADS, has_survived
 from quorum.schemas.base import NS_PER_MS
-from quorum.streams.transports.kafka.lag import bounds_of, current_places
+from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka.wire import PARTITIONS_OF, Place
+from quorum.streams.transports.kafka.wire import PARTITIONS_OF, PartitionId
 
 
 class Backlog(NamedTuple):
@@ -31,9 +31,11 @@ def backlogs(kafka: Kafka, store: Store, chains: Sequence[Partition]) -> list[Ba
     StoreError.
     """
     archived = {(chain.topic, chain.partition): chain for chain in chains if chain.links}
-    bounds = bounds_of(kafka, current_places(kafka, sorted(PARTITIONS_OF.keys() & {chain.topic for chain in chains})))
+    bounds = bounds_of(
+        kafka, current_partitions(kafka, sorted(PARTITIONS_OF.keys() & {chain.topic for chain in chains}))
+    )
 
-    def compare(place: Place) -> Backlog | None:
+    def compare(place: PartitionId) -> Backlog | None:
         low, high = bounds[place]
         chain = archived.get(place)
         name = "{}/{}".format(*place)

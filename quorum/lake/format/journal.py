@@ -26,7 +26,7 @@ from quorum.lake.format.layout import (
     table_of,
 )
 from quorum.schemas.base import Event
-from quorum.schemas.codec import UNREADABLE, decode_own
+from quorum.schemas.codec import UNREADABLE, decode_trusted
 from quorum.schemas.fields import BOOK_NAME
 
 TOPIC = "journal"
@@ -85,7 +85,7 @@ def _entries(record: KafkaRecord) -> list[_Entry] | None:
     found = []
     for position, line in enumerate(record.value.split(b"\n")):
         try:
-            event = decode_own(line)
+            event = decode_trusted(line)
             line.decode()  # it is stored as text, and the decoder does not check the fields that it skips
         except UNREADABLE:
             return None

@@ -25,7 +25,7 @@ from quorum.replay.audit.extent import Point
 from quorum.runs.log import DERIVED_TOPICS, FileLog
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check_bounds
-from quorum.schemas.codec import UNREADABLE, decode, decode_own, encode
+from quorum.schemas.codec import UNREADABLE, decode, decode_trusted, encode
 from quorum.schemas.errors import DivergedError, RefusedError, StoreError
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import BOOK_NAME
@@ -34,7 +34,7 @@ from quorum.streams.event_log import BookLog
 from quorum.streams.ops.input_check import as_sent
 from quorum.streams.transports.embedded.store import record_of
 from quorum.streams.transports.kafka.settings import partition_of
-from quorum.streams.transports.kafka.wire import BY_BOOK, Place, SequencerCheckpoint, read_frame
+from quorum.streams.transports.kafka.wire import BY_BOOK, PartitionId, SequencerCheckpoint, read_frame
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.intake import ADDRESSED
 
@@ -109,7 +109,7 @@ class LakeLog(BookLog):
     def _decoded(self, topic: str, book: str, values: Iterable[bytes | None]) -> Iterator[Event]:
         for value in filter(None, values):
             try:
-                event = decode_own(value)
+                event = decode_trusted(value)
                 check_bounds(event)
             except (*UNREADABLE, RefusedError):
                 self.skipped[topic] += 1
@@ -152,7 +152,7 @@ class ClusterLake(LakeLog):
     def journal(self, book: str) -> Iterator[list[Event]]:
         for record in self._records(JOURNAL):
             headers = self._headers(JOURNAL, record)
-            if frame := read_frame(partition_of(book), record.value or b"", headers.items(), decode_own):
+            if frame := read_frame(partition_of(book), record.value or b"", headers.items(), decode_trusted):
                 entries = [entry for entry in frame[1] if entry.book == book]
                 for entry in entries:
                     # A sequencer halts a book with a difference of its own, which was never on a topic.
@@ -171,8 +171,8 @@ class ClusterLake(LakeLog):
             for record in (each for batch in records_in(self._store, chain) for each in batch):
                 yield RawRecord(chain.topic, chain.partition, record.offset, record.timestamp_ms, record.value)
 
-    def inputs_read(self, book: str) -> dict[Place, int]:
-        return self._position.by_place()
+    def inputs_read(self, book: str) -> dict[PartitionId, int]:
+        return self._position.by_partition()
 
     def lacking_inputs(self) -> Iterator[Lacking]:
         for name, topics in _ORIGINS.items():

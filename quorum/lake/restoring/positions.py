@@ -17,7 +17,7 @@ from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.permissions import GROUPS
 from quorum.streams.transports.kafka.reading import Reader, newest_position
 from quorum.streams.transports.kafka.settings import SESSION_MS, Kafka
-from quorum.streams.transports.kafka.wire import Place, places_of
+from quorum.streams.transports.kafka.wire import PartitionId, partitions_of
 from quorum.streams.workers.sequencer.intake import PUBLIC
 
 OPEN_NS = 5 * NS_PER_MIN
@@ -42,8 +42,8 @@ def _extend_inputs(kafka: Kafka, topics: Collection[str]) -> None:
     `paper-fills` if the accounts have survived.
     """
     extended = set(topics) - {FILLS, CONTROL} - (set() if ACCOUNTS in topics else {PAPER_FILLS})
-    read: dict[Place, int] = {}
-    journals = [n for (_, n), (_, high) in bounds_of(kafka, places_of([JOURNAL])).items() if high]
+    read: dict[PartitionId, int] = {}
+    journals = [n for (_, n), (_, high) in bounds_of(kafka, partitions_of([JOURNAL])).items() if high]
     for position in (newest_position(kafka, n) for n in journals):
         for topic in extended.intersection(position.offsets):
             for n, offset in position.offsets[topic].items():
@@ -57,7 +57,7 @@ def _extend_inputs(kafka: Kafka, topics: Collection[str]) -> None:
 
 def _skip_old_questions(kafka: Kafka) -> None:
     """Move the gateways past the questions that no book waits for."""
-    starts = {place: high for place, (_, high) in bounds_of(kafka, places_of([REQUESTS])).items() if high}
+    starts = {place: high for place, (_, high) in bounds_of(kafka, partitions_of([REQUESTS])).items() if high}
     if not starts:
         return
     (group,) = GROUPS["gateway"]

@@ -21,7 +21,7 @@ from quorum.lake.format.records import records_in
 from quorum.replay.audit.extent import MAX_LAG_MIN
 from quorum.replay.code_version import this_software
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, Event
-from quorum.schemas.codec import UNREADABLE, decode_own
+from quorum.schemas.codec import UNREADABLE, decode_trusted
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import (
@@ -40,7 +40,7 @@ from quorum.streams.transports.kafka.reading import newest_position, read_journa
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import OFFSET, PARTITIONS_OF
 from quorum.streams.transports.raw_records import read_head
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import PIECE, UPGRADE, is_in_journal, resume_offset
 from quorum.streams.workers.paper.account import PaperBook
 
@@ -150,7 +150,7 @@ class StateChoice:
                 break
         return complete
 
-    def _starts(self, book: str) -> Iterator[tuple[BookHost, int]]:
+    def _starts(self, book: str) -> Iterator[tuple[BookRunner, int]]:
         """Yield a book at ever earlier states, with their journal offsets, as far back as this software has decided."""
         software = this_software()
         before = NEVER
@@ -158,7 +158,7 @@ class StateChoice:
             is_near = state.at > before and not state.key.endswith(UPGRADE)
             if state.book != book or state.seq > self._journaled[book] or is_near:
                 continue
-            host = BookHost(book)
+            host = BookRunner(book)
             is_restored = host.restore(self._load(SNAPSHOTS, state))
             if host.software != software:
                 return
@@ -167,9 +167,9 @@ class StateChoice:
                 before = state.at - STRETCH_NS
         changes = (each for _, each in self._events(BOOKS, SoftwareChanged) if each.book == book)
         if all(each.code_sha256 == software.code_sha256 for each in changes):
-            yield BookHost(book), start_of_book(self._kafka, book)
+            yield BookRunner(book), start_of_book(self._kafka, book)
 
-    def _first_missing(self, host: BookHost, offset: int, until: int) -> Event | None:
+    def _first_missing(self, host: BookRunner, offset: int, until: int) -> Event | None:
         """Feed a book up to the entry `until`, and return its first event that the lake lacks."""
         since = host.now
         emitted = list[Event]()
@@ -196,7 +196,7 @@ class StateChoice:
         for batch in records_in(self._store, self._chains[topic], start, end) if topic in self._chains else ():
             for record in batch:
                 with suppress(*UNREADABLE):
-                    event = decode_own(record.value or b"")
+                    event = decode_trusted(record.value or b"")
                     if isinstance(event, kind):
                         yield record, event
 

@@ -13,7 +13,7 @@ from tempfile import NamedTemporaryFile
 from typing import Any
 
 from quorum.schemas.base import Event
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.execution import OrderAnswer
 from quorum.schemas.topics import TOPIC_OF
 
@@ -113,7 +113,9 @@ class Shelf:
 
     def _where(self, clause: str, *values: object) -> list[Any]:
         rows = self._file.execute(f"SELECT type, value FROM events WHERE {clause}", values) if self._file else ()  # noqa: S608
-        return [decode_own(zlib.decompressobj(-zlib.MAX_WBITS, self._samples[kind]).decompress(x)) for kind, x in rows]
+        return [
+            decode_trusted(zlib.decompressobj(-zlib.MAX_WBITS, self._samples[kind]).decompress(x)) for kind, x in rows
+        ]
 
 
 def _checksum(id: str) -> int:

@@ -138,7 +138,7 @@ def _of_instrument(book: Book, state: BookState, instrument: Instrument) -> Iter
     if instrument.is_among(book.risk.restricted):
         yield Obstacle("risk", "The instrument is on the restricted list.", setting="risk.restricted")
     hours = book.risk.hours.get(venue_of(instrument.id))
-    if hours and not (calendar := calendar_of(hours)).closes_at(state.at):
+    if hours and not (calendar := calendar_of(hours)).is_open(state.at):
         opens = moment(calendar.next_open(state.at))
         yield Obstacle("risk", f"The venue is closed until {opens} UTC.", setting="risk.hours")
     for breaker in state.breakers:

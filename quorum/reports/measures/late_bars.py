@@ -63,7 +63,7 @@ class LateBars:
 
     def _is_ignored(self, row: Row) -> bool:
         kind, index, _, occurred_at, _, _, _ = row
-        instrument = self._desk.listed[index]
+        instrument = self._desk.instrument_list[index]
         is_overtaken = kind != BAR and occurred_at < instrument.market.priced_at
         if is_overtaken and is_late_tick(self._desk, instrument, occurred_at):
             return True
@@ -72,7 +72,7 @@ class LateBars:
 
     def _pass_over(self, frame: Frame, rows: ByInstrument, ends: Ints) -> bool:
         """Note bars of the book's length at once and return True, unless one overlaps the one before it."""
-        markets = [each.market for each in self._desk.listed]
+        markets = [each.market for each in self._desk.instrument_list]
         if (ends - self._bar_s < rows.shift(ends, np.array([each.closed_until for each in markets]))).any():
             return False
         last_times = frame.occurred_at[rows.order[rows.lasts]].tolist()
@@ -96,7 +96,7 @@ class LateBars:
     def _are_overtaken(self, rows: ByInstrument, times_ns: Ints) -> NDArray[np.bool_]:
         """Select the rows from an earlier span than a row before them. Each of these may be late."""
         span_ns = self._span_s * NS_PER_S
-        priced_at = np.array([each.market.priced_at for each in self._desk.listed])
+        priced_at = np.array([each.market.priced_at for each in self._desk.instrument_list])
         return times_ns // span_ns < rows.running_max(times_ns, priced_at) // span_ns
 
     def _bar_ends(self, instruments: Ints, opens: Ints) -> Ints:

@@ -512,7 +512,7 @@ def _of_sessions(market: _Market) -> Iterator[tuple[str, str]]:
         yield "early_close", _days(held)
     if market.bar_ns >= NS_PER_DAY or (not isinstance(rule, str) and _DAYS_OR_WEEKS.search(rule.source)):
         days = np.unique((at - 1) // NS_PER_DAY)[:7].tolist()
-        if any(hours.closes_at(day * NS_PER_DAY) if hours else weekday_of(day) == SUNDAY for day in days):
+        if any(hours.is_open(day * NS_PER_DAY) if hours else weekday_of(day) == SUNDAY for day in days):
             yield "utc_days", ""
 
 

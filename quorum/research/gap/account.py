@@ -118,7 +118,9 @@ class ReplayAccount:
 
     def mark(self, desk: Desk) -> None:
         """Record a desk's last prices and its profit."""
-        self.units |= {each.name: valuation.unit_value(desk, each, exact(each.market.price)) for each in desk.listed}
+        self.units |= {
+            each.name: valuation.unit_value(desk, each, exact(each.market.price)) for each in desk.instrument_list
+        }
         self.profit = plain(valuation.equity(desk) - desk.book.cash)
 
     def filled(self) -> int:

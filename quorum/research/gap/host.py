@@ -11,7 +11,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.commands import manual_trades
-from quorum.agents.commands.agent import is_allowed
+from quorum.agents.commands.stage import is_allowed
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.agents.state.snapshot import NEVER

@@ -156,7 +156,7 @@ class Observer:
     def observe(self, candles: Floats, wanted: float) -> Observation:
         """Return the present observation. `wanted` is the position that the policy chose last."""
         desk = self._desk
-        (instrument,) = self._desk.listed
+        (instrument,) = self._desk.instrument_list
         self._reader.now = self._desk.now
         count, tone = text_window.tone(desk, instrument.name)
         news = "\n".join(" ".join(text.split()) for text in text_window.newest_texts(self._reader, instrument.name))
@@ -241,7 +241,7 @@ class Episode(Backtest):
         """Return why no action matters any more, or an empty string. A later command might lift a halt."""
         if self._equity <= 0:
             return "the book has lost all its capital"
-        (instrument,) = self.desk.listed
+        (instrument,) = self.desk.instrument_list
         is_flat = not instrument.position.quantity and not instrument.orders.working
         return self._halts.why_halted if is_flat and self.now > self._last_command_at else ""
 

@@ -59,8 +59,8 @@ class ScreenedBars:
         if not (frames and all(are_regular_bars(desk, frame) for frame in frames)):
             raise NeedsEngineError("the archive has ticks, late bars, or bars of another length than features.bar_s")
         self.bar_s = desk.bar_s
-        self.clock = desk.listed[0].clock
-        self._calendar = desk.listed[0].calendar
+        self.clock = desk.instrument_list[0].clock
+        self._calendar = desk.instrument_list[0].calendar
         self._series = frames[0].series
         self._newest_bars: tuple[int, list[Bar]] = -1, []
 
@@ -95,7 +95,7 @@ class ScreenedBars:
         starts = starts_of(desk, frame)
         self.starts = starts[firsts]
         self._numbers = frame.number[firsts]
-        shape = len(self.times), len(desk.listed)
+        shape = len(self.times), len(desk.instrument_list)
         self.has_bar = np.zeros(shape, np.bool_)
         self.has_bar[rows, frame.instrument] = True
 
@@ -192,7 +192,7 @@ class ScreenedBars:
 
     def may_gap(self, row: int) -> bool:
         """Return whether the market may have been closed before a row, so that a take-profit gains from a gap."""
-        return bool(not self._calendar or self.pause[row] or not self._calendar.closes_at(self.times.item(row - 1) - 1))
+        return bool(not self._calendar or self.pause[row] or not self._calendar.is_open(self.times.item(row - 1) - 1))
 
     def series(self, name: str, before: float = 0.0) -> Floats:
         """Return a published series as it is known at each close, with `before` until its first value."""
@@ -211,7 +211,7 @@ class ScreenedBars:
 
     def average_ranges(self, desk: Desk) -> list[float]:
         """Let a warmed-up desk count all bars, and return its ATR at each close; NaN until the period is full."""
-        market = desk.listed[0].market
+        market = desk.instrument_list[0].market
         opens, highs, lows, closes, _ = self.lists
         atrs = []
         for row, prices in enumerate(zip(opens, highs, lows, closes, strict=True)):

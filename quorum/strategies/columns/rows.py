@@ -85,13 +85,13 @@ class BarStore:
         self._series = series
         self._reading = desk.bar_s, definition.tz, definition.known_at
         self.most_live = definition.history or max(MAX_WARM_UP_BARS, definition.warm_up)
-        self.most = self.most_live if desk.began_at else definition.history
+        self.most = self.most_live if desk.is_live else definition.history
         """Number of rows to keep. Only a replay keeps all."""
         self._keys = [*PRICES, "time", *(f"{name} {indicators.graph.keys[x.node]}" for name, x in series.items())]
-        self._slots = [[indicators.slot(each, x.index) for each in series.values()] for x in desk.listed]
-        self._numbers = [array("d") for _ in desk.listed]
+        self._slots = [[indicators.slot(each, x.index) for each in series.values()] for x in desk.instrument_list]
+        self._numbers = [array("d") for _ in desk.instrument_list]
         self._priced = {**dict.fromkeys(OHLC, OWN), **priced}
-        self._dividends = [array("d") for _ in desk.listed]
+        self._dividends = [array("d") for _ in desk.instrument_list]
         """By instrument, in pairs: when the first bar after a dividend opened, and the factor for the earlier bars."""
         self.bytes_per_bar = sum(each.itemsize * len(self._keys) for each in self._numbers)
 
@@ -178,7 +178,7 @@ class BarStore:
         times = self.times(k)
         del columns["time"]
         length_s = period_of_bars(self._desk.bar_s)
-        days = trading_days(self._desk.listed[k].calendar)
+        days = trading_days(self._desk.instrument_list[k].calendar)
         dates = dict(zip(DATES, date_fields(days, times, np.full(len(times), length_s)).T, strict=True))
         dates[CLOSED_UNTIL] = np.zeros(len(times))
         if length_s < DAY_S and (dates["minutes_since_open"] > 0).all():  # or else bars also come between sessions
@@ -206,7 +206,9 @@ class BarStore:
             for name, field in dates.items():  # a month ends when it has ended in all these markets
                 field[rows] = np.minimum(field[rows], table.dates[name])
         columns |= {name: np.fmax.reduce(columns[name], 1) for name, x in self._series.items() if x.instrument >= 0}
-        if len({each.calendar for each in self._desk.listed}) > 1:  # another market may still have bars to come
+        if (
+            len({each.calendar for each in self._desk.instrument_list}) > 1
+        ):  # another market may still have bars to come
             dates[CLOSED_UNTIL][:] = 0
         is_hidden = self._desk.book.has_members
         has_dates = all(each.has_dates for each in tables.values())

@@ -101,7 +101,7 @@ class ColumnsCaller:
 
         Raises StrategyAnswerError at look-ahead, or the function's own error.
         """
-        listed = self.inputs.desk.listed
+        listed = self.inputs.desk.instrument_list
         is_wide = self.definition.weights
         asked = self._asked_indexes()
         name = ""
@@ -178,14 +178,14 @@ class ColumnsCaller:
         """Return the indexes of the instruments that the function is called for, or `[ALL]` if it returns weights."""
         if self.definition.weights:
             return [ALL]
-        return [each.index for each in self.inputs.desk.listed if each.spec.traded and each.lead is each]
+        return [each.index for each in self.inputs.desk.instrument_list if each.spec.traded and each.primary is each]
 
     def _played(self, frames: Iterable[Frame], actions: Iterable[CorporateActionTaken]) -> BarStore:
         """Return the bars stored so far and those that this market data will add. The strategy's own stay unchanged."""
         desk = self.inputs.desk
         playback = Playback(desk.book, self.inputs.parameters)
         playback.inputs.restore(unpack(pack(self.inputs.saved()), SavedInputs))
-        for own, other in zip(desk.listed, playback.desk.listed, strict=True):
+        for own, other in zip(desk.instrument_list, playback.desk.instrument_list, strict=True):
             other.market.forming = copy(own.market.forming)
             other.market.source = own.market.source
 
@@ -356,7 +356,7 @@ class SignalRule(RuleCaller):
 
     def idle_until(self) -> int:
         """Return the time in ns before which more bars change nothing, if the last one has changed nothing."""
-        index = self._instrument.lead.index
+        index = self._instrument.primary.index
         return 0 if self._has_used_close else self._columns.unchanged_until(index, self._inputs.last_start(index))
 
     def _wanted(self, bar: Bar, last: float, *_inputs: object) -> Want | float | None:

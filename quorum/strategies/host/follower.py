@@ -54,7 +54,7 @@ class _State(msgspec.Struct):
     has_risk_file_failed: bool = False
 
 
-class StrategyFollower:
+class StrategyRunner:
     """Runs a live book's strategy and risk file, against a copy of the book's state that it builds from the journal."""
 
     def __init__(
@@ -139,7 +139,7 @@ class StrategyFollower:
                     continue
                 self._under_way = answer.id if answer.targets else ""
             self._published_at[answer.id] = desk.now
-            more = {"bars_needed": self._bars_needed()} if desk.began_at and type(answer) is TargetsStated else {}
+            more = {"bars_needed": self._bars_needed()} if desk.is_live and type(answer) is TargetsStated else {}
             found.append(replace(answer, book=desk.book.name, observed_at=max(now, answer.occurred_at), **more))
         return found
 
@@ -169,7 +169,11 @@ class StrategyFollower:
             instrument = desk.instruments[record.key]
             self._closed += [(instrument, bar) for bar in desk.closed_bars]
             # The host waits for the other bars of a live feed. Archived bars are grouped by their time.
-            if instrument.market.bar_delay or instrument.market.forming or len(self._closed) >= len(desk.listed):
+            if (
+                instrument.market.bar_delay
+                or instrument.market.forming
+                or len(self._closed) >= len(desk.instrument_list)
+            ):
                 self._ask(desk)
 
         # The wait for late bars has run out.
@@ -273,7 +277,7 @@ class StrategyFollower:
             # The risk file runs only as its answers are read, so any error from here on is its own.
             fail = self._fail_risk_file
             for answer in answers:
-                self._state.owed.append(replace(answer, id=HOST_PREFIX + answer.id) if desk.began_at else answer)
+                self._state.owed.append(replace(answer, id=HOST_PREFIX + answer.id) if desk.is_live else answer)
         except Exception as error:  # noqa: BLE001 - whatever they raise
             fail(desk, error)
 

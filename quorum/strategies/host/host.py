@@ -69,7 +69,9 @@ class CodeHost:
 
     def bars_needed(self) -> dict[str, int]:
         """Return about how many bars each member of the universe needs until the strategy's indicators have values."""
-        members = [each for each in self._desk.listed if each.spec.is_member(self._desk.now) and not is_delisted(each)]
+        members = [
+            each for each in self._desk.instrument_list if each.spec.is_member(self._desk.now) and not is_delisted(each)
+        ]
         inputs = self.strategy.inputs if self.strategy else None
         if inputs is None or all(inputs.is_warm(each.index) for each in members):
             return {each.name: 0 for each in members}

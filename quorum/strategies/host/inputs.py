@@ -129,10 +129,10 @@ class StrategyInputs:
         """The nodes whose values do not follow from the bars."""
         maker_of = cache(BarMaker)
         self._bar_makers = [
-            [maker_of(each.calendar, length_s) for each in desk.listed] for length_s in graph.timeframes
+            [maker_of(each.calendar, length_s) for each in desk.instrument_list] for length_s in graph.timeframes
         ]
         """What turns a `Candle` into the `Bar` that a strategy sees, by timeframe and instrument."""
-        self._follows_members = desk.book.has_members or any(map(is_delisted, desk.listed))
+        self._follows_members = desk.book.has_members or any(map(is_delisted, desk.instrument_list))
 
         self.indicators = Indicators(graph)
         self.published = LatestReadings(desk, graph.series)
@@ -143,7 +143,7 @@ class StrategyInputs:
             if column.node in self._price_nodes
         }
         self.rows = BarStore(desk, parameters.columns, self.indicators, columns, priced) if parameters.columns else None
-        awaited = (each for each in desk.listed if self.is_aligned or (is_portfolio and each.spec.traded))
+        awaited = (each for each in desk.instrument_list if self.is_aligned or (is_portfolio and each.spec.traded))
         self.moments = Moments(desk, awaited)
 
         self.shares = [1.0] * len(names)
@@ -282,7 +282,7 @@ class StrategyInputs:
         """
         if self._follows_members or self._queued_dividends or len(self._bar_makers) > 1 or self.moments.due < NEVER:
             return False
-        pairs = zip(self._last, self.desk.listed, strict=True)
+        pairs = zip(self._last, self.desk.instrument_list, strict=True)
         return all(last and last.end == instrument.market.closed_until for last, instrument in pairs)
 
     @property
@@ -326,7 +326,7 @@ class StrategyInputs:
             return 0
         if self.rows and not self.published.are_tabular:
             return 0
-        listed = self.desk.listed
+        listed = self.desk.instrument_list
         if not all((last := self._last[k]) and last.end == listed[k].market.closed_until for k in indexes):
             return 0
         later = bisect_right(self._member_times, self.last_start(indexes[0]))
@@ -335,7 +335,7 @@ class StrategyInputs:
     @cached_property
     def _member_times(self) -> list[int]:
         """When an instrument joins or leaves the universe, in s."""
-        return sorted({time for each in self.desk.listed for time in each.spec.member_times})
+        return sorted({time for each in self.desk.instrument_list for time in each.spec.member_times})
 
     def last_start(self, index: int) -> int:
         """Return when an instrument's newest bar opened, in s; 0 before its first."""
@@ -363,7 +363,7 @@ class StrategyInputs:
         _, period = closed[0]
         bars = dict(closed)
         is_member = self.indicators.is_member
-        for index, (instrument, last) in enumerate(zip(self.desk.listed, self._last, strict=True)):
+        for index, (instrument, last) in enumerate(zip(self.desk.instrument_list, self._last, strict=True)):
             was_member = is_member[index]
             if self._follows_members:
                 is_member[index] = instrument.spec.is_member(period.start * NS_PER_S) and not is_delisted(instrument)
@@ -395,7 +395,7 @@ class StrategyInputs:
         if self._given_nodes or self.histories:
             self.published.read_archive(now)
             for timeframe, index, bar in bars:
-                self._set_given(timeframe, self.desk.listed[index], bar)
+                self._set_given(timeframe, self.desk.instrument_list[index], bar)
         self.indicators.update(bars)
         if self.rows:
             self.rows.append(bars)
@@ -408,7 +408,7 @@ class StrategyInputs:
             if node.timeframe == timeframe:
                 slot = self.indicators.slot(series, index)
                 if node.kind == "position":
-                    held = self._position(instrument.trading, self.shares[index], values[slot], bar)
+                    held = self._position(instrument.routed_listing, self.shares[index], values[slot], bar)
                     values[slot] = self._shown_once.pop(slot, held)
                 elif node.kind == "tone":  # `tone` returns the number of texts, and then their sentiment
                     values[slot] = float(tone(self.desk, instrument.name)[node.name == "sentiment"])
@@ -436,7 +436,9 @@ class StrategyInputs:
         if (trade := instrument.trade) is None:
             return Position()
         with localcontext(CONTEXT):
-            quantity, entry_price = map(float, trade.rolled or (instrument.held(trade.side), instrument.entry_price()))
+            quantity, entry_price = map(
+                float, trade.rolled or (instrument.position_on(trade.side), instrument.entry_price())
+            )
         side = float(trade.side)
         entry_price = entry_price * shares
 
@@ -540,7 +542,7 @@ class StrategyInputs:
 
         Unfinished bars are shared with it, and not copied.
         """
-        learned = {each.name: self._learned(each.index) for each in self.desk.listed}
+        learned = {each.name: self._learned(each.index) for each in self.desk.instrument_list}
         return SavedInputs(self.desk.bar_s, learned, self.moments.saved(), self._queued_dividends)
 
     def _learned(self, index: int) -> Learned:
@@ -565,7 +567,7 @@ class StrategyInputs:
         instruments = self.desk.instruments
         has_same_bars = saved.bar_s == self.desk.bar_s
         self._estimate = None
-        self._follows_members |= any(map(is_delisted, self.desk.listed))
+        self._follows_members |= any(map(is_delisted, self.desk.instrument_list))
 
         # With another bar length, only the external series and the splits still apply.
         for name, each in saved.instruments.items():

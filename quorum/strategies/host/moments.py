@@ -28,14 +28,14 @@ Closed = list[tuple[InstrumentState, Candle]]
 
 def closed_of(desk: Desk, bars: Bars) -> Closed:
     """Return bars of the book's own length in the form in which the desk reports them."""
-    return [(desk.listed[index], candle_of(bar, desk.bar_s)) for _, index, bar in bars]
+    return [(desk.instrument_list[index], candle_of(bar, desk.bar_s)) for _, index, bar in bars]
 
 
 def last_closed(desk: Desk, stretch: Stretch) -> Closed:
     """Return the bars of a stretch's last moment, in the form in which the desk reports them."""
     start = stretch.starts.item(-1)
     bars = (Candle(start, start + desk.bar_s, *prices) for prices in stretch.prices[-1].tolist())
-    return [(desk.listed[index], bar) for index, bar in zip(stretch.indexes, bars, strict=True)]
+    return [(desk.instrument_list[index], bar) for index, bar in zip(stretch.indexes, bars, strict=True)]
 
 
 class Waiting(Struct):
@@ -62,7 +62,7 @@ class Moments:
         """The bars of later periods, oldest first."""
         self._awaited: dict[InstrumentState, int] = {}
         """Until when each missing bar is awaited."""
-        self._missed = dict.fromkeys(desk.listed, 0)
+        self._missed = dict.fromkeys(desk.instrument_list, 0)
         """How many periods in a row each instrument was awaited in vain."""
         self._start = 0
         """Start of the period that is being collected, or else of the last one, in s."""
@@ -70,7 +70,7 @@ class Moments:
         """When the bars that have been collected are handed on without the missing ones, in ns."""
         self._has_missed = False
         """Whether a bar of the last period was awaited in vain."""
-        self._has_one_calendar = len({each.calendar for each in desk.listed}) == 1
+        self._has_one_calendar = len({each.calendar for each in desk.instrument_list}) == 1
 
     def complete(self, closed: Closed, now: int) -> Iterator[Closed]:
         """Add newly closed bars, and yield the bars of each period that is complete for all instruments, or overdue."""

@@ -79,7 +79,7 @@ class Playback:
             observed_at = row[4]
             if observed_at > desk.now:
                 yield from self.wait_until(observed_at)
-            instrument = desk.listed[row[1]]
+            instrument = desk.instrument_list[row[1]]
             self._closed += [(instrument, bar) for bar in on_market_data(desk, instrument, row)]
 
     def _pass_over(self, frame: Frame, lo: int) -> int:

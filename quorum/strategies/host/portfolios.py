@@ -61,10 +61,10 @@ class PortfolioCaller:
         self._carried: dict[InstrumentState, Want] = {}
         """The weights from a backtest's lead-in, until they are stated."""
         self._max_price_age_ns = 2 * max(WEEK_S, desk.bar_s) * NS_PER_S
-        self._order = sorted(desk.listed, key=lambda each: inputs.symbols[each.index])
+        self._order = sorted(desk.instrument_list, key=lambda each: inputs.symbols[each.index])
 
         # A weight may name an instrument by its base, its pair or its whole id, if no other has that name.
-        names = {each: {base_of(each.name), each.name.partition("@")[0], each.name} for each in desk.listed}
+        names = {each: {base_of(each.name), each.name.partition("@")[0], each.name} for each in desk.instrument_list}
         uses = Counter(name for own in names.values() for name in own)
         self._named = {name: instrument for instrument, own in names.items() for name in own if uses[name] == 1}
 
@@ -73,7 +73,9 @@ class PortfolioCaller:
         self.schedule = earlier.schedule
         self.state = earlier.state
         self._carried = {
-            self._desk.listed[each.index]: want for each, want in earlier._wanted.items() if each.trading.goal.side
+            self._desk.instrument_list[each.index]: want
+            for each, want in earlier._wanted.items()
+            if each.routed_listing.goal.side
         }
 
     def answer(self, closed: Closed) -> list[Target] | None:
@@ -139,7 +141,7 @@ class PortfolioCaller:
         oldest = desk.now - self._max_price_age_ns
         return [
             each
-            for each in map(desk.listed.__getitem__, ready)
+            for each in map(desk.instrument_list.__getitem__, ready)
             if inputs.priced_at(each) >= oldest and each.spec.is_member(desk.now)
             if not (each.spec.kept_flat or is_delisted(each) or 0 < each.spec.closes_at <= desk.now)
         ]
@@ -194,7 +196,7 @@ class PortfolioCaller:
 
     def _wants(self, answer: Any) -> dict[InstrumentState, Want]:
         """Return weights by instrument. They come as a dictionary, a pandas series, or a list in the book's order."""
-        listed = self._desk.listed
+        listed = self._desk.instrument_list
         code = self._desk.book.strategy.code
         if hasattr(answer, "items"):
             weights = dict(answer.items())

@@ -25,7 +25,7 @@ class LatestReadings:
     def __init__(self, desk: Desk, defaults: Mapping[str, float | None]) -> None:
         self._desk = desk
         self._defaults = defaults
-        self.known: list[dict[str, tuple[int, float]]] = [{} for _ in desk.listed]
+        self.known: list[dict[str, tuple[int, float]]] = [{} for _ in desk.instrument_list]
         """By instrument and series: the time that its value is about, and that value."""
         self._rows_read = dict.fromkeys(defaults, 0)
         """How many rows of each archived series were read. Reading them again is harmless, so this is not saved."""
@@ -80,7 +80,7 @@ class LatestReadings:
 
     def table(self, name: str, times: Ints, indexes: list[int]) -> Floats:
         """Return what `value` will be at these later times, as float64[times, indexes]. Nothing counts as read."""
-        present = [self.value(name, self._desk.listed[index]) for index in indexes]
+        present = [self.value(name, self._desk.instrument_list[index]) for index in indexes]
         rows = self._unread(name, times.item(-1))
         newest = newest_at(rows, times, len(self.known))[:, indexes]
         return np.where(newest > 0, np.append(nan, rows.value)[newest], present)
@@ -100,7 +100,9 @@ class LatestReadings:
             rows = self._desk.series.get(name)
             if rows and row < len(rows.observed_at):
                 at = rows.observed_at.item(row)
-                if not any(instrument.clock.age(now, at) for instrument in self._desk.listed if instrument.spec.traded):
+                if not any(
+                    instrument.clock.age(now, at) for instrument in self._desk.instrument_list if instrument.spec.traded
+                ):
                     self.missed.setdefault(name, now)
 
     def publish(self, name: str, index: int, about: int, value: float) -> None:

@@ -111,7 +111,7 @@ class RiskFile:
             positions = {}
             for name, each in sorted(desk.instruments.items()):
                 if (each.market.price and each.spec.is_member(desk.now)) or name in desk.active:  # no future member
-                    quantity = each.held_or_ordered(1) - each.held_or_ordered(-1)
+                    quantity = each.position_with_entries(1) - each.position_with_entries(-1)
                     positions[name] = float(quantity * abs(valuation.unit_value(desk, each, exact(each.market.price))))
 
         day_start = self.state.day_start if now < self.state.day_end else equity

@@ -87,7 +87,7 @@ class RuleCaller:
         self._file = file
         indicators = inputs.indicators
         index = instrument.index
-        self.memory = RuleMemory(instrument.trading.ending, instrument.trading.filled_at)
+        self.memory = RuleMemory(instrument.routed_listing.ending, instrument.routed_listing.filled_at)
         self.is_ready = False
         self.began_at = 0
         """When the rule's warm-up ended, in ns; 0 until then."""
@@ -130,7 +130,7 @@ class RuleCaller:
         if not (self.is_ready or self.becomes_ready()):
             return None
         if self._is_routed:
-            self._instrument = self._instrument.trading
+            self._instrument = self._instrument.routed_listing
 
         # The rule's `last` must reflect what has filled, ended or lapsed since its last call.
         memory = self.memory
@@ -162,7 +162,7 @@ class RuleCaller:
     def becomes_ready(self) -> bool:
         """Return whether all of the rule's inputs have values now, and note that in `is_ready`."""
         inputs = self._inputs
-        index = self._instrument.lead.index
+        index = self._instrument.primary.index
         for name, each in inputs.arguments.items():
             if isinstance(each, Histories):
                 self._values[self._places[name]] = each[inputs.symbols[index]]
@@ -180,7 +180,7 @@ class RuleCaller:
         if ending != memory.ending:
             # Only the wants on a side that the desk still works on remain.
             sides = {leg.side for leg in instrument.goal.resting_entries} | {instrument.goal.side}
-            sides |= {sign(size_of(each)) for each in self._desk.scheduled.get(instrument.lead.name, ())}
+            sides |= {sign(size_of(each)) for each in self._desk.scheduled.get(instrument.primary.name, ())}
             ended = self._side_before_manual_trade() if ending.why == "manual" else ending.side
             memory.standing = [
                 each for each in memory.standing if each.want.position and sign(each.want.position) in sides
@@ -415,7 +415,7 @@ class RuleCaller:
     def _has_had_auctions(self, now: int) -> bool:
         """Return whether the last answer's auctions are over. If it is repeated, it is meant for the next ones."""
         timing = self._instrument.goal.timing
-        return timing is not None and now > timing.at and self._instrument.lead.name not in self._desk.scheduled
+        return timing is not None and now > timing.at and self._instrument.primary.name not in self._desk.scheduled
 
     def _unlocked(self, wants: list[Want]) -> list[Want]:
         """Return what the lock leaves of an answer. One without the locked side lifts the lock."""
@@ -483,7 +483,7 @@ class RuleCaller:
 
         full_quantity = self.memory.full_quantity
         return Target(
-            instrument=self._instrument.lead.name,
+            instrument=self._instrument.primary.name,
             legs=legs,
             until=self.memory.until,
             reason=reason[:MAX_NOTE_CHARS],

@@ -63,7 +63,7 @@ class Statements(Struct):
         Either the entry is in `unsent` and never reaches the desk, or the desk has yet to make it and `unsent` was what
         withdrew it.
         """
-        known = desk.instruments[target.instrument].trading.goal.target
+        known = desk.instruments[target.instrument].routed_listing.goal.target
         if _withdraws_entry(desk, unsent, target):
             return True
         if known is None or target.instrument in self.missed:
@@ -142,7 +142,7 @@ def _withdraws_entry(desk: Desk, before: Target, target: Target) -> bool:
     """Return whether `target` leaves a side on which the target `before` would open a position at the market."""
     side = next((sign(leg.size) for leg in before.legs if not (leg.limit or leg.trigger)), 0)
     has_left = side != 0 and _trades_now(target) and all(leg.size * side <= 0.0 for leg in target.legs)
-    return has_left and would_open(desk, desk.instruments[target.instrument].trading, side)
+    return has_left and would_open(desk, desk.instruments[target.instrument].routed_listing, side)
 
 
 def _trades_now(target: Target) -> bool:
@@ -151,5 +151,5 @@ def _trades_now(target: Target) -> bool:
 
 def _unless_ended(desk: Desk, seq: int, target: Target) -> Target:
     """Return a target without a side that has ended since `seq`. The desk would take it for a new signal."""
-    ending = desk.instruments[target.instrument].trading.ending
+    ending = desk.instruments[target.instrument].routed_listing.ending
     return without_side(target, ending.side) if ending.seq > seq else target

@@ -71,19 +71,19 @@ class StrategyHost:
         if isinstance(strategy, PortfolioDefinition):
             self._portfolio = PortfolioCaller(strategy, inputs, file)
         elif self.columns is None:
-            self.rules = [RuleCaller(each, strategy, strategy.function, inputs, file) for each in desk.listed]
+            self.rules = [RuleCaller(each, strategy, strategy.function, inputs, file) for each in desk.instrument_list]
         elif self.columns.definition.weights:
             self._portfolio = WeightsPortfolio(self.columns)
         else:
-            self.rules = [SignalRule(each, self.columns) for each in desk.listed]
+            self.rules = [SignalRule(each, self.columns) for each in desk.instrument_list]
 
-        self._markets = list({each.calendar: each for each in desk.listed if each.spec.traded}.values())
+        self._markets = list({each.calendar: each for each in desk.instrument_list if each.spec.traded}.values())
         """One traded instrument for each calendar."""
         self._rebalanced_at = 0
         self._answered_seq = 0
         """The newest journal record that the strategy has seen."""
         self._warnings: list[str] = []
-        self._checks_series = bool(desk.began_at and inputs.graph.series)
+        self._checks_series = bool(desk.is_live and inputs.graph.series)
         """Whether a live book has yet to name the series that it lacks. A misspelled one would go unnoticed."""
         self._note_rolls([])
 
@@ -117,7 +117,7 @@ class StrategyHost:
         """
         desk = self._desk
         inputs = self.inputs
-        count = len(desk.listed)
+        count = len(desk.instrument_list)
         is_in_step = inputs.are_in_step and not self._successors
         has_actions = inputs.have_actions
         newest: Bars = []
@@ -233,7 +233,7 @@ class StrategyHost:
 
     def _locate(self, error: BaseException, start: float, index: int | None) -> None:
         """Add the strategy's file, the bar's `start` in s, and the instrument if there is one, to an error."""
-        name = "" if index is None else f" of {self._desk.listed[index].name}"
+        name = "" if index is None else f" of {self._desk.instrument_list[index].name}"
         locate(error, self.file, f"on the bar{name} that opened at {moment(int(start) * NS_PER_S)} UTC")
 
     def state(self, targets: list[Target], now: int, journal: Journal) -> None:
@@ -321,16 +321,16 @@ class StrategyHost:
         self._successors = [desk.instruments[name].index for name in desk.predecessors if name not in rolled_into]
         """The futures that have not taken over yet. Their targets are not stated."""
 
-        self._asked: list[RuleCaller | None] = [None] * len(desk.listed)
+        self._asked: list[RuleCaller | None] = [None] * len(desk.instrument_list)
         """By instrument index, the rule to call with its bars, if any."""
-        for each, rule in zip(desk.listed, self.rules, strict=False):
+        for each, rule in zip(desk.instrument_list, self.rules, strict=False):
             is_idle = each.spec.roll_to in rolled_into or (reads_position and each.index in self._successors)
-            if each.spec.traded and each.lead is each and not is_idle:
+            if each.spec.traded and each.primary is each and not is_idle:
                 self._asked[each.index] = rule
 
     def _follow_rolls(self) -> list[RuleCaller | None]:
         """Let the futures that have become current take over, and return the rules to ask."""
-        for new in map(self._desk.listed.__getitem__, self._successors):
+        for new in map(self._desk.instrument_list.__getitem__, self._successors):
             if NOT_CURRENT not in new.restrictions:
                 old = self._desk.predecessors[new.name]
                 self._note_rolls([*self._rolled_into, new.name])

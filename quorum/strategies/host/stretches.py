@@ -54,7 +54,7 @@ def repeating(desk: Desk, frame: Frame, lo: int, indexes: list[int], until: int)
     fits[1:] &= (starts[1:, 0] >= starts[:-1, 0] + desk.bar_s) & (times[1:, 0] > times[:-1, 0])
 
     closed_until = starts.item(0) + desk.bar_s
-    markets = (desk.listed[index].market for index in indexes)
+    markets = (desk.instrument_list[index].market for index in indexes)
     if not fits[0] or any(each.closed_until != closed_until or each.source != FROM_BARS for each in markets):
         return None
     return _while(Stretch(frame, lo, indexes, starts[1:, 0]), fits[1:])
@@ -62,7 +62,7 @@ def repeating(desk: Desk, frame: Frame, lo: int, indexes: list[int], until: int)
 
 def while_quiet(desk: Desk, stretch: Stretch, limits: Sequence[tuple[int, int, float, float]]) -> Stretch | None:
     """Return the moments before the first bar that the desk or, by its `limits`, the venue has asked to see."""
-    own = [desk.listed[index] for index in stretch.indexes]
+    own = [desk.instrument_list[index] for index in stretch.indexes]
     _, bars_at, below, above = zip(*map(limits.__getitem__, stretch.indexes), strict=True)
     _, highs, lows, closes, _ = stretch.prices.transpose(2, 0, 1)
     is_quiet = (lows > below) & (highs < above)

@@ -41,7 +41,7 @@ def learned(
 
     # A delisted instrument counts as never listed, so that its id can return.
     saved = past.inputs.saved()
-    for instrument in past.desk.listed:
+    for instrument in past.desk.instrument_list:
         market = instrument.market
         if any(at >= market.priced_at for kind, at in market.actions.items() if kind in DELISTINGS):
             del saved.instruments[instrument.name]

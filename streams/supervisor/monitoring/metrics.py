@@ -347,11 +347,14 @@ def show_book(host: ShownBook) -> None:
     book = desk.book
     for gauge in (BREAKER, POSITION):
         remove_series(gauge, {book.name})
-    for key, constraints in [(book.name, desk.breakers.restrictions), *((x.name, x.restrictions) for x in desk.listed)]:
+    for key, constraints in [
+        (book.name, desk.breakers.restrictions),
+        *((x.name, x.restrictions) for x in desk.instrument_list),
+    ]:
         for rule, constraint in constraints.items():
             if constraint.source == "breaker":
                 BREAKER.labels(book.name, key, rule).set(constraint.response != "alert")
-    for instrument in desk.listed:
+    for instrument in desk.instrument_list:
         POSITION.labels(book.name, instrument.name).set(float(instrument.position.quantity))
 
 

@@ -16,7 +16,7 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import JOURNAL, SNAPSHOTS
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 from quorum.streams.transports.embedded.log import EmbeddedLog, EmbeddedWatcher
 from quorum.streams.transports.embedded.segment_writer import write_in_child
 from quorum.streams.transports.embedded.store import INPUTS
@@ -35,7 +35,7 @@ PAUSE_S = 0.005
 log = getLogger("quorum.archiver")
 
 
-class EmbeddedArchiver(WorkerPart):
+class EmbeddedArchiver(WorkerService):
     """Moves old events from a book's SQLite log to Parquet files. It runs in the process that runs the book."""
 
     def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int], lake: str = "") -> None:

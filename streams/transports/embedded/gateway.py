@@ -17,14 +17,14 @@ from quorum.schemas.events.verdicts import (
     requests_of,
 )
 from quorum.schemas.topics import CALLS, REQUESTS, VERDICTS
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.workers.gateway.answering import Answering, askable
 from quorum.streams.workers.gateway.budgets import HISTORY_NS, ModelCall
 from quorum.streams.workers.gateway.tool_data import live_clients
 
 
-class EmbeddedGateway(WorkerPart):
+class EmbeddedGateway(WorkerService):
     """Sends a book's questions from its SQLite log to the models, and stores their verdicts.
 
     Questions past their deadline are skipped, because the desk ends those itself.

@@ -1,6 +1,6 @@
 """Sequencer, desk and paper executor of one book, as three steps of one turn.
 
-    inputs ─▶ Intake, JournalNumbering ─▶ BookHost ─▶ strategy ─▶ BookHost ─▶ PaperBook ─▶ one commit
+    inputs ─▶ Intake, JournalNumbering ─▶ BookRunner ─▶ strategy ─▶ BookRunner ─▶ PaperBook ─▶ one commit
 
 The steps are those of the roles on Kafka. A turn's records and all that follows from them are committed together, and
 nobody sees them before. So the log never has an order without its cause. If a commit fails, the state in memory is
@@ -28,13 +28,13 @@ from quorum.schemas.events.operations import JournalProcessed, RecordRefused, St
 from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, TARGETS, TOPIC_OF
 from quorum.streams.pace import TICK_NS
 from quorum.streams.supervisor.monitoring import metrics
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.transports.embedded.database import PAGE
 from quorum.streams.transports.embedded.inbox import InputQueue
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.store import INPUTS, POLL_S, Cursor, record_of
-from quorum.streams.transports.raw_records import RawRecord, own_record, read_recalled, refusal
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.transports.raw_records import RawRecord, local_record, read_recalled, refusal
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook
 from quorum.streams.workers.sequencer.clock import JournalClock
 from quorum.streams.workers.sequencer.entries import JournalNumbering, crash_alert
@@ -91,14 +91,14 @@ class TradingState:
         if progress := store.last(PROGRESS):
             self._repeat(cast("JournalProcessed", store.event(progress)), now)
 
-    def _restore(self) -> tuple[BookHost, PaperBook, int]:
+    def _restore(self) -> tuple[BookRunner, PaperBook, int]:
         """Return the desk and the paper account from their snapshots, and the log position to continue after.
 
         Without a usable pair of snapshots, both are new and the position is 0.
         """
         store = self._log.store
         name = self._log.book
-        desk = BookHost(name)
+        desk = BookRunner(name)
         account = PaperBook(name, is_live=True)
         saved = store.last(SNAPSHOTS)
         saved_account = store.last(ACCOUNTS)
@@ -109,7 +109,7 @@ class TradingState:
             log.warning("snapshots cannot be used, so the whole journal is repeated", extra={"book": name})
 
         # The new desk notes the last other release that ran the book, so that the takeover is logged.
-        desk = BookHost(name)
+        desk = BookRunner(name)
         for change in (each for each in self._log.events(BOOKS, name) if isinstance(each, SoftwareChanged)):
             software = Software(change.version, change.code_sha256)
             if software != this_software():
@@ -189,7 +189,7 @@ class TradingState:
         return self.desk.running.desk is not None and self._has_account and not self.desk.failure
 
 
-class EmbeddedHost(WorkerPart):
+class EmbeddedRunner(WorkerService):
     """Runs the sequencer, the desk and the paper executor of one book in one thread, on its SQLite log.
 
     The process must hold the lock on the book's folder.
@@ -324,13 +324,13 @@ class EmbeddedHost(WorkerPart):
         is_asked = bool(records) and self.trading.desk.awaits_strategy
         if is_asked and self._strategy and max(len(stored), len(queued)) < PAGE:
             targets = self._strategy.ask(_records_in(self._uncommitted.written + written))
-            records, refused = self._sequence([own_record(TARGETS, each, 0, now) for each in targets], now)
+            records, refused = self._sequence([local_record(TARGETS, each, 0, now) for each in targets], now)
             written += self._journal(records, refused, now)
             dead_letters += refused
 
         # The paper account's fills are inputs too, and so the desk sees them in the same turn.
         if answers := self.trading.answers(now):
-            own = [own_record(PAPER_FILLS, each, 0, now + place) for place, each in enumerate(answers)]
+            own = [local_record(PAPER_FILLS, each, 0, now + place) for place, each in enumerate(answers)]
             records, refused = self._sequence(own, now)
             written += [(PAPER_FILLS, answer) for answer in answers] + self._journal(records, refused, now)
             inputs = inputs + own

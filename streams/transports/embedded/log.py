@@ -14,7 +14,7 @@ from quorum.projection.timeline.spilled_events import Shelf
 from quorum.runs.log import DERIVED_TOPICS
 from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, Event
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.operations import RecordRefused, StateSaved
 from quorum.schemas.topics import (
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from quorum.reports.explain.event_search import Marks, SearchSpan
     from quorum.schemas.events.control import Command
     from quorum.schemas.events.placements import DifferenceFound
-    from quorum.streams.workers.desk.bookhost import BookHost
+    from quorum.streams.workers.desk.book_runner import BookRunner
 
 CONFIRM_S = 10.0
 SUBMIT_POLL_S = 0.01
@@ -126,7 +126,7 @@ class EmbeddedLog(EventLog):
             rows = self._backwards(stream_of(*stream) or "", by_stream=True)
             yield from map(self.store.event, islice(rows, min(PAGE, 1 + MAX_RECENT // len(streams))))
 
-    def journal(self, book: str, host: BookHost | None = None) -> Iterator[list[Event]]:
+    def journal(self, book: str, host: BookRunner | None = None) -> Iterator[list[Event]]:
         row = self.store.last(SNAPSHOTS) if host else None
         saved = self.store.event(row) if row else None
         start = row.position if host and row and isinstance(saved, StateSaved) and host.restore(saved) else 0
@@ -341,7 +341,7 @@ class EmbeddedFollower(TimelineFollower):
             self._sort(rows)
             if len(rows) == PAGE and rows[-1].position < start:
                 self._shelve()
-        for records in store.entries(decode_own, start, end):
+        for records in store.entries(decode_trusted, start, end):
             self._on_entries(records)
             self.apply(())
 

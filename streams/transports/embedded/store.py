@@ -19,7 +19,7 @@ from typing import Any
 from quorum.files.locks import lock_file
 from quorum.lake.format.embedded import StoredEvent
 from quorum.schemas.base import NS_PER_MS, Event
-from quorum.schemas.codec import UNREADABLE, decode_own, encode
+from quorum.schemas.codec import UNREADABLE, decode_trusted, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError
 from quorum.schemas.topics import EXECUTORS, JOURNAL, PAPER_FILLS, TOPIC_OF, TOPICS
 from quorum.streams.transports.embedded.database import LAST_POSITION, PAGE, SELECT, Database
@@ -236,7 +236,7 @@ class SqliteStore:
     def event(self, row: StoredEvent) -> Event:
         """Return a row's event."""
         try:
-            return decode_own(row.value)
+            return decode_trusted(row.value)
         except UNREADABLE:
             raise self._unreadable(f"event {row.position:,}") from None
 

@@ -10,10 +10,10 @@ from operator import attrgetter
 from quorum.runtime.garbage_collection import tune_collector
 from quorum.schemas.errors import ReplacedError, UnprotectedError
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Threads, WorkerPart, restart_on_failure, supervise, why_failed
+from quorum.streams.supervisor.restart_loop import Threads, WorkerService, restart_on_failure, supervise, why_failed
 from quorum.streams.supervisor.shutdown import END_S
 from quorum.streams.transports.embedded.gateway import EmbeddedGateway
-from quorum.streams.transports.embedded.host import EmbeddedHost
+from quorum.streams.transports.embedded.host import EmbeddedRunner
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.strategy import strategy_on
 from quorum.streams.workers.sequencer.clock import SteadyClock
@@ -36,13 +36,13 @@ class EmbeddedWorker:
         self._health = health
         self._clock = clock
         self._strategy = strategy_on(event_log, clock)
-        self._host = EmbeddedHost(event_log, clock, clock.latest, self._strategy)
+        self._host = EmbeddedRunner(event_log, clock, clock.latest, self._strategy)
         self._replaced: ReplacedError | None = None
         health.probe("clock", clock.reason)
 
     @contextmanager
     def deciding(self, stopping: threading.Event) -> Iterator[None]:
-        """Run the sequencer, the desk and the paper executor (the `EmbeddedHost`) in a thread during the block.
+        """Run the sequencer, the desk and the paper executor (the `EmbeddedRunner`) in a thread during the block.
 
         That thread sets `stopping` if the book retires or loses its file. Raises ReplacedError in the latter case.
         """
@@ -69,7 +69,7 @@ class EmbeddedWorker:
         self._host.inbox.close()
         stopping.set()
 
-    def run(self, extra_parts: Mapping[str, Callable[[], WorkerPart]], stopping: threading.Event) -> None:
+    def run(self, extra_parts: Mapping[str, Callable[[], WorkerService]], stopping: threading.Event) -> None:
         """Run the strategy, the gateway and further parts until `stopping` is set. Call this while `deciding`.
 
         Raises an executor's UnprotectedError once all parts have ended.
@@ -77,7 +77,7 @@ class EmbeddedWorker:
         registry = self._registry
         clock = self._clock
         registry.load()
-        parts: dict[str, Callable[[], WorkerPart]] = {
+        parts: dict[str, Callable[[], WorkerService]] = {
             "registry": lambda: registry,
             "gateway": lambda: FollowingPart(registry, attrgetter("asked"), partial(EmbeddedGateway, self._log, clock)),
             "strategy": lambda: self._strategy,
@@ -86,7 +86,7 @@ class EmbeddedWorker:
 
         dangers: list[str] = []
 
-        def work(name: str, make: Callable[[], WorkerPart], stop: threading.Event) -> None:
+        def work(name: str, make: Callable[[], WorkerService], stop: threading.Event) -> None:
             try:
                 supervise(why_failed, self._health, name, make, stop)
             except UnprotectedError as error:

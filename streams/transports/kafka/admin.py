@@ -21,12 +21,12 @@ from confluent_kafka.admin import (
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
 from quorum.streams.transports.kafka.cluster import CHANGE_TIMEOUT_S, Cluster
-from quorum.streams.transports.kafka.lag import bounds_of, current_places
+from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.permissions import TOPIC, Right, denied
 from quorum.streams.transports.kafka.settings import ENVIRONMENT, Kafka
 from quorum.streams.transports.kafka.topic_check import wanted_replicas
 from quorum.streams.transports.kafka.topic_rules import REPLICAS, planned
-from quorum.streams.transports.kafka.wire import PARTITIONS_OF, Place
+from quorum.streams.transports.kafka.wire import PARTITIONS_OF, PartitionId
 
 log = getLogger("quorum.topics")
 
@@ -70,7 +70,7 @@ def _replicas(kafka: Kafka, cluster: Cluster, brokers: int, absent: str) -> int:
     return 1
 
 
-def add_partitions(kafka: Kafka, places: Iterable[Place]) -> None:
+def add_partitions(kafka: Kafka, places: Iterable[PartitionId]) -> None:
     """Enlarge existing topics until they have these partitions. Raises KafkaError if the brokers refuse."""
     cluster = Cluster(kafka)
     existing, _ = cluster.partitions()
@@ -151,7 +151,7 @@ def _await_leaders(kafka: Kafka, existing: Container[str]) -> None:
     the broker treats the earlier ones as duplicates when they are retried: they are lost, but reported as delivered.
     """
     topics = [topic for topic in PARTITIONS_OF if kafka.name(topic) in existing]
-    bounds_of(kafka, current_places(kafka, topics, CHANGE_TIMEOUT_S), CHANGE_TIMEOUT_S)
+    bounds_of(kafka, current_partitions(kafka, topics, CHANGE_TIMEOUT_S), CHANGE_TIMEOUT_S)
 
 
 def _check_partitions(kafka: Kafka, existing: Mapping[str, int]) -> None:

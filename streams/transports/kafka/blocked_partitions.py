@@ -20,7 +20,7 @@ from quorum.streams.transports.kafka.cluster import Cluster
 from quorum.streams.transports.kafka.failover import listed_offset
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import BY_BOOK, Place
+from quorum.streams.transports.kafka.wire import BY_BOOK, PartitionId
 
 BLOCKED_S = 10
 """Age above which an open transaction is reported. Those of our workers take milliseconds."""
@@ -107,7 +107,7 @@ class TransactionWatch:
         return about_blocked(blocked)
 
     def _find(self, cluster: Cluster) -> list[Blocked]:
-        places: list[Place] = []
+        places: list[PartitionId] = []
         for topic, answer in cluster.describe(self._topics, TIMEOUT_S).items():
             with suppress(KafkaException):  # the topic's readers report that
                 places += [(topic, n) for n in range(len(answer.result().partitions))]
@@ -122,18 +122,18 @@ class TransactionWatch:
 
     def _old_by_timestamp(self, cluster: Cluster, found: Sequence[Blocked]) -> list[Blocked]:
         """Return those that began long ago, so that a single `quorum status` need not watch them for `BLOCKED_S`."""
-        by_place = {(each.topic, each.partition): each for each in found}
+        by_partition = {(each.topic, each.partition): each for each in found}
         since_ms = time.time_ns() // NS_PER_MS - BLOCKED_S * 1_000
-        recent = self._offsets(cluster, by_place, IsolationLevel.READ_UNCOMMITTED, since_ms)
-        old = [place for place, at in recent.items() if not 0 <= at <= by_place[place].offset]
+        recent = self._offsets(cluster, by_partition, IsolationLevel.READ_UNCOMMITTED, since_ms)
+        old = [place for place, at in recent.items() if not 0 <= at <= by_partition[place].offset]
         if old:
             time.sleep(CONFIRM_S)
         stable = self._offsets(cluster, old, IsolationLevel.READ_COMMITTED)
-        return [by_place[place] for place, at in stable.items() if at == by_place[place].offset]
+        return [by_partition[place] for place, at in stable.items() if at == by_partition[place].offset]
 
     def _offsets(
-        self, cluster: Cluster, places: Iterable[Place], level: IsolationLevel, since_ms: int = 0
-    ) -> dict[Place, int]:
+        self, cluster: Cluster, places: Iterable[PartitionId], level: IsolationLevel, since_ms: int = 0
+    ) -> dict[PartitionId, int]:
         """Return the end of each partition that answers; or its first offset since a time, -1 if there is none."""
         spec = OffsetSpec.for_timestamp(since_ms) if since_ms else OffsetSpec.latest()  # type: ignore[no-untyped-call]
         specs = {TopicPartition(self._kafka.name(topic), n): spec for topic, n in places}

@@ -15,12 +15,12 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.supervisor.monitoring.metrics import DeskMeter
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 from quorum.streams.transports.kafka.cluster import ABSENT, HIDDEN, Cluster, no_topic
 from quorum.streams.transports.kafka.failover import listed_offset
 from quorum.streams.transports.kafka.permissions import Right, denied
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import FOLLOWED, PARTITIONS_OF, Place
+from quorum.streams.transports.kafka.wire import FOLLOWED, PARTITIONS_OF, PartitionId
 
 TIMEOUT_S = 10.0
 EVERY_S = 5.0
@@ -32,7 +32,7 @@ STALLED_S = 30.0
 log = getLogger("quorum.lag")
 
 
-def current_places(kafka: Kafka, topics: Iterable[str], timeout_s: float = TIMEOUT_S) -> list[Place]:
+def current_partitions(kafka: Kafka, topics: Iterable[str], timeout_s: float = TIMEOUT_S) -> list[PartitionId]:
     """Return every partition of some topics that may have records, including added ones. Raises KafkaError."""
     counts = {topic: PARTITIONS_OF[topic] for topic in topics}
     if asked := [topic for topic in counts if topic in FOLLOWED]:
@@ -50,12 +50,12 @@ def current_places(kafka: Kafka, topics: Iterable[str], timeout_s: float = TIMEO
 
 def bounds_of(
     kafka: Kafka,
-    places: Iterable[Place],
+    places: Iterable[PartitionId],
     timeout_s: float = TIMEOUT_S,
     level: IsolationLevel = IsolationLevel.READ_COMMITTED,
     *,
-    reached: Mapping[Place, int] | None = None,
-) -> dict[Place, tuple[int, int]]:
+    reached: Mapping[PartitionId, int] | None = None,
+) -> dict[PartitionId, tuple[int, int]]:
     """Return the first available offset and the next one to be written, by (topic, partition). Raises KafkaError.
 
     Pass the offsets that partitions have `reached` before, if an earlier end would mean that records are lost. Such an
@@ -69,12 +69,12 @@ def bounds_of(
         answers = cluster.admin.list_offsets(specs, isolation_level=level, request_timeout=wait_s)
         return {at: listed_offset(answer) for at, answer in answers.items()}
 
-    def both(wait_s: float) -> dict[Place, tuple[int, int]]:
+    def both(wait_s: float) -> dict[PartitionId, tuple[int, int]]:
         low = ends(OffsetSpec.earliest(), wait_s)  # type: ignore[no-untyped-call]
         high = ends(OffsetSpec.latest(), wait_s)  # type: ignore[no-untyped-call]
         return {place: (low[at], high[at]) for place, at in requested.items()}
 
-    def is_whole(found: Mapping[Place, tuple[int, int]]) -> bool:
+    def is_whole(found: Mapping[PartitionId, tuple[int, int]]) -> bool:
         return not reached or all(high >= reached.get(place, 0) for place, (_, high) in found.items())
 
     try:
@@ -107,7 +107,7 @@ def why_unreachable(kafka: Kafka, topics: Iterable[str] = (BOOKS,)) -> str:
     return ""
 
 
-class JournalLag(WorkerPart):
+class JournalLag(WorkerService):
     """Measures how far this worker's desks are behind the journal. Any thread may call `reason`."""
 
     def __init__(

@@ -14,7 +14,7 @@ from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka import KafkaError as Code
 
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerPart, supervise
+from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerService, supervise
 from quorum.streams.transports.kafka.permissions import explain_failure
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.settings import Kafka
@@ -24,7 +24,7 @@ POLL_S = 0.2
 _FATAL_ERRORS = (Code._FATAL, Code.GROUP_AUTHORIZATION_FAILED)  # noqa: SLF001 - the binding's own name for it
 
 
-class Membership(WorkerPart):
+class Membership(WorkerService):
     """This worker's membership in the group `group` over the partitions of `topic`."""
 
     def __init__(
@@ -32,7 +32,7 @@ class Membership(WorkerPart):
         kafka: Kafka,
         group: str,
         topic: str,
-        make: Callable[[int], WorkerPart],
+        make: Callable[[int], WorkerService],
         *,
         health: Health,
         worker: str = "",

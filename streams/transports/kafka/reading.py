@@ -17,10 +17,10 @@ from quorum.schemas.topics import JOURNAL, PROGRESS
 from quorum.streams.transports.kafka.cluster import TopicWatch, wait_until
 from quorum.streams.transports.kafka.failover import persist, without_errors
 from quorum.streams.transports.kafka.lag import bounds_of
-from quorum.streams.transports.kafka.records import entries_of, heads_of, position_of, read_own
+from quorum.streams.transports.kafka.records import entries_of, heads_of, position_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
-from quorum.streams.transports.kafka.wire import FOLLOWED, Place, SequencerCheckpoint, is_filler
+from quorum.streams.transports.kafka.wire import FOLLOWED, PartitionId, SequencerCheckpoint, is_filler
 
 TIMEOUT_S = 30.0
 SILENCE_S = 15.0
@@ -50,7 +50,7 @@ class Reader:
     def __init__(
         self,
         kafka: Kafka,
-        starts: Mapping[Place, int] | None = None,
+        starts: Mapping[PartitionId, int] | None = None,
         *,
         group: str = "reader",
         member: str | None = None,
@@ -73,9 +73,9 @@ class Reader:
         """For what only one role does, such as pausing partitions or committing offsets."""
         self.watch = TopicWatch(kafka)
         """Whoever reads from `client` directly has to call its `check`."""
-        self.offsets: dict[Place, int] = {}
+        self.offsets: dict[PartitionId, int] = {}
         """Next offset of each partition. With `finds_ends`, it also passes the transaction markers at the end."""
-        self.at_end: set[Place] = set()
+        self.at_end: set[PartitionId] = set()
         """Partitions that have been read to their end at least once."""
         if starts:
             self.assign(starts)
@@ -91,7 +91,7 @@ class Reader:
         self.watch.close()
         self.client.close()
 
-    def assign(self, starts: Mapping[Place, int]) -> None:
+    def assign(self, starts: Mapping[PartitionId, int]) -> None:
         """Read these partitions too, from these offsets on."""
         self.offsets |= starts
         self.watch.topics.update(topic for topic, _ in starts)
@@ -139,7 +139,7 @@ class Reader:
                 numbers = self.client.list_topics(name, METADATA_S).topics[name].partitions
                 self.assign({(topic, n): 0 for n in numbers if (topic, n) not in self.offsets})
 
-    def read_to_end(self, starts: Mapping[Place, int]) -> Iterator[list[Message]]:
+    def read_to_end(self, starts: Mapping[PartitionId, int]) -> Iterator[list[Message]]:
         """Read partitions from the offsets `starts`, and yield batches of records until each has reached its end.
 
         The reader must have been created with `finds_ends=True`. A partition that stays silent although the broker
@@ -171,7 +171,7 @@ class Reader:
         place = TopicPartition(self._kafka.name(topic), partition)
         return self._ask(lambda wait_s: self.client.get_watermark_offsets(place, wait_s))
 
-    def offsets_at(self, times_ms: Mapping[Place, int]) -> dict[Place, int]:
+    def offsets_at(self, times_ms: Mapping[PartitionId, int]) -> dict[PartitionId, int]:
         """Return the first offset written at or after each time, where there is one. Raises KafkaException."""
         queries = self._partitions(times_ms)
         namespace = self._kafka.namespace
@@ -180,7 +180,7 @@ class Reader:
         )
         return {(each.topic.removeprefix(namespace), each.partition): each.offset for each in found if each.offset >= 0}
 
-    def committed(self, places: Iterable[Place]) -> dict[Place, TopicPartition]:
+    def committed(self, places: Iterable[PartitionId]) -> dict[PartitionId, TopicPartition]:
         """Return the consumer group's committed offsets in these partitions, with metadata. Raises KafkaException."""
         queries = self._partitions(dict.fromkeys(places, OFFSET_INVALID))
         found = self._ask(lambda wait_s: without_errors(self.client.committed(queries, wait_s)))
@@ -191,7 +191,7 @@ class Reader:
             request, lambda wait_s: len(self.client.list_topics(timeout=wait_s).brokers), TIMEOUT_S, _NEW_TOPIC
         )
 
-    def _partitions(self, offsets: Mapping[Place, int]) -> list[TopicPartition]:
+    def _partitions(self, offsets: Mapping[PartitionId, int]) -> list[TopicPartition]:
         return [TopicPartition(self._kafka.name(topic), n, at) for (topic, n), at in offsets.items()]
 
     def _records(self, messages: list[Message]) -> list[Message]:
@@ -242,7 +242,9 @@ def read_back(
 
 def read_events[E: Event](kafka: Kafka, topic: str, partition: int, kind: type[E], start: int = 0) -> Iterator[E]:
     """Yield a partition's events of one type, up to its current end."""
-    return (event for each in read_back(kafka, topic, partition, start) if (event := read_own(each, kind)) is not None)
+    return (
+        event for each in read_back(kafka, topic, partition, start) if (event := read_trusted(each, kind)) is not None
+    )
 
 
 def read_journal(kafka: Kafka, book: str, start: int = 0) -> Iterator[list[Event]]:
@@ -328,7 +330,7 @@ def newest_progress(kafka: Kafka, partition: int, books: Iterable[str]) -> dict[
     missing = set(books)
     newest: dict[str, JournalProcessed] = {}
     for message in backwards(kafka, PROGRESS, partition, MAX_PROGRESS_BLOCKS):
-        progress = read_own(message, JournalProcessed)
+        progress = read_trusted(message, JournalProcessed)
         if progress is not None and progress.key in missing:  # only the desk uses the book's name as key
             newest[progress.key] = progress
             missing.remove(progress.key)

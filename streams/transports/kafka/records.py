@@ -12,7 +12,7 @@ from confluent_kafka import Message
 
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check_bounds
-from quorum.schemas.codec import UNREADABLE, decode, decode_own
+from quorum.schemas.codec import UNREADABLE, decode, decode_trusted
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import JOURNAL
@@ -60,7 +60,7 @@ def is_already_journaled(message: Message) -> bool:
     return header_of(message, ALREADY_JOURNALED) is not None
 
 
-def read_own[E: Event](message: Message, kind: type[E]) -> E | None:
+def read_trusted[E: Event](message: Message, kind: type[E]) -> E | None:
     """Decode a record that one of Quorum's workers wrote, without a limit on its size.
 
     Return None unless it is a valid event of the type `kind`.
@@ -80,7 +80,7 @@ def read_own[E: Event](message: Message, kind: type[E]) -> E | None:
 
 def _decoded(value: bytes) -> Event:
     try:
-        return decode_own(value)
+        return decode_trusted(value)
     except UNREADABLE:  # a user's own executor or strategy may use any serializer that the sequencer accepts
         return decode(value)
 
@@ -101,7 +101,7 @@ class JournalRecord(NamedTuple):
 
     def entries(self) -> list[Event] | None:
         """Return the entries; None if no sequencer wrote the record, or this version cannot read one of them."""
-        frame = read_frame(self.partition, self.value, self.headers, decode_own)
+        frame = read_frame(self.partition, self.value, self.headers, decode_trusted)
         return None if frame is None else frame[1]
 
     def heads(
@@ -126,7 +126,7 @@ def events_of(message: Message, topic: str) -> list[Event]:
     """Return the events in a record of any topic; none if it is unreadable."""
     if topic == JOURNAL:
         return entries_of(message)
-    return [event] if (event := read_own(message, Event)) else []
+    return [event] if (event := read_trusted(message, Event)) else []
 
 
 def heads_of(message: Message) -> list[EntryHead]:

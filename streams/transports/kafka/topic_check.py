@@ -16,13 +16,13 @@ from confluent_kafka.admin import AclOperation, ConfigEntry, ConfigResource, Res
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL, TOPICS
 from quorum.streams.supervisor.monitoring import metrics
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 from quorum.streams.transports.kafka.cluster import ABSENT, DESCRIBE_TIMEOUT_S, HIDDEN, Cluster
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.permissions import TOPIC, Right, denied
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.topic_rules import REPLICAS, Unsafe, explained, too_few_replicas, unsafe_settings
-from quorum.streams.transports.kafka.wire import places_of
+from quorum.streams.transports.kafka.wire import partitions_of
 
 EVERY_S = 30.0
 """Seconds between checks. By default, brokers apply retention every five minutes."""
@@ -100,12 +100,12 @@ def refuse_first_start(kafka: Kafka) -> None:
 
 def _is_unused(kafka: Kafka) -> bool:
     try:
-        return not any(end for _, end in bounds_of(kafka, places_of([JOURNAL])).values())
+        return not any(end for _, end in bounds_of(kafka, partitions_of([JOURNAL])).values())
     except KafkaError:  # a feed may not see the journal, and stops need its prices
         return False
 
 
-class TopicSettingsWatch(WorkerPart):
+class TopicSettingsWatch(WorkerService):
     """Checks the topics' settings regularly, and reports unsafe ones in the log and as metrics.
 
     The worker stays ready regardless, so that a rolling update does not stall.

@@ -31,7 +31,7 @@ PARTITIONS_OF = {topic.name: topic.partitions for topic in TOPICS}
 SPREAD = frozenset(topic.name for topic in TOPICS if topic.is_spread)
 FOLLOWED = SPREAD | {topic.name for topic in TOPICS if topic.is_input}
 """Topics that may have records in partitions that were added later. Only the cluster knows how many they have."""
-Place = tuple[str, int]
+PartitionId = tuple[str, int]
 """A topic, without the namespace, and a partition."""
 
 
@@ -49,7 +49,7 @@ class SequencerCheckpoint(msgspec.Struct, frozen=True):
     has_shut_down: bool = False
     """Whether the sequencer wrote this record as it stopped. Without one, its successor reports a crash."""
 
-    def by_place(self) -> dict[Place, int]:
+    def by_partition(self) -> dict[PartitionId, int]:
         """Return the next offset to read in each input partition."""
         return {(topic, int(n)): offset for topic, each in self.offsets.items() for n, offset in each.items()}
 
@@ -58,10 +58,10 @@ class SequencerCheckpoint(msgspec.Struct, frozen=True):
         return self.offsets.get(FILLS, {}).get(str(partition), 0)
 
 
-def places_of(topics: Iterable[str]) -> list[Place]:
+def partitions_of(topics: Iterable[str]) -> list[PartitionId]:
     """Return a (topic, partition) pair for each partition that these topics are created with.
 
-    Topics in `FOLLOWED`, such as the inputs, may have gained partitions since. Use `current_places` to read those.
+    Topics in `FOLLOWED`, such as the inputs, may have gained partitions since. Use `current_partitions` to read those.
     """
     return [(topic, n) for topic in topics for n in range(PARTITIONS_OF[topic])]
 

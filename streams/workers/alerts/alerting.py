@@ -23,7 +23,7 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued
 from quorum.schemas.topics import BOOKS, EXECUTORS, JOURNAL, PROGRESS, TOPIC_OF
 from quorum.streams.event_log import EventLog
-from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerService
 from quorum.streams.workers.alerts.conditions import LOSS_WINDOW_NS, ConditionWatch, Incidents, OpenProblem, misrouted
 from quorum.streams.workers.alerts.delivery import END_S, PENDING, Courier, Dispatch, start_couriers
 from quorum.streams.workers.alerts.events import report
@@ -57,7 +57,7 @@ READ = (*SCANNED, BOOKS, JOURNAL, PROGRESS, EXECUTORS)
 log = getLogger("quorum.alerts")
 
 
-class Alerting(WorkerPart):
+class Alerting(WorkerService):
     """Base class of the alerts role, which scans the event log for problems and fills and sends notifications."""
 
     def __init__(self, event_log: EventLog, dispatch: Dispatch) -> None:
@@ -187,7 +187,7 @@ def _ping(url: str) -> None:
         log.warning("heartbeat not delivered", extra={"error": str(error)})
 
 
-class Sentinel(WorkerPart):
+class Sentinel(WorkerService):
     """Sends an alert when the event log itself, such as Kafka, is unreachable.
 
     It keeps its notifications in memory instead of in the log, so every process reports every outage.

@@ -18,7 +18,7 @@ from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.streams.event_log import EventLog
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 from quorum.streams.workers.alerts.chat_commands import MENU, ChatCommands, ChatReply
 from quorum.streams.workers.alerts.outbox import Outbox, notice_of
 from quorum.streams.workers.sequencer.registry import Registry
@@ -43,7 +43,7 @@ NOT_RECORDED = (
 log = getLogger("quorum.telegram")
 
 
-class ChatListener(WorkerPart):
+class ChatListener(WorkerService):
     """Reads the messages of one bot, and replies to its users."""
 
     def __init__(self, settings: Telegram, event_log: EventLog, registry: Registry, outbox: Outbox) -> None:

@@ -133,7 +133,7 @@ class ConditionWatch:
         for instrument, *hours in zip(book.instruments, calendars(book), entry_hours(book), strict=True):
             place = (book.name, instrument.id)
             incident = f"{book.name}/stale/{instrument.id}"[:255]
-            is_closed = any(each and not each.closes_at(now) for each in hours)
+            is_closed = any(each and not each.is_open(now) for each in hours)
             if (
                 is_closed
                 or not instrument.is_member(now)

@@ -14,7 +14,7 @@ from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.notices import NoticeQueued
 from quorum.streams.supervisor.monitoring.metrics import Gauge, Total
-from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerService
 from quorum.streams.workers.alerts.outbox import Outbox
 
 IDLE_S = 0.25
@@ -37,7 +37,7 @@ class Dispatch(NamedTuple):
     heartbeat_url: str = ""
 
 
-class Courier(WorkerPart):
+class Courier(WorkerService):
     """Delivers alerts to one channel, and retries each until the channel accepts it."""
 
     def __init__(self, name: str, dispatch: Dispatch, outbox: Outbox, clock: Callable[[], int] = time.time_ns) -> None:

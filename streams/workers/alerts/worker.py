@@ -27,11 +27,11 @@ from quorum.streams.transports.kafka.membership import Membership
 from quorum.streams.transports.kafka.permissions import ARCHIVER_GROUP, WATCHED_GROUPS
 from quorum.streams.transports.kafka.publisher import produce
 from quorum.streams.transports.kafka.reading import Reader, read_back
-from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.topic_rules import explained
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
-from quorum.streams.transports.kafka.wire import Place, places_of
+from quorum.streams.transports.kafka.wire import PartitionId, partitions_of
 from quorum.streams.workers.alerts.alerting import (
     FIRST_SCAN_NS,
     MARKS_NS,
@@ -48,7 +48,7 @@ from quorum.streams.workers.alerts.delivery import Dispatch
 from quorum.streams.workers.alerts.outbox import KEEP_NS, Change, Outbox
 
 LAKE_S = 30.0
-_PLACES = places_of(READ)
+_PLACES = partitions_of(READ)
 INCIDENT = "lake"
 MAX_NAMED = 5
 log = getLogger("quorum.alerts")
@@ -112,19 +112,19 @@ class Alerter(Alerting):
         now = time.time_ns()
         bounds = bounds_of(self._kafka, _PLACES)
         starts = {place: 0 if place[0] == BOOKS else high for place, (_, high) in bounds.items()}
-        names = {place: f"{place[0]}/{place[1]}" for place in places_of(SCANNED)}
+        names = {place: f"{place[0]}/{place[1]}" for place in partitions_of(SCANNED)}
         back_ns = {place: KEEP_NS if name in saved else FIRST_SCAN_NS for place, name in names.items()}
         starts |= reader.offsets_at({place: (now - back) // NS_PER_MS for place, back in back_ns.items()})
         for place, name in names.items():
             at = saved.get(name, starts[place])
             starts[place] = self._offsets[name] = at if at <= bounds[place][1] else starts[place]
-        marks = reader.offsets_at(dict.fromkeys(places_of([PORTFOLIO]), (now - MARKS_NS) // NS_PER_MS))
+        marks = reader.offsets_at(dict.fromkeys(partitions_of([PORTFOLIO]), (now - MARKS_NS) // NS_PER_MS))
         return starts | {place: min(at, starts[place]) for place, at in marks.items()}
 
     def _on_record(self, topic: str, message: Message, outbox: Outbox) -> None:
         if topic == JOURNAL:
             self._conditions.on_journal(message.value() or b"", message.timestamp()[1] * NS_PER_MS)
-        elif event := read_own(message, Event):
+        elif event := read_trusted(message, Event):
             name = f"{topic}/{message.partition()}"
             offset = message.offset() or 0
             if is_new := topic in SCANNED and offset >= self._offsets[name]:
@@ -170,7 +170,7 @@ class Alerter(Alerting):
                 ]
                 yield from self._lake_lag(cluster, assigned)
 
-    def _lake_lag(self, cluster: Cluster, assigned: Sequence[Place]) -> list[OpenProblem]:
+    def _lake_lag(self, cluster: Cluster, assigned: Sequence[PartitionId]) -> list[OpenProblem]:
         if time.monotonic() >= self._lake_due_at:
             self._lake_problems = self._lake.problems(progress_of(self._kafka, cluster, assigned), time.time_ns())
             self._lake_due_at = time.monotonic() + LAKE_S
@@ -192,7 +192,7 @@ def topic_problems(kafka: Kafka, known: Mapping[str, NoticeQueued]) -> list[Open
 
 
 def _change_of(message: Message) -> Change | None:
-    return (message.key() or b"").decode(errors="replace") if message.value() is None else read_own(message, Event)
+    return (message.key() or b"").decode(errors="replace") if message.value() is None else read_trusted(message, Event)
 
 
 class LakeLag:
@@ -202,10 +202,10 @@ class LakeLag:
         """`is_late` is whether the incident is open. It then lasts until the archivers are in time again."""
         self._limit_min = limit_min
         self._is_late = is_late
-        self._goals: dict[Place, int] = {}
+        self._goals: dict[PartitionId, int] = {}
         self._set_at = 0
 
-    def problems(self, progress: Mapping[Place, tuple[int, int]], now: int) -> list[OpenProblem]:
+    def problems(self, progress: Mapping[PartitionId, tuple[int, int]], now: int) -> list[OpenProblem]:
         """Return one problem if archiving is overdue, or an empty list.
 
         `progress` maps each partition to its archived offset and its end offset.
@@ -227,7 +227,9 @@ class LakeLag:
         return [OpenProblem(INCIDENT, "lake", "warning", text)]
 
 
-def progress_of(kafka: Kafka, cluster: Cluster, assigned: Collection[Place]) -> dict[Place, tuple[int, int]]:
+def progress_of(
+    kafka: Kafka, cluster: Cluster, assigned: Collection[PartitionId]
+) -> dict[PartitionId, tuple[int, int]]:
     """Return the archived offset and the end offset of each partition in `assigned`; empty if Kafka fails.
 
     Topic names include the namespace in `assigned`, but not in the result.

@@ -114,7 +114,7 @@ class ExecutorWatch(msgspec.Struct):
     def _follow_stops(self, desk: Desk) -> None:
         """Expect the end of each stop for as long as the price is beyond it."""
         for instrument, order in _open_orders(desk):
-            if order.terms.role != "stop" or order.has_filled:
+            if order.params.role != "stop" or order.has_filled:
                 continue
             if _is_triggered(instrument, order):
                 self.ends_at.setdefault(order.id, desk.now)
@@ -128,7 +128,7 @@ class ExecutorWatch(msgspec.Struct):
         """
         owed: list[tuple[Event, int]] = [(x, since) for x, since in self._unanswered(desk) if x.role == "exit"]
         for _, order in () if desk.is_simulated else _open_orders(desk):
-            is_closing = order.terms.role == "exit" or order.has_stalled
+            is_closing = order.params.role == "exit" or order.has_stalled
             if is_closing and (cancel := self.cancels.get(order.id)):
                 owed.append((cancel, cancel.observed_at))
         self.repeat_at = {request.id: self.repeat_at.get(request.id, since + REPEAT_NS) for request, since in owed}
@@ -143,7 +143,7 @@ class ExecutorWatch(msgspec.Struct):
 
 
 def _open_orders(desk: Desk) -> Iterator[tuple[InstrumentState, Order]]:
-    for instrument in desk.listed:
+    for instrument in desk.instrument_list:
         orders = instrument.orders
         if orders.working or orders.protective:
             for order in (*orders.working.values(), *orders.protective.values()):
@@ -174,12 +174,12 @@ def _is_triggered(instrument: InstrumentState, stop: Order) -> bool:
     if not (stop.level and stop.level.price and _guards_position(instrument, stop)):
         return False
     is_newer = market.priced_at > max(stop.placed_at, instrument.filled_at)
-    return is_newer and stop.terms.side * (market.price - float(stop.level.price)) > 0
+    return is_newer and stop.params.side * (market.price - float(stop.level.price)) > 0
 
 
 def _about_stalled(instrument: InstrumentState, order: Order) -> str:
     what = "answered the cancel of" if order.is_canceling else "ended"
-    role = role_name(order.terms.role)
+    role = role_name(order.params.role)
     return (
         f"{instrument.name}: the executor has not {what} the {role} {order.id}, which was due a minute ago; read its"
         " log, and check the position at the venue (docs/runbook.md#no-venue)"

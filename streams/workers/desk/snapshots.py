@@ -16,7 +16,7 @@ from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.publisher import produce
 from quorum.streams.transports.kafka.reading import backwards, read_back, start_of_book
-from quorum.streams.transports.kafka.records import header_of, heads_of, read_own
+from quorum.streams.transports.kafka.records import header_of, heads_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.tokens import new_client
 from quorum.streams.transports.kafka.wire import OFFSET
@@ -85,7 +85,7 @@ def restore(
         if key is None or not (is_in_reach or is_exempt):
             continue
 
-        saved = read_own(message, StateSaved)
+        saved = read_trusted(message, StateSaved)
         if saved and topic != ACCOUNTS and not is_in_journal(kafka, key, saved.seq, saved.observed_at, at):
             log.warning("snapshot skipped: the journal was restored to an earlier point", extra={"key": key})
             continue
@@ -105,7 +105,7 @@ def _whole(first: StateSaved, pieces: Mapping[bytes, Message]) -> StateSaved:
     states = [first.state]
     while True:
         message = pieces.get(f"{first.key}{PIECE}{len(states)}".encode())
-        piece = None if message is None else read_own(message, StateSaved)
+        piece = None if message is None else read_trusted(message, StateSaved)
         if piece is None or piece.state_sha256 != first.state_sha256:
             break
         states.append(piece.state)

@@ -13,10 +13,10 @@ from quorum.schemas.base import venue_of
 from quorum.schemas.events.decisions import HALTING
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.streams.supervisor.monitoring.metrics import BookGauges
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 
 
-def standing_of(host: BookHost, progress: JournalProcessed | None) -> BookGauges | None:
+def standing_of(host: BookRunner, progress: JournalProcessed | None) -> BookGauges | None:
     """Return a book's state and stop prices for the metrics.
 
     Return None if there is no new `progress` report and the book has not stopped.
@@ -43,7 +43,7 @@ def _state(desk: Desk, progress: JournalProcessed) -> State:
     if commanded:
         return "paused"
 
-    if _is_halted(restrictions) or all(_is_halted(each.restrictions) for each in desk.listed):
+    if _is_halted(restrictions) or all(_is_halted(each.restrictions) for each in desk.instrument_list):
         return "halted"
     return price_state(progress.valuation)
 
@@ -54,7 +54,7 @@ def _is_halted(restrictions: Mapping[str, Restriction]) -> bool:
 
 def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:
     """Yield the price of each position's widest stop, labeled with the instrument and with where the stop is kept."""
-    for instrument in desk.listed:
+    for instrument in desk.instrument_list:
         if not instrument.position.quantity:
             continue
 
@@ -62,7 +62,7 @@ def _widest_stops(desk: Desk) -> Iterator[tuple[tuple[str, str], float]]:
         prices = []
         for order in instrument.orders.protective.values():
             lot = instrument.orders.lots.get(order.protects)
-            is_working_stop = order.terms.role == "stop" and not order.is_canceling
+            is_working_stop = order.params.role == "stop" and not order.is_canceling
             if is_working_stop and order.level and order.level.price and lot and lot.held:
                 prices.append(order.level.price)
         if not prices:

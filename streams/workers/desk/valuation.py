@@ -21,8 +21,8 @@ MOST_NAMED = 20
 
 def value_of(desk: Desk) -> BookValue:
     """Return the book's value as of the desk's last journal record."""
-    held = [each for each in desk.listed if each.position.quantity]
-    watched = [each for each in desk.listed if each.position.quantity or not _is_idle(each)]
+    held = [each for each in desk.instrument_list if each.position.quantity]
+    watched = [each for each in desk.instrument_list if each.position.quantity or not _is_idle(each)]
 
     # Only the price of a market that is open now can be stale.
     opens = [_opens_at(each, desk.now) for each in watched]
@@ -53,7 +53,7 @@ def is_blind(desk: Desk, value: BookValue) -> bool:
         return True
 
     is_stopped = any(each.source == "operator" for each in desk.breakers.restrictions.values())
-    return not is_stopped and value.stale_count >= sum(not _is_idle(each) for each in desk.listed)
+    return not is_stopped and value.stale_count >= sum(not _is_idle(each) for each in desk.instrument_list)
 
 
 def _position(desk: Desk, instrument: InstrumentState) -> PositionValue:

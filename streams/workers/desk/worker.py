@@ -33,7 +33,7 @@ from quorum.streams.transports.kafka.reading import newest_progress, newest_reco
 from quorum.streams.transports.kafka.records import JournalRecord, entries_of
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.raw_records import RawRecord, refusal
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import UPGRADE, Snapshots, restore
 from quorum.streams.workers.desk.standing import standing_of
 from quorum.streams.workers.desk.valuation import is_blind
@@ -118,7 +118,7 @@ class DeskPartition:
         self._partition = partition
         self._publisher = publisher
         self._books = {book.name: book for book in books if partition_of(book.name) == partition}
-        self.hosts: dict[str, BookHost] = {}
+        self.hosts: dict[str, BookRunner] = {}
         """The books by name; empty before the first record."""
         self._retired: set[str] = set()
         """Retired books. Their last records may still arrive."""
@@ -248,7 +248,7 @@ class DeskPartition:
                 if records[0].seq > 1:  # the newest Kafka record no longer names the book
                     self._retired.add(name)
                     continue
-                host = BookHost(name, self._books.get(name))
+                host = BookRunner(name, self._books.get(name))
                 self.hosts[name] = host
 
             may_send = name not in silent
@@ -268,7 +268,7 @@ class DeskPartition:
                 self._logged_failures.add(host.failure.id)
                 log.critical("book stopped", extra={"book": name, "seq": host.seq, "error": host.failure.error})
 
-    def _repeat(self, host: BookHost) -> None:
+    def _repeat(self, host: BookRunner) -> None:
         """Send a book's unanswered requests again, unless it has stopped."""
         if host.failure is None:
             for request in host.unanswered:
@@ -324,11 +324,11 @@ class DeskPartition:
 
     def _load(self, names: Iterable[str]) -> None:
         """Start books from their newest sound snapshots."""
-        hosts = {name: BookHost(name, self._books.get(name)) for name in names}
+        hosts = {name: BookRunner(name, self._books.get(name)) for name in names}
         self._resume_at |= restore(self._kafka, self._partition, hosts)
         self.hosts |= hosts
 
-    def _replay(self, names: Sequence[str], end: int, published: Mapping[str, JournalProcessed]) -> list[BookHost]:
+    def _replay(self, names: Sequence[str], end: int, published: Mapping[str, JournalProcessed]) -> list[BookRunner]:
         """Apply the journal to books until they have reached both the offset `end` and their `published` progress.
 
         Events that the progress covers are not sent. Return the books that disagree with it; they have sent nothing.
@@ -383,7 +383,7 @@ class DeskPartition:
             if change.book in names and software != this_software():
                 self.hosts[change.book].software = software
 
-    def _take_over(self, host: BookHost) -> None:
+    def _take_over(self, host: BookRunner) -> None:
         """Repeat a book's unanswered requests. If other software has decided so far, say so and save the state."""
         self._repeat(host)
         current = this_software()

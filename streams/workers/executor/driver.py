@@ -23,7 +23,7 @@ from quorum.schemas.errors import ThrottledError, UnreadableError, VenueError
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Refusal
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, supervise, why_failed
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService, supervise, why_failed
 
 IDLE_S = 0.1
 PATIENCE_NS = NS_PER_S // 2
@@ -52,7 +52,7 @@ class CachingLog(Protocol):
         """Return the state that results from applying all of the log's records to the blank state `start`."""
 
 
-class Standby(WorkerPart):
+class Standby(WorkerService):
     """Keeps placing protective stops from a second thread, while the executor waits for the event log or recovers."""
 
     def __init__(self, venue: Venue, clock: Callable[[], int]) -> None:

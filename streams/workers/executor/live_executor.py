@@ -41,7 +41,7 @@ from quorum.streams.event_log import EventLog
 from quorum.streams.ops.book_view import SILENT_NS
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import Gauge
-from quorum.streams.supervisor.restart_loop import Probe, Threads, Turns, WorkerPart, restart_on_failure
+from quorum.streams.supervisor.restart_loop import Probe, Threads, Turns, WorkerService, restart_on_failure
 from quorum.streams.supervisor.shutdown import end_process
 from quorum.streams.workers.executor.account_checks import check_access, check_instrument, disagreement
 from quorum.streams.workers.executor.driver import IDLE_S, Driver, ExecutorLog, Standby
@@ -183,7 +183,7 @@ def halt_of(command: Event, book: Book, deployment: str, written_at: int, now: i
     return BookPause(at) if isinstance(command, BookPaused) or is_old else Kill(at)
 
 
-class Executing(WorkerPart):
+class Executing(WorkerService):
     """Executes a running book's orders at one venue, within the limits of the local file `book`."""
 
     def __init__(

@@ -33,7 +33,7 @@ from quorum.streams.transports.kafka.reading import (
     read_back,
     read_events,
 )
-from quorum.streams.transports.kafka.records import heads_of, read_own
+from quorum.streams.transports.kafka.records import heads_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
 from quorum.streams.workers.executor.request_copies import Copier, recover
@@ -176,7 +176,7 @@ def _difference(orphan: PlacementStarted) -> DifferenceFound:
 def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | None:
     """Return the last report of any executor of this book and venue."""
     await_commits(kafka, EXECUTORS, 0)
-    reports = (read_own(message, ExecutorReported) for message in backwards(kafka, EXECUTORS, 0))
+    reports = (read_trusted(message, ExecutorReported) for message in backwards(kafka, EXECUTORS, 0))
     return next((each for each in reports if each is not None and (each.book, each.venue) == (book, venue)), None)
 
 

@@ -14,7 +14,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.transports.kafka.admin import deployment
 from quorum.streams.transports.kafka.reading import Reader, bounds, newest_progress, offset_at, read_back
-from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.executor.live_executor import Executing, halt_of
 from quorum.streams.workers.executor.topics import FencedLog, newest_report
@@ -49,7 +49,7 @@ class KafkaHalts:
         messages = self._waiting + self._reader.client.consume(MAX_POLL_RECORDS, 0)
         self._waiting = []
         for message in messages:  # an error on this topic must not stop orders
-            command = None if message.error() else read_own(message, Command)
+            command = None if message.error() else read_trusted(message, Command)
             if command is None or ((message.offset() or 0) < self._end and command.occurred_at < self._decided_at):
                 continue
             if halt := halt_of(command, book, self._deployment, message.timestamp()[1] * NS_PER_MS, now):

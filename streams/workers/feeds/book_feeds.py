@@ -27,10 +27,10 @@ from quorum.streams.event_log import EventLog
 from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
 from quorum.streams.ops.warmup import WarmUpSender
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerPart, supervise
+from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerService, supervise
 from quorum.streams.supervisor.shutdown import END_S
-from quorum.streams.workers.feeds.feed_host import FeedAlert, FeedHost, newest_events
 from quorum.streams.workers.feeds.feed_kinds import open_feed
+from quorum.streams.workers.feeds.feed_runner import FeedAlert, FeedRunner, newest_events
 from quorum.streams.workers.feeds.split_evidence import SplitEvidence
 from quorum.streams.workers.sequencer.registry import Registry
 
@@ -103,7 +103,7 @@ def _bar_streams(book: Book, feeds: Iterable[Kind]) -> list[Stream]:
     return [(BarClosed, each.id) for each in book.instruments if each.id in keys]
 
 
-class BookFeeds(WorkerPart):
+class BookFeeds(WorkerService):
     """Runs the feeds that the named books need, and starts and stops feeds as those books' settings change."""
 
     def __init__(
@@ -230,9 +230,9 @@ class BookFeeds(WorkerPart):
         yield from WarmUpSender(self._log, lambda: histories).turns()
         ends |= history_ends(histories)
 
-    def _host(self, name: str, settings: Kind, ends: Mapping[Stream, Newest]) -> FeedHost:
+    def _host(self, name: str, settings: Kind, ends: Mapping[Stream, Newest]) -> FeedRunner:
         feed = open_feed(name, settings)
-        host = FeedHost(
+        host = FeedRunner(
             self._log,
             name,
             feed,

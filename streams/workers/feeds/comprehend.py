@@ -27,8 +27,8 @@ from quorum.schemas.events.verdicts import NOTHING
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.supervisor.monitoring.metrics import COMPREHEND_HOURS, COMPREHEND_USD
 from quorum.streams.transports.kafka import reading
-from quorum.streams.transports.kafka.lag import current_places
-from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.lag import current_partitions
+from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.feeds.windows import Windows, sentiment_windows
 from quorum.streams.workers.gateway.rate_limits import Circuit
@@ -109,9 +109,9 @@ def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasur
     an earlier hour.
     """
     found: dict[str, SentimentMeasured] = {}
-    for _, partition in current_places(kafka, [TOPIC]):
+    for _, partition in current_partitions(kafka, [TOPIC]):
         for block in reading.newest_first(kafka, TOPIC, partition):
-            events = [event for each in block if (event := read_own(each, SentimentMeasured))]
+            events = [event for each in block if (event := read_trusted(each, SentimentMeasured))]
             found |= {event.id: event for event in events if event.lexicon == NAME}
             if events and events[0].occurred_at < occurred_at:
                 break

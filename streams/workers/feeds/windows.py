@@ -20,7 +20,7 @@ from quorum.lake.processed.sentiment import INTERVAL_NS, TEXT_COLUMNS, Row, sent
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
-from quorum.streams.transports.kafka.wire import Place
+from quorum.streams.transports.kafka.wire import PartitionId
 
 Measure = Callable[[pa.Table], Iterator[SentimentMeasured]]
 """Measures texts given in `TEXT_COLUMNS`, as `sentiment_of` does."""
@@ -72,7 +72,7 @@ class _Open(NamedTuple):
     """The records of one key in an interval that is not over, and the offset of the first one in each partition."""
 
     rows: Any
-    first: dict[Place, int]
+    first: dict[PartitionId, int]
 
 
 class Windows:
@@ -104,7 +104,7 @@ class Windows:
         self.late = 0
         """Records that arrived after their interval was finished, counted once per interval."""
 
-    def add(self, event: Event, place: Place, offset: int) -> None:
+    def add(self, event: Event, place: PartitionId, offset: int) -> None:
         """Add an event to the time windows that contain it, except those that are finished or incomplete.
 
         `place` and `offset` locate its Kafka record, so that `first_needed` can say where to resume.
@@ -149,7 +149,7 @@ class Windows:
         """Return the watermark to resume from in order to publish all windows that end at or after `end`, in ns."""
         return Watermark(end + LATENESS_NS - 1, min((end - 1) // length * length for length in self._intervals))
 
-    def first_needed(self, place: Place, after: int) -> int:
+    def first_needed(self, place: PartitionId, after: int) -> int:
         """Return the first offset of a partition that is still needed, or `after` if none is."""
         return min((each.first[place] for each in self._open.values() if place in each.first), default=after)
 

@@ -27,12 +27,12 @@ from quorum.schemas.errors import KafkaError, RefusedError
 from quorum.streams.supervisor.monitoring.metrics import PROCESSED, PROCESSED_LATE, PROCESSED_REFUSED
 from quorum.streams.transports.kafka.faust.application import Handler
 from quorum.streams.transports.kafka.faust.fetching import Fetched
-from quorum.streams.transports.kafka.lag import bounds_of, current_places
+from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader, backwards
-from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka.wire import Place
+from quorum.streams.transports.kafka.wire import PartitionId
 from quorum.streams.workers.feeds.windows import Watermark, Windows, bar_windows, sentiment_windows
 from quorum.streams.workers.sequencer.clock import SteadyClock
 
@@ -86,7 +86,7 @@ class Processor:
         self,
         role: ProcessedRole,
         windows: Windows,
-        states: Mapping[Place, PartitionState],
+        states: Mapping[PartitionId, PartitionState],
         start: Literal["earliest", "latest"],
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
@@ -94,15 +94,15 @@ class Processor:
         self._role = role
         self._windows = windows
         self._clock = clock
-        self.next_offsets: dict[Place, int] = {}
+        self.next_offsets: dict[PartitionId, int] = {}
         """Next offset to read in each partition."""
-        self._seen: dict[Place, int] = {}
+        self._seen: dict[PartitionId, int] = {}
         """When the newest record of each partition was observed, in ns."""
-        self._earlier: Mapping[Place, int] = {}
-        self._ends: Mapping[Place, int] = {}
+        self._earlier: Mapping[PartitionId, int] = {}
+        self._ends: Mapping[PartitionId, int] = {}
         self._covered = 0
         """Time of the newest record before `_earlier`. All that were sent before it lie before `_ends`."""
-        self._truncated: set[Place] = set()
+        self._truncated: set[PartitionId] = set()
         """Partitions whose beginning is lost: intervals that began before their first record are incomplete."""
         marks = [state.mark for state in states.values()]
         now = clock()
@@ -124,7 +124,7 @@ class Processor:
                 else:
                     self._truncated.add(place)
 
-    def _leave_out(self, place: Place, before: int) -> None:
+    def _leave_out(self, place: PartitionId, before: int) -> None:
         """Publish no interval that began before a time in ns, and say so."""
         if before > self._windows.mark.complete_from:
             self._windows.mark = msgspec.structs.replace(self._windows.mark, complete_from=before)
@@ -133,7 +133,7 @@ class Processor:
                 extra={"role": self._role, "place": place, "before": iso(before)},
             )
 
-    def to_commit(self) -> tuple[dict[Place, int], Watermark]:
+    def to_commit(self) -> tuple[dict[PartitionId, int], Watermark]:
         """Return the offsets at which the next worker has to start reading, and the watermark to store with them."""
         return {
             place: self._windows.first_needed(place, after) for place, after in self.next_offsets.items()
@@ -149,14 +149,14 @@ class Processor:
         """Whether a time window is over, but its results must wait for the partitions' end offsets; see `set_ends`."""
         return self._windows.due <= self.newest and not self._behind()
 
-    def set_ends(self, earlier: Mapping[Place, int], ends: Mapping[Place, int]) -> Iterator[Event]:
+    def set_ends(self, earlier: Mapping[PartitionId, int], ends: Mapping[PartitionId, int]) -> Iterator[Event]:
         """Take the partitions' end offsets, now and a moment `earlier`, and yield the results of complete windows."""
         self._covered = self.newest
         self._earlier = earlier
         self._ends = ends
         return self._emit()
 
-    def process(self, place: Place, fetched: Fetched) -> Iterator[Event]:
+    def process(self, place: PartitionId, fetched: Fetched) -> Iterator[Event]:
         """Process records, and yield the results that they complete. Raises KafkaError if records are missing."""
         if fetched.start > self.next_offsets[place]:
             raise KafkaError(f"{place}: records from offset {self.next_offsets[place]} to {fetched.start} are missing")
@@ -185,7 +185,7 @@ class Processor:
             return None
         return event
 
-    def _add(self, event: Event, place: Place, offset: int) -> None:
+    def _add(self, event: Event, place: PartitionId, offset: int) -> None:
         if place in self._truncated:
             self._truncated.discard(place)
             self._leave_out(place, event.observed_at)
@@ -194,7 +194,7 @@ class Processor:
             self._covered = max(self._covered, event.observed_at)
         self._windows.add(event, place, offset)
 
-    def _behind(self) -> list[Place]:
+    def _behind(self) -> list[PartitionId]:
         """Return the partitions that are not read to their end, including added ones that are not assigned yet."""
         return [place for place, end in self._ends.items() if self.next_offsets.get(place, 0) < end]
 
@@ -251,7 +251,7 @@ class WindowHandler(Handler):
             offsets = self._processor.next_offsets
             return {TP(self._kafka.name(topic), n): offsets.setdefault((topic, n), 0) for topic, n in places}
 
-    def _resume(self, places: list[Place]) -> Processor:
+    def _resume(self, places: list[PartitionId]) -> Processor:
         """Continue from the offsets, or else from the newest result. Raises KafkaException, KafkaError."""
         windows = self._windows()
         states = self._read_states(places)
@@ -269,14 +269,16 @@ class WindowHandler(Handler):
 
     def _result_ends(self) -> Iterator[int]:
         """Yield when the newest result of each partition ended, in ns. A feed's bars lack our exact delay."""
-        for place, (low, high) in bounds_of(self._kafka, current_places(self._kafka, [self._role])).items():
+        for place, (low, high) in bounds_of(self._kafka, current_partitions(self._kafka, [self._role])).items():
             for record in backwards(self._kafka, *place, MAX_RESULT_BLOCKS) if low < high else ():
-                event = read_own(record, Event)
+                event = read_trusted(record, Event)
                 if event and event.occurred_at + LATENESS_NS == event.observed_at <= self._clock.latest():
                     yield event.occurred_at
                     break
 
-    def _rewound(self, states: Mapping[Place, PartitionState], mark: Watermark) -> dict[Place, PartitionState]:
+    def _rewound(
+        self, states: Mapping[PartitionId, PartitionState], mark: Watermark
+    ) -> dict[PartitionId, PartitionState]:
         """Return the states as if the partitions began shortly before the inputs that a mark needs."""
         since = max(mark.complete_from - MARGIN_NS, self._clock() - MAX_CATCH_UP_NS)
         with Reader(self._kafka) as reader:
@@ -286,7 +288,7 @@ class WindowHandler(Handler):
             for place, state in states.items()
         }
 
-    def _read_states(self, places: list[Place]) -> dict[Place, PartitionState]:
+    def _read_states(self, places: list[PartitionId]) -> dict[PartitionId, PartitionState]:
         """Return the committed and available offsets of partitions. Raises KafkaException, KafkaError."""
         with Reader(self._kafka, group=self._group) as reader:
             committed = reader.committed(places)
@@ -307,7 +309,7 @@ class WindowHandler(Handler):
                 self._has_published |= await asyncio.to_thread(self._publish, results)
         return fetched.end
 
-    def _results(self, processor: Processor, place: Place, fetched: Fetched) -> Iterator[Event]:
+    def _results(self, processor: Processor, place: PartitionId, fetched: Fetched) -> Iterator[Event]:
         yield from processor.process(place, fetched)
         if processor.needs_ends:
             earlier = ends = self._read_ends()
@@ -316,9 +318,9 @@ class WindowHandler(Handler):
                 ends = self._read_ends()
             yield from processor.set_ends(earlier, ends)
 
-    def _read_ends(self) -> dict[Place, int]:
+    def _read_ends(self) -> dict[PartitionId, int]:
         """Return where the partitions end, including the records that an open transaction hides. Raises KafkaError."""
-        places = current_places(self._kafka, self._topics.values())
+        places = current_partitions(self._kafka, self._topics.values())
         bounds = bounds_of(self._kafka, places, level=IsolationLevel.READ_UNCOMMITTED)
         return {place: high for place, (_, high) in bounds.items()}
 

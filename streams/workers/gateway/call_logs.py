@@ -19,10 +19,10 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.verdicts import CallEvent, ModelCallStarted, VerdictFailed, VerdictGiven
 from quorum.schemas.topics import CALLS, VERDICTS
 from quorum.streams.supervisor.monitoring import metrics
-from quorum.streams.transports.kafka.lag import current_places
+from quorum.streams.transports.kafka.lag import current_partitions
 from quorum.streams.transports.kafka.publisher import produce
 from quorum.streams.transports.kafka.reading import offset_at, read_back, read_events
-from quorum.streams.transports.kafka.records import header_of, read_own
+from quorum.streams.transports.kafka.records import header_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
 from quorum.streams.workers.gateway.budgets import HISTORY_NS, BudgetAccount, ModelCall
@@ -238,7 +238,7 @@ class CallLogs:
             start = offset_at(self._kafka, CALLS, partition, since_ms)
         started: list[ModelCallStarted] = []
         for message in read_back(self._kafka, CALLS, partition, start):
-            call = read_own(message, Event)
+            call = read_trusted(message, Event)
             offset = cast("int", message.offset())
             if not isinstance(call, CallEvent):
                 place = f"{CALLS}/{partition}/{offset}"
@@ -255,7 +255,7 @@ class CallLogs:
     def _read_verdicts(self, books: set[str], since_ms: int) -> list[VerdictGiven | VerdictFailed]:
         return [
             event
-            for place in current_places(self._kafka, [VERDICTS])
+            for place in current_partitions(self._kafka, [VERDICTS])
             for event in read_events(self._kafka, *place, Event, offset_at(self._kafka, *place, since_ms))
             if isinstance(event, VerdictGiven | VerdictFailed) and event.book in books
         ]

@@ -24,7 +24,7 @@ from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested
 from quorum.schemas.topics import REQUESTS
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
@@ -73,7 +73,7 @@ class OffsetTracker:
         self._unfinished.pop(partition, None)
 
 
-class KafkaGateway(WorkerPart):
+class KafkaGateway(WorkerService):
     """The gateway role on Kafka: sends requests to their models and publishes the verdicts.
 
     Several gateways share the partitions as a consumer group.

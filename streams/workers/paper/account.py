@@ -31,7 +31,7 @@ from quorum.market.frame import Frame
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.control import BookChangeRequested, ClockTicked, Command
 from quorum.schemas.events.corporate_actions import CorporateActionApplied
@@ -48,7 +48,7 @@ from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled, QuoteTic
 from quorum.schemas.events.operations import AccountSaved, JournalProcessed, StateSaved
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.progress import part_key, processed
 from quorum.streams.workers.paper.rebuild import exchange_of
 
@@ -200,7 +200,7 @@ class PaperBook:
         if answer.seq > self.seq:
             self._decisions[answer.seq] = offset, answer
 
-    def update_progress(self, processed: JournalProcessed | BookHost) -> None:
+    def update_progress(self, processed: JournalProcessed | BookRunner) -> None:
         """Note the last journal record that the desk has processed, and its order count. Older reports are ignored."""
         if processed.seq > self._desk_seq:
             self._desk_seq = processed.seq
@@ -526,7 +526,7 @@ class PaperBook:
         self.orders = state.orders
         self._desk_seq = state.desk_seq
         self._desk_orders = state.desk_orders
-        held = cast("Iterable[Answer]", map(decode_own, state.held))
+        held = cast("Iterable[Answer]", map(decode_trusted, state.held))
         self._pending_answers = [(answer.observed_at, number, answer) for number, answer in enumerate(held)]
         self._answer_count = len(state.held)
         self.unbooked = state.unbooked or {each.id: _checksum(each) for _, _, each in self._pending_answers}
@@ -538,7 +538,7 @@ class PaperBook:
         self.has_own_executor = state.has_own_executor
         return True
 
-    def rebuild(self, host: BookHost, orders: Mapping[str, OrderRequested], now: int) -> None:
+    def rebuild(self, host: BookRunner, orders: Mapping[str, OrderRequested], now: int) -> None:
         """Rebuild the paper account from the desk's cash and positions. The desk must have booked all fills so far.
 
         `orders` are the open orders, by id. Raises KafkaError if the book has stopped.

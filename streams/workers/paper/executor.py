@@ -26,7 +26,7 @@ from quorum.schemas.events.lifecycle import BookRetired
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, TOPIC_OF
 from quorum.streams.supervisor.monitoring import metrics
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.publisher import produce
 from quorum.streams.transports.kafka.reading import (
@@ -38,10 +38,10 @@ from quorum.streams.transports.kafka.reading import (
     read_events,
     read_journal,
 )
-from quorum.streams.transports.kafka.records import entries_of, heads_of, read_own, report_skipped
+from quorum.streams.transports.kafka.records import entries_of, heads_of, read_trusted, report_skipped
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import open_transactions, transaction
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.snapshots import Snapshots, is_in_journal, restore
 from quorum.streams.workers.paper.account import Answer, Offsets, Order, PaperBook, snapshot_key
 from quorum.streams.workers.paper.rebuild import orders_in
@@ -63,7 +63,7 @@ _TOPICS = (JOURNAL, ORDERS, PROGRESS, BOOKS, PAPER_FILLS)
 log = getLogger("quorum.executor")
 
 
-class PaperExecutor(WorkerPart):
+class PaperExecutor(WorkerService):
     """The only writer of paper fills for the books of a partition."""
 
     def __init__(
@@ -148,7 +148,7 @@ class PaperExecutor(WorkerPart):
         produced: dict[str, list[Answer]] = {name: [] for name in self.books}
         for message in read_back(self._kafka, PAPER_FILLS, self._partition, self._fills_end):
             self._fills_end = cast("int", message.offset()) + 1
-            answer = read_own(message, Event)
+            answer = read_trusted(message, Event)
             owner = self.books.get(answer.book) if answer else None
             if isinstance(answer, Answer) and owner is not None and self._fills_end > owner.offsets.fills:
                 produced[owner.name].append(answer)
@@ -175,7 +175,7 @@ class PaperExecutor(WorkerPart):
         start = self._first_needed()
         reported: set[tuple[str, int, int]] = set()
         for message in read_back(kafka, PROGRESS, partition, start.progress) if self.books else ():
-            progress = read_own(message, JournalProcessed)
+            progress = read_trusted(message, JournalProcessed)
             book = self.books.get(progress.key) if progress else None
             if progress and book and progress.seq > book.seq and cast("int", message.offset()) >= book.offsets.progress:
                 reported.add((book.name, progress.seq, progress.observed_at))
@@ -198,7 +198,7 @@ class PaperExecutor(WorkerPart):
         # Before the journal is read: all that these offsets skip follows from entries that the new accounts reflect.
         bounds = self._bounds()
         ends = replace(Offsets(*(bounds[topic][1] for topic in _TOPICS)), fills=self._fills_end)
-        hosts = {name: BookHost(name, self._preset_books.get(name)) for name in names}
+        hosts = {name: BookRunner(name, self._preset_books.get(name)) for name in names}
         starts = restore(kafka, partition, hosts)
         sent = list(read_events(kafka, ORDERS, partition, OrderRequested))
         answers = (each for each in read_events(kafka, PAPER_FILLS, partition, Event) if isinstance(each, OrderAnswer))
@@ -207,7 +207,7 @@ class PaperExecutor(WorkerPart):
             requests = {order.id: order for order in sent if order.book == name} | self._requests(host, starts[name])
             working = orders_in(host.running.desk) if host.running.desk else {}
             if working.keys() - requests.keys():  # `orders` ends before the desk's state
-                early = BookHost(name, self._preset_books.get(name))
+                early = BookRunner(name, self._preset_books.get(name))
                 start = restore(kafka, partition, {name: early}, 0, since_upgrade=True)[name]
                 requests |= {id: order for id, order in self._requests(early, start).items() if id in working}
             # An order without any answer is open only if it is working or recent: other answers have been lost.
@@ -228,7 +228,7 @@ class PaperExecutor(WorkerPart):
                 log.warning("account rebuilt from its book", extra={"book": name, "seq": book.seq})
         self._next_snapshot = 0.0
 
-    def _requests(self, host: BookHost, offset: int) -> dict[str, OrderRequested]:
+    def _requests(self, host: BookRunner, offset: int) -> dict[str, OrderRequested]:
         return {each.id: each for each in self._events_from(host, offset) if isinstance(each, OrderRequested)}
 
     def _has_unjournaled_fills(self) -> bool:
@@ -366,11 +366,11 @@ class PaperExecutor(WorkerPart):
     def _derive(self, book: PaperBook) -> Iterator[Event]:
         """Return the events that the journal leads to, from at or before the first entry not yet processed."""
         name = book.name
-        host = BookHost(book.name, self._preset_books.get(book.name))
+        host = BookRunner(book.name, self._preset_books.get(book.name))
         at = book.resume_offsets(self._current_offsets()).journal
         return self._events_from(host, restore(self._kafka, self._partition, {name: host}, at)[name])
 
-    def _events_from(self, host: BookHost, offset: int) -> Iterator[Event]:
+    def _events_from(self, host: BookRunner, offset: int) -> Iterator[Event]:
         """Feed a book its journal from `offset` to the end, and yield its events."""
         for entries in read_journal(self._kafka, host.name, offset):
             yield from host.feed(entries)
@@ -435,7 +435,7 @@ def _events(topic: str, message: Message) -> list[Event]:
     """Return the events in a record; none if it belongs elsewhere."""
     if topic == JOURNAL:
         return entries_of(message)
-    event = read_own(message, Event)
+    event = read_trusted(message, Event)
     if event is None:
         return []
     if TOPIC_OF[type(event)] != topic or not event.book or partition_of(event.book) != message.partition():

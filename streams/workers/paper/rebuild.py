@@ -25,7 +25,11 @@ REBUILT = "the paper account was rebuilt"
 
 def orders_in(desk: Desk) -> dict[str, Order]:
     """Return all orders that a desk counts as working, by id."""
-    return {id: order for each in desk.listed for id, order in (each.orders.working | each.orders.protective).items()}
+    return {
+        id: order
+        for each in desk.instrument_list
+        for id, order in (each.orders.working | each.orders.protective).items()
+    }
 
 
 def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) -> tuple[bytes, list[OrderCanceled]]:
@@ -38,12 +42,12 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
     book = desk.book
     accounts = desk.accounts
     state = empty_state(list(desk.instrument_ids))
-    ended = [id for each in desk.listed for id in (*each.orders.ended, *each.orders.lots)]
+    ended = [id for each in desk.instrument_list for id in (*each.orders.ended, *each.orders.lots)]
     state.net_outflow = subtract(book.cash, accounts.cash)
     state.known = dict.fromkeys([*ended, *orders_in(desk)])
     state.foreign_cash = {currency: each.cash for currency, each in accounts.balances.items()}
-    state.seen = columns_of([Seen(last_price=each.market.price) for each in desk.listed])
-    for holding, held in zip(desk.listed, state.held, strict=True):
+    state.seen = columns_of([Seen(last_price=each.market.price) for each in desk.instrument_list])
+    for holding, held in zip(desk.instrument_list, state.held, strict=True):
         position = holding.position
         lots = holding.orders.lots
         held.quantity = position.quantity
@@ -54,7 +58,7 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
         }
     clearing = Clearing(book, [Costs(book.venue, instrument) for instrument in book.instruments], state)
     canceled = {id: request.instrument for id, request in requests.items() if id not in state.known}
-    for holding, held in zip(desk.listed, state.held, strict=True):
+    for holding, held in zip(desk.instrument_list, state.held, strict=True):
         for id, order in (holding.orders.working | holding.orders.protective).items():
             price = order.level and order.level.price  # unlike the request, it has followed any split
             if (

@@ -15,18 +15,18 @@ from confluent_kafka import KafkaException, Message, TopicCollection
 from quorum.schemas.base import Event
 from quorum.schemas.errors import DatabaseError, KafkaError, QuorumError
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, restart_on_failure
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService, restart_on_failure
 from quorum.streams.transports.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.permissions import explain_failure
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.records import events_of
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka.wire import places_of
+from quorum.streams.transports.kafka.wire import partitions_of
 from quorum.streams.workers.postgres.database import connect
 from quorum.streams.workers.postgres.tables import BATCH_SIZE, PROJECTED_TOPICS, READ_FROM, Partition, Tables
 
-ALL_PARTITIONS = places_of(PROJECTED_TOPICS)
+ALL_PARTITIONS = partitions_of(PROJECTED_TOPICS)
 PART = "projector"
 POLL_S = 0.5
 CHECK_POLLS = 60
@@ -34,7 +34,7 @@ CHECK_POLLS = 60
 log = getLogger("quorum.postgres")
 
 
-class Following(WorkerPart):
+class Following(WorkerService):
     """Copies new events from Kafka to PostgreSQL continuously."""
 
     def __init__(self, dsn: str, kafka: Kafka, health: Health, *, allow_gaps: bool) -> None:

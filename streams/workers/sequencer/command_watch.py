@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import cast
 
 from quorum.schemas.topics import CONTROL
-from quorum.streams.transports.kafka.lag import current_places
+from quorum.streams.transports.kafka.lag import current_partitions
 from quorum.streams.transports.kafka.reading import Reader
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.workers.sequencer.intake import head_of
@@ -72,7 +72,7 @@ class CommandWatch:
     def _read(self) -> None:
         """Poll `control`, and note where each journal partition's newest command is. Connect first if necessary."""
         if self._reader is None:
-            starts = dict.fromkeys(current_places(self._kafka, [CONTROL]), 0)
+            starts = dict.fromkeys(current_partitions(self._kafka, [CONTROL]), 0)
             self._reader = Reader(
                 self._kafka, starts, group="sequencer-commands", reset="earliest", finds_ends=True, follows=True
             )

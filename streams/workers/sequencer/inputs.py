@@ -20,7 +20,7 @@ from confluent_kafka import KafkaException, TopicPartition
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, TARGETS, Topic
-from quorum.streams.transports.kafka.lag import bounds_of, current_places
+from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.reading import Reader, blocked
 from quorum.streams.transports.kafka.records import is_already_journaled, report_skipped
 from quorum.streams.transports.kafka.settings import Kafka
@@ -85,7 +85,7 @@ class InputPartitions:
         """
         self._kafka = kafka
         self._clock = clock
-        self.places = current_places(kafka, (topic.name for topic in topics))
+        self.places = current_partitions(kafka, (topic.name for topic in topics))
         self._sources: dict[tuple[str, int], _Source] = {}
         self._incomplete: list[_Source] = []
         """Partitions whose backlog has not been read completely."""

@@ -23,7 +23,7 @@ from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
 from quorum.streams.event_log import EventLog
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 
 POLL_S = 0.5
 LOST_SETTINGS = (
@@ -33,7 +33,7 @@ LOST_SETTINGS = (
 log = getLogger("quorum.registry")
 
 
-class Registry(WorkerPart):
+class Registry(WorkerService):
     """The running books. One thread reads the topic; any thread may query the result."""
 
     def __init__(self, event_log: EventLog, books: Iterable[Book] = ()) -> None:
@@ -137,14 +137,14 @@ def loaded_registry(event_log: EventLog) -> Registry:
     return registry
 
 
-class FollowingPart(WorkerPart):
+class FollowingPart(WorkerService):
     """Runs a worker part for those running books that pass the test `needs`, and rebuilds it when they change.
 
     While there is no such book, nothing runs.
     """
 
     def __init__(
-        self, registry: Registry, needs: Callable[[Book], object], make: Callable[[Sequence[Book]], WorkerPart]
+        self, registry: Registry, needs: Callable[[Book], object], make: Callable[[Sequence[Book]], WorkerService]
     ) -> None:
         self._registry = registry
         self._needs = needs

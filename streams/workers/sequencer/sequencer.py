@@ -29,13 +29,13 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TARGET_TOPICS, TARGETS, TOPICS
 from quorum.streams.pace import BEHIND_NS, TICK_NS
 from quorum.streams.supervisor.monitoring.metrics import SequencerMeter
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService
 from quorum.streams.transports.kafka.admin import deployment
-from quorum.streams.transports.kafka.lag import bounds_of, current_places
+from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.reading import newest_progress
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
-from quorum.streams.transports.kafka.wire import Place
-from quorum.streams.transports.raw_records import RawRecord, own_record
+from quorum.streams.transports.kafka.wire import PartitionId
+from quorum.streams.transports.raw_records import RawRecord, local_record
 from quorum.streams.workers.sequencer.clock import JournalClock
 from quorum.streams.workers.sequencer.command_watch import CommandWatch
 from quorum.streams.workers.sequencer.deletions import HALTING, deletion_alert, deletion_halt, may_affect
@@ -139,7 +139,7 @@ def _halt_after(command: Event, book: str, partition: int) -> DifferenceFound:
     return derived_event(DifferenceFound, command.id, "sequencer", 0, book=book, at=command.observed_at, **fields)
 
 
-class Sequencer(WorkerPart):
+class Sequencer(WorkerService):
     """The only writer of a journal partition."""
 
     def __init__(
@@ -332,7 +332,7 @@ class Sequencer(WorkerPart):
         offsets = self._journal.offsets
         unmarked = [topic for topic in (*FILL_TOPICS, *TARGET_TOPICS) if not offsets.get(topic)]
         if unmarked:
-            bounds = bounds_of(self._kafka, current_places(self._kafka, unmarked))
+            bounds = bounds_of(self._kafka, current_partitions(self._kafka, unmarked))
             for (topic, n), (_, end) in bounds.items():
                 offsets.setdefault(topic, {})[str(n)] = end
 
@@ -403,11 +403,11 @@ class Sequencer(WorkerPart):
             return
         asked = len(journaled)
         for answer in self._strategies.ask(journaled):
-            self._process(own_record(TARGETS, answer, self._partition, now), now, latest, journaled)
+            self._process(local_record(TARGETS, answer, self._partition, now), now, latest, journaled)
         for book in sorted({journal_record.book for journal_record in journaled[asked:]}):
             self._journal.end_moment(book, journaled)
 
-    def _report_deleted(self, places: Sequence[Place], now: int, journaled: list[Event]) -> None:
+    def _report_deleted(self, places: Sequence[PartitionId], now: int, journaled: list[Event]) -> None:
         """Alert and halt the books that have begun. A halt is committed with the offsets that skip the loss."""
         journal = self._journal
         for book in journal.seqs:

@@ -20,7 +20,7 @@ from typing import Literal
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import Topic
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka.wire import Place
+from quorum.streams.transports.kafka.wire import PartitionId
 from quorum.streams.transports.raw_records import RawRecord
 from quorum.streams.workers.sequencer.inputs import MAX_RECORDS, InputPartitions, Position, size_of
 from quorum.streams.workers.sequencer.intake import RecordHead
@@ -157,7 +157,7 @@ class Subscription:
         self._is_relevant = is_relevant
         self._clock = clock
         self._passed = passed
-        self.deleted: list[Place] = []
+        self.deleted: list[PartitionId] = []
         """Partitions that have lost unread records. The caller reports and clears them before it saves `offsets`."""
         self._position: Position = ()
         self._checkpoint: Position = ()

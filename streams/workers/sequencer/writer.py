@@ -22,7 +22,7 @@ from quorum.schemas.errors import BlockedError, KafkaError
 from quorum.schemas.events.control import BookPaused, Command, KillSwitchPulled
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import CONTROL, FILLS, JOURNAL, TOPIC_OF
-from quorum.streams.transports.kafka.lag import bounds_of, current_places
+from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import (
     Reader,
@@ -32,7 +32,7 @@ from quorum.streams.transports.kafka.reading import (
     offset_at,
     read_back,
 )
-from quorum.streams.transports.kafka.records import JournalRecord, position_of, read_own
+from quorum.streams.transports.kafka.records import JournalRecord, position_of, read_trusted
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.transactions import TIMEOUT_S, open_transactions, transaction
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
@@ -139,14 +139,14 @@ class Journal(JournalNumbering):
             return is_newer_than_journal and identity_of(FILLS, event.book, event.id) not in known
 
         since_ms = min(last.values()) // NS_PER_MS
-        places = current_places(self._kafka, [FILLS])
+        places = current_partitions(self._kafka, [FILLS])
         with Reader(self._kafka) as reader:
             starts = reader.offsets_at({(FILLS, n): since_ms for _, n in places if offsets.get(str(n))})
 
         for (_, n), start in starts.items():
             with suppress(BlockedError):  # one partition must not stop the others; `InputPartitions` reports it
                 raw_records = read_back(self._kafka, FILLS, n, start, offsets[str(n)])
-                if any(is_missed(read_own(raw, Event)) for raw in raw_records):
+                if any(is_missed(read_trusted(raw, Event)) for raw in raw_records):
                     log.warning("records were replaced; reading them again", extra={"topic": FILLS, "partition": n})
                     self.passed.setdefault(FILLS, {}).setdefault(str(n), offsets[str(n)])
                     offsets[str(n)] = 0
@@ -171,7 +171,7 @@ class Journal(JournalNumbering):
         first = offset_at(self._kafka, CONTROL, 0, since // NS_PER_MS)
         with suppress(BlockedError):  # `InputPartitions` reports it
             for raw in reversed([*read_back(self._kafka, CONTROL, 0, first, start)]):
-                command = read_own(raw, Command)
+                command = read_trusted(raw, Command)
                 if command is None or partition_of(command.key) != self._partition:
                     continue
                 if command.observed_at < since or identity_of(CONTROL, "", command.id) in known:

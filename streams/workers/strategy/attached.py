@@ -12,13 +12,13 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 
 from quorum.schemas.base import Event
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.workers.strategy.worker import MAX_WAITING, JournalBatch, Strategies, StrategyLog
 
 WAIT_S = 0.5
 
 
-class AttachedStrategies(WorkerPart):
+class AttachedStrategies(WorkerService):
     """The strategies of a journal whose writer runs in this process. A failure restarts this part, never the writer."""
 
     def __init__(self, connect: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:

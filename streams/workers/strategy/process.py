@@ -18,9 +18,9 @@ import msgspec
 from quorum.runtime.child_process import ChildProcess, reply
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode, decode_own, encode
+from quorum.schemas.codec import decode, decode_trusted, encode
 from quorum.schemas.errors import QuorumError, RefusedError
-from quorum.strategies.host.follower import Answer, StrategyFollower
+from quorum.strategies.host.follower import Answer, StrategyRunner
 from quorum.strategies.isolation import environment_for_own_code
 from quorum.streams.supervisor.shutdown import SIGNALS
 
@@ -50,7 +50,7 @@ class _Reply(msgspec.Struct):
 
 
 class FollowerProcess:
-    """Runs a book's strategy (a `StrategyFollower`) in a child process, and forwards calls to it.
+    """Runs a book's strategy (a `StrategyRunner`) in a child process, and forwards calls to it.
 
     A call raises ProcessLostError if the process fails. After that, only `close` may be called.
     """
@@ -154,14 +154,14 @@ def _serve(pipe: Connection, name: str, banned: Mapping[str, str]) -> NoReturn:
         reply(pipe, code)
         return banned.get(code, "")
 
-    follower = StrategyFollower(name, objection=objection)
+    follower = StrategyRunner(name, objection=objection)
     while True:
         found: list[bytes] = []
         match pipe.recv():
             case "feed", lines:
-                follower.feed(map(decode_own, lines))
+                follower.feed(map(decode_trusted, lines))
             case "respond", [now, *lines]:
-                found += map(encode, follower.respond(map(decode_own, lines), int(now)))
+                found += map(encode, follower.respond(map(decode_trusted, lines), int(now)))
             case "snapshot", _:
                 found.append(follower.snapshot())
             case "restore", [data]:

@@ -23,7 +23,7 @@ from quorum.schemas.events.control import BookChangeRequested, BookResumed
 from quorum.schemas.events.operations import StateSaved, StrategySaved
 from quorum.schemas.events.targets import HOST_PREFIX, StrategyWarned
 from quorum.schemas.fields import MAX_NOTE_CHARS
-from quorum.strategies.host.follower import StrategyFollower
+from quorum.strategies.host.follower import StrategyRunner
 from quorum.strategies.isolation import has_own_code
 from quorum.streams.pace import BEHIND_NS, TICK_NS
 from quorum.streams.workers.strategy.process import FollowerProcess, ProcessLostError
@@ -72,7 +72,7 @@ class StrategyLog(Protocol):
 class HostedBook:
     """One book's running strategy, and the position in the log up to which it has read."""
 
-    def __init__(self, name: str, follower: StrategyFollower | FollowerProcess) -> None:
+    def __init__(self, name: str, follower: StrategyRunner | FollowerProcess) -> None:
         self.name = name
         self.follower = follower
         self.position = 0
@@ -178,7 +178,7 @@ class Followers:
         self,
         strategy_log: StrategyLog,
         clock: Callable[[], int],
-        start: Callable[[str], StrategyFollower | FollowerProcess],
+        start: Callable[[str], StrategyRunner | FollowerProcess],
     ) -> None:
         """`start` returns a new follower for a book."""
         self._log = strategy_log
@@ -417,7 +417,7 @@ class Strategies:
         """`connect` opens the log for one thread, and `clock` returns the time in ns."""
         self._connect = connect
         self._clock = clock
-        self._followers = Followers(connect(), clock, lambda name: StrategyFollower(name, objection=self._isolate))
+        self._followers = Followers(connect(), clock, lambda name: StrategyRunner(name, objection=self._isolate))
         self._isolated: dict[str, IsolatedBook] = {}
 
     def start(self, names: Iterable[str]) -> None:

@@ -38,7 +38,7 @@ class Traded(LiveBook):
 
     def held(self, key: str = BTC) -> tuple[int, Sequence[object]]:
         instrument = self.desk.instruments[key]
-        stops = [x.level.price for x in instrument.orders.protective.values() if x.level and x.terms.role == "stop"]
+        stops = [x.level.price for x in instrument.orders.protective.values() if x.level and x.params.role == "stop"]
         return round(instrument.position.quantity), stops
 
 

@@ -86,7 +86,7 @@ def test_deciding_on_every_tick_changes_no_fill(follow: str, monkeypatch: pytest
 
     def always(desk: Desk, row: Row) -> Sequence[Candle]:
         closed = on_market_data(desk, row)
-        agenda.mark_dirty(desk, desk.listed[row[1]])
+        agenda.mark_dirty(desk, desk.instrument_list[row[1]])
         return closed
 
     monkeypatch.setattr(engine, "on_market_data", always)

@@ -13,7 +13,7 @@ from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.streams.ops.command_outcome import CommandOutcome
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from tests.support.agents.answers import canceled, expired, filled
 from tests.support.agents.builders import (
     BTC,
@@ -347,7 +347,7 @@ def test_closing_either_side_of_a_breakout_does_not_arm_it_again(side: str) -> N
 
 def test_a_desks_progress_names_what_its_strategy_leaves_alone() -> None:
     scene = short_by_hand()
-    host = BookHost("book")
+    host = BookRunner("book")
     host.running.desk = scene.desk
     assert ((before := host.processed()).manual, before.locked) == ((BTC,), ())
     fill_all(scene, scene.send(request(4.2, "flat")))

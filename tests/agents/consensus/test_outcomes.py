@@ -175,6 +175,7 @@ class Stock:
         )
         self.scene = Scene(book)
         self.scene.desk.began_at = time_of(1)
+        self.scene.desk.is_live = True
         self.outcomes = []
         self.day(14, 90.0, 90.0)
         self.say(15, 13, "BUY")

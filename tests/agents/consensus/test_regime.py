@@ -29,4 +29,4 @@ SIDEWAYS = [1, -1] * 60
 def test_regime(price: float, unit: float, moves: list[int], regime: str) -> None:
     scene = Scene(make_book())
     scene.market(accumulate(moves, lambda last, move: last * (1 + unit * move), initial=price))
-    assert regime_of(scene.desk.listed[0].market) == regime
+    assert regime_of(scene.desk.instrument_list[0].market) == regime

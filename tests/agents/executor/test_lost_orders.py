@@ -11,7 +11,7 @@ from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged, RequestCopied
-from quorum.streams.workers.desk.bookhost import BookHost, unanswered
+from quorum.streams.workers.desk.book_runner import BookRunner, unanswered
 from quorum.streams.workers.executor.driver import compare
 from quorum.streams.workers.executor.request_copies import ADVICE, Copier
 from quorum.streams.workers.executor.topics import history_of
@@ -344,8 +344,8 @@ def test_a_lost_split_is_repeated_until_the_executor_has_followed_it() -> None:
 
 def test_a_desk_keeps_a_request_in_its_snapshot_until_the_answer() -> None:
     case = Case()
-    host = BookHost("book", case.desk.book)
-    successor = BookHost("book")
+    host = BookRunner("book", case.desk.book)
+    successor = BookRunner("book")
     host.feed([CorporateActionTaken(**case.envelope("split"), action="split", per_share=4.0)])
     assert successor.restore(host.saved())
     [split] = successor.unanswered

@@ -65,14 +65,14 @@ def desk_after(*events: Event) -> Desk:
 
 def market_after(*events: Event) -> ingestion.MarketState:
     """Return what is known of the first instrument after the given events."""
-    return desk_after(*events).listed[0].market
+    return desk_after(*events).instrument_list[0].market
 
 
 def shown(market: ingestion.MarketState) -> PricePart:
     """Return what a question shows of a market."""
     desk = started(BOOK)
-    desk.listed[0].market = market
-    return _price_part(desk, desk.listed[0])
+    desk.instrument_list[0].market = market
+    return _price_part(desk, desk.instrument_list[0])
 
 
 def indicators(market: ingestion.MarketState) -> list[float]:
@@ -181,7 +181,7 @@ def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int
 
     desk = started(replace(market.book(), features=BOOK.features))
     host = CodeHost(desk, strategy=note)
-    [instrument] = desk.listed
+    [instrument] = desk.instrument_list
     for each in market.frame().rows():
         host.answer([(instrument, closed) for closed in on_market_data(desk, each)], desk.now, lambda _: None)
         price = _price_part(desk, instrument)
@@ -271,8 +271,8 @@ def test_instruments_do_not_affect_each_other() -> None:
     for i in range(1, 40):
         step(desk, bar(i, 100.0 + i))
         step(desk, bar(i, 10.0, key=ETH))
-    assert desk.listed[0].market.close == 139.0
-    assert desk.listed[1].market.close == desk.listed[1].market.ema_slow == 10.0
+    assert desk.instrument_list[0].market.close == 139.0
+    assert desk.instrument_list[1].market.close == desk.instrument_list[1].market.ema_slow == 10.0
 
 
 # Cited events
@@ -280,7 +280,7 @@ def test_instruments_do_not_affect_each_other() -> None:
 
 def last_id(desk: Desk, index: int) -> str:
     """Return the id that a question cites for an instrument's price."""
-    return _last_event(desk.listed[index])[0]
+    return _last_event(desk.instrument_list[index])[0]
 
 
 def test_last_id_returns_derived_and_producer_chosen_ids() -> None:
@@ -470,4 +470,4 @@ def test_imported_history_never_replaces_warm_averages() -> None:
     for desk, bars_seen in zip(desks, (SLOW - 1, SLOW), strict=True):
         for event in (*bar_events([(3.0, 2.0, 2.5)] * bars_seen), history_of([(2.0, 1.0, 1.5)] * 20)):
             step(desk, event)
-    assert [desk.listed[0].market.bars for desk in desks] == [20, SLOW]
+    assert [desk.instrument_list[0].market.bars for desk in desks] == [20, SLOW]

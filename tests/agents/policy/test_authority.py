@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from quorum.agents.commands.agent import is_allowed
+from quorum.agents.commands.stage import is_allowed
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.agents.state.seen import SeenEntries

@@ -264,7 +264,9 @@ def test_the_account_survives_exactly_the_distance_against_all_positions() -> No
     set_position(scene, "short", key=ETH)
     set_position(scene, "long")
     accounts = scene.desk.accounts
-    moved = zip(scene.desk.book.instruments, (each.position for each in scene.desk.listed), (80, 120, 100), strict=True)
+    moved = zip(
+        scene.desk.book.instruments, (each.position for each in scene.desk.instrument_list), (80, 120, 100), strict=True
+    )
     holdings = [MarkedPosition(each, held.quantity, held.cost, Decimal(price)) for each, held, price in moved]
     assert 0 <= cushion(holdings[0], accounts.cash, holdings) < 0.1
 

@@ -82,8 +82,8 @@ def test_the_desk_decides_at_the_first_close_that_reaches_a_level_and_at_no_high
 def test_levels_in_percent_count_from_the_fill_and_the_nearest_stop_wins(
     exits: dict[str, Any], action: str, levels: dict[str, int]
 ) -> None:
-    orders = Position(exits, action).desk.listed[0].orders.protective.values()
-    assert {order.terms.role: order.level.price for order in orders if order.level} == levels
+    orders = Position(exits, action).desk.instrument_list[0].orders.protective.values()
+    assert {order.params.role: order.level.price for order in orders if order.level} == levels
 
 
 def test_new_levels_leave_an_open_position_as_it_is_and_say_so() -> None:
@@ -300,7 +300,7 @@ def test_no_order_has_an_unknown_kind_of_exit(move: Any) -> None:
 
 def test_every_amount_that_an_exit_remembers_follows_a_split() -> None:
     position = Position(TRAIL)
-    opened = position.desk.listed[0].trade
+    opened = position.desk.instrument_list[0].trade
     assert opened
     assert opened.exit_state
     before = {name: value for name, value in asdict(opened.exit_state).items() if isinstance(value, Decimal)}

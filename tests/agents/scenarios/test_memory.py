@@ -183,7 +183,7 @@ def test_news_of_the_same_meaning_make_situations_closer() -> None:
     def vector(title: str) -> Any:
         scene = after([], models=3)
         scene.send(news(2, title))
-        return np.frombuffer(situation_now(scene.desk, scene.desk.listed[0], 1).vector, np.int8).astype(int)
+        return np.frombuffer(situation_now(scene.desk, scene.desk.instrument_list[0], 1).vector, np.int8).astype(int)
 
     rates = vector("The central bank will discuss interest rates")
     same = vector("Fed meeting on monetary policy is due")

@@ -17,7 +17,7 @@ from quorum.schemas.events.corporate_actions import CorporateActionTaken
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.zones import day_of
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
-from quorum.streams.workers.feeds.feed_host import FeedAlert, HostSink
+from quorum.streams.workers.feeds.feed_runner import FeedAlert, FeedRunnerSink
 from quorum.testkit.venue.broker import time_on
 from tests.support.connectors.feeds.faulty_venue import VirtualTime
 
@@ -37,7 +37,9 @@ class Stock:
         self.alerts = list[FeedAlert]()
         self.finding: SplitFinding | None = "no shares"
         meter = FeedMeter("stock", [])
-        self.sink = HostSink(self.events.append, meter, lambda: self.now, self.alerts.append, lambda *_: self.finding)
+        self.sink = FeedRunnerSink(
+            self.events.append, meter, lambda: self.now, self.alerts.append, lambda *_: self.finding
+        )
         self.restart()
         assert self.at(MON, 21, bars={MON: 100}) == [100]
 

@@ -16,7 +16,7 @@ from quorum.connectors.feeds.trade_feed import TradeFeed
 from quorum.connectors.feeds.watchdog import InstrumentWatch
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
-from quorum.streams.workers.feeds.feed_host import HostSink
+from quorum.streams.workers.feeds.feed_runner import FeedRunnerSink
 
 KEY = "BTC/USDT@venue"
 T0_MS = 1_704_189_600_000
@@ -72,7 +72,7 @@ class Collector:
     def __init__(self, at_ms: int = T0_MS + MIN_MS) -> None:
         self.events: list[Event] = []
         self.at_ns = at_ms * NS_PER_MS
-        self.sink = HostSink(self.events.append, FeedMeter("trade_feed", STREAMS), lambda: self.at_ns)
+        self.sink = FeedRunnerSink(self.events.append, FeedMeter("trade_feed", STREAMS), lambda: self.at_ns)
         self.watch = InstrumentWatch(self.sink, KEY, 60)
         self.refused: list[str] = []
         self.sink.refuse = self._refuse  # type: ignore[method-assign]

@@ -84,7 +84,7 @@ def test_a_position_keeps_its_stop_while_the_key_is_rejected_and_is_closed_with_
     adapter(rig).exchange.apiKey = "rotated"
     world.restart()
     world.run(30, 3)
-    assert world.desk.listed[0].position.quantity == 0
+    assert world.desk.instrument_list[0].position.quantity == 0
     assert not rig.engine.resting
     check_agreement(world)
 

@@ -32,7 +32,7 @@ from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import OrderFilled
 from quorum.strategies.library import library
 from quorum.streams.transports.kafka.settings import partition_of
-from quorum.streams.workers.desk import bookhost
+from quorum.streams.workers.desk import book_runner
 from quorum.streams.workers.sequencer.deletions import deletion_halt
 from quorum.user_code.trust import trust
 from tests.support.cli.commands import quorum, refusal
@@ -317,7 +317,7 @@ def test_the_lake_of_quorum_paper_is_found_from_each_of_its_folders(rig: Rig, tm
 
 def test_a_session_goes_on_through_an_upgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     software = [replace(this_software(), code_sha256="0" * 64)]
-    monkeypatch.setattr(bookhost, "this_software", lambda: software[-1])
+    monkeypatch.setattr(book_runner, "this_software", lambda: software[-1])
     with running() as rig:
         rig.trade(70)
         software.append(this_software())

@@ -15,7 +15,7 @@ from quorum.archive.reader.archive import open_archive
 from quorum.projection.timeline.run_loader import read_timeline
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.schemas.topics import TOPIC_OF
 from tests.support.cli.commands import quorum, refusal
@@ -45,7 +45,7 @@ def succeed(*args: str | Path) -> str:
 
 
 def logged(folder: Path, topic: str) -> list[Any]:
-    return [decode_own(line) for line in (folder / "run" / "log" / f"{topic}.jsonl").read_bytes().splitlines()]
+    return [decode_trusted(line) for line in (folder / "run" / "log" / f"{topic}.jsonl").read_bytes().splitlines()]
 
 
 @pytest.fixture(scope="module")

@@ -44,5 +44,5 @@ def test_indicators_continue_from_the_rows_before_the_start(
         assert run.warmed == (start == START)
         run.complete()
         assert any(isinstance(each, TargetsStated) for each in events), "the warm-up leaves no `last` behind"
-        states.append((run.desk.listed[0].market, capsys.readouterr().out.split()[-1]))
+        states.append((run.desk.instrument_list[0].market, capsys.readouterr().out.split()[-1]))
     assert states[0] == states[1]

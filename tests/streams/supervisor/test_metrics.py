@@ -23,7 +23,7 @@ from quorum.schemas.refusals import reason_class
 from quorum.streams.supervisor.monitoring import metrics
 from quorum.streams.supervisor.monitoring.metrics import DeskMeter, SequencerMeter
 from quorum.streams.transports.raw_records import RawRecord
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.executor import worker  # noqa: F401 - registers its gauges
 from quorum.streams.workers.sequencer.intake import Intake
 from tests.support.agents.builders import BTC, ETH, T0, bar, clock, make_book
@@ -185,9 +185,9 @@ def test_resent_events_change_no_counter(book: Book) -> None:
     assert value("quorum_tick_to_order_seconds_count", book=book.name) is None
 
 
-def crashed(book: Book) -> BookHost:
+def crashed(book: Book) -> BookRunner:
     """Return a book whose market has fallen by a fifth in a minute, as a restart finds it."""
-    host = BookHost(book.name, book)
+    host = BookRunner(book.name, book)
     entries: Sequence[Event] = [clock(0), bar(1, 100.0), bar(2, 100.0), bar(3, 80.0), clock(3)]
     host.feed([msgspec.structs.replace(event, book=book.name, seq=i) for i, event in enumerate(entries, 1)])
     return host
@@ -248,7 +248,7 @@ def test_counts_executor_events_by_type(book: Book) -> None:
 
 
 def test_a_clock_entry_advances_the_desk_position(book: Book) -> None:
-    host = BookHost(book.name, book)
+    host = BookRunner(book.name, book)
     meter = DeskMeter(0)
     (entry,) = [msgspec.structs.replace(clock(0), book=book.name, seq=1)]
     assert isinstance(entry, ClockTicked)

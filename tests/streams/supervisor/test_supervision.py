@@ -15,7 +15,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.streams.hosting.worker_process import Worker
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerPart, until_stopped
+from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerService, until_stopped
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.sequencer.registry import FollowingPart, Registry
 from tests.support.patience import PATIENCE_S, wait_for
@@ -74,7 +74,7 @@ def test_a_failing_role_is_restarted_while_the_others_run(
     assert bool(crashes.CRASHES) != isinstance(error, KafkaError)
 
 
-class Counting(WorkerPart):
+class Counting(WorkerService):
     """Takes three turns, and is then stopped or fails."""
 
     def __init__(self, end: Callable[[], None]) -> None:
@@ -115,7 +115,7 @@ def test_the_gateway_is_stopped_and_rebuilt_only_if_a_book_with_models_changes()
     made = list[Counting]()
     registry = Mock(books=(asking,))
 
-    def make(_books: object) -> WorkerPart:
+    def make(_books: object) -> WorkerService:
         made.append(Counting(lambda: None))
         return made[-1]
 

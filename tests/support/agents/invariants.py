@@ -84,8 +84,8 @@ class Witness:
                 self._check_answer(entry, answer)
             self._check_accounts()
             self._check_working(is_decided=type(entry) is ClockTicked)
-        working = (order for instrument in self.desk.listed for order in instrument.orders.working.values())
-        assert self.desk.open_entries.keys() == {order.id for order in working if order.terms.role == "entry"}
+        working = (order for instrument in self.desk.instrument_list for order in instrument.orders.working.values())
+        assert self.desk.open_entries.keys() == {order.id for order in working if order.params.role == "entry"}
 
     def change(self, entry: Event, book: Book) -> list[Event]:
         """Continue with a desk that has other settings, as if the last journal record had asked for them."""
@@ -166,7 +166,7 @@ class Witness:
         assert not self._halted, "a paused book opens nothing"
         assert not desk.restriction_on(instrument, "stop", "close"), "a tripped breaker opens nothing"
         assert now >= desk.breakers.catching_up_until, "a book that is catching up opens nothing"
-        units = {each: valuation.unit_value(desk, each, abs(exact(each.market.price))) for each in desk.listed}
+        units = {each: valuation.unit_value(desk, each, abs(exact(each.market.price))) for each in desk.instrument_list}
         notional = approval.quantity * units[instrument]
         equity = valuation.equity(desk)
         at_its_price = approval.quantity * valuation.unit_value(
@@ -214,15 +214,15 @@ class Witness:
     def _check_accounts(self) -> None:
         desk = self.desk
         accounts = self.desk.accounts
-        cost = sum(Fraction(each.position.cost) for each in desk.listed)
+        cost = sum(Fraction(each.position.cost) for each in desk.instrument_list)
         earned = Fraction(accounts.realised) - Fraction(accounts.fees)
         assert accounts.balances or accounts.cash == Fraction(desk.book.cash) + earned - cost
-        for instrument in desk.listed:
+        for instrument in desk.instrument_list:
             assert instrument.name in desk.active if instrument.position.quantity else not instrument.position.cost
 
     def _check_working(self, *, is_decided: bool) -> None:
         desk = self.desk
-        assert self._unfilled == {x.id: x.open for each in desk.listed for x in each.orders.working.values()}
+        assert self._unfilled == {x.id: x.open for each in desk.instrument_list for x in each.orders.working.values()}
         if is_decided:
             assert desk.due == desk.now or not desk.dirty, "something is undecided, and no clock event is due"
             for order in map(self._orders.__getitem__, self._unfilled.keys() - self._canceling):

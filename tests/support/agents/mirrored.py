@@ -39,6 +39,7 @@ class Mirrored(Scene):
         risk = {"order_quantity": "10", "max_price_age_s": 10**5} | sections.pop("risk", {})
         super().__init__(target_book(instruments, risk=risk, **sections))
         self.desk.began_at = at(0) if is_live else 0
+        self.desk.is_live = is_live
         self.side = side
         self.minute = 4.0
         keys = [each.id for each in self.desk.book.instruments]
@@ -78,7 +79,7 @@ class Mirrored(Scene):
 
     def order(self, role: OrderRole, price: float | None = None) -> OrderRequested:
         """Return the open order of a role that rests at `price`, or else the oldest, with what is left of it."""
-        orders = [x for x in self._open() if x.terms.role == role]
+        orders = [x for x in self._open() if x.params.role == role]
         found = next((x for x in orders if self.mirror(x.expected_price()) == price), orders[0])
         return replace(self._request(found.id), quantity=found.open)
 
@@ -96,29 +97,31 @@ class Mirrored(Scene):
         """Describe the open orders of some roles or of all, as in `entry 5`, `exit 5 at 110` or `stop at 90`."""
         found = set()
         for order in self._open():
-            text = order.terms.role if order.protects else f"{order.terms.role} {float(order.open):g}"
-            if order.protects or order.terms.limit or order.terms.trigger:
+            text = order.params.role if order.protects else f"{order.params.role} {float(order.open):g}"
+            if order.protects or order.params.limit or order.params.trigger:
                 text += f" at {self.mirror(order.expected_price()):g}"
-            if not roles or order.terms.role in roles:
+            if not roles or order.params.role in roles:
                 found.add(text)
         return found
 
     def levels_of(self, price: float | None) -> tuple[float | None, ...]:
         """Return the stop and the take-profit that were placed with the entry at `price`; None if it is no price."""
         entry = self.order("entry", price).id
-        levels = {x.terms.role: x.expected_price() for x in self._open() if x.protects == entry}
+        levels = {x.params.role: x.expected_price() for x in self._open() if x.protects == entry}
         return tuple(self.mirror(each) if each else None for each in (levels["stop"], levels["take_profit"]))
 
     def total(self, role: OrderRole) -> Decimal:
         """Return the open quantity of all orders of a role."""
-        return sum((x.open for x in self._open() if x.terms.role == role), Decimal(0))
+        return sum((x.open for x in self._open() if x.params.role == role), Decimal(0))
 
     def alerts(self, words: str) -> list[str]:
         """Return the alerts so far that contain these words."""
         return [alert.text for alert in all_of(AlertRaised, self.emitted) if words in alert.text]
 
     def _open(self) -> list[Order]:
-        return [x for each in self.desk.listed for x in (each.orders.working | each.orders.protective).values()]
+        return [
+            x for each in self.desk.instrument_list for x in (each.orders.working | each.orders.protective).values()
+        ]
 
     def _request(self, order: str) -> OrderRequested:
         return next(each for each in all_of(OrderRequested, self.emitted) if each.id == order)

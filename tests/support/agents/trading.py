@@ -87,8 +87,8 @@ def abandon(scene: Scene, entry: OrderRequested) -> list[Event]:
 
 def working(scene: Scene, *roles: OrderRole) -> dict[OrderRole, Side]:
     """Return the sides of working orders that are not being canceled, by role."""
-    orders = [x for each in scene.desk.listed for x in (each.orders.working | each.orders.protective).values()]
-    terms = [order.terms for order in orders if not order.is_canceling]
+    orders = [x for each in scene.desk.instrument_list for x in (each.orders.working | each.orders.protective).values()]
+    terms = [order.params for order in orders if not order.is_canceling]
     return {each.role: "buy" if each.side > 0 else "sell" for each in terms if each.role in roles}
 
 

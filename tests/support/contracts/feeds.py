@@ -16,7 +16,7 @@ from quorum.connectors.feeds.protocol import Feed
 from quorum.schemas.base import Event
 from quorum.schemas.errors import FeedError
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
-from quorum.streams.workers.feeds.feed_host import HostSink
+from quorum.streams.workers.feeds.feed_runner import FeedRunnerSink
 from tests.support.patience import PATIENCE_S
 from tests.support.tiers import sized
 
@@ -96,7 +96,7 @@ class Listener:
         self.events: list[Event] = []
         self.refused: list[str] = []
         self.failures: list[str] = []
-        self.sink = HostSink(self.events.append, FeedMeter("contract", feed.streams))
+        self.sink = FeedRunnerSink(self.events.append, FeedMeter("contract", feed.streams))
         report = self.sink.refuse
 
         def refuse(reason: str, message: str = "") -> None:

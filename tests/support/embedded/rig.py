@@ -17,7 +17,7 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import JOURNAL, PAPER_FILLS, TOPIC_OF
 from quorum.streams.ops.changes import change_request
-from quorum.streams.transports.embedded.host import EmbeddedHost
+from quorum.streams.transports.embedded.host import EmbeddedRunner
 from quorum.streams.transports.embedded.log import EmbeddedLog
 from quorum.streams.transports.embedded.strategy import strategy_on
 from quorum.streams.workers.strategy.worker import Strategies
@@ -54,7 +54,7 @@ class Rig:
     def _start(self) -> None:
         self.log.inbox = None
         self.strategy = strategy_on(self.log, lambda: self.now)
-        self.host = EmbeddedHost(self.log, lambda: self.now, strategy=self.strategy)
+        self.host = EmbeddedRunner(self.log, lambda: self.now, strategy=self.strategy)
         self.host.recover()
 
     def turn(self, **options: bool) -> None:

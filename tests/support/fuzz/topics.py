@@ -22,9 +22,9 @@ from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPICS
-from quorum.strategies.host.follower import StrategyFollower
+from quorum.strategies.host.follower import StrategyRunner
 from quorum.streams.transports.raw_records import RawRecord
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.sequencer.intake import Intake
 from tests.support.agents.builders import BTC, ETH, T0, make_book, make_input
 from tests.support.schemas.samples import full, sparse
@@ -71,8 +71,8 @@ class Cluster:
         text = {"similar_pct": 75, "sources": ["reuters", "ann"]}
         strategy = {"mode": "override", "rule": "ema_cross", "stop_atr": 2.0, "take_profit_atr": 4.0}
         self.book = make_book((BTC, ETH), risk=risk, text=text, strategy=strategy, analysts={"every_min": 1})
-        self.host, self.intake = BookHost("book", self.book), Intake([self.book])
-        self.strategy = StrategyFollower("book", self.book)
+        self.host, self.intake = BookRunner("book", self.book), Intake([self.book])
+        self.strategy = StrategyRunner("book", self.book)
         self.now = T0
         self.seq = 0
         self.offset = 0

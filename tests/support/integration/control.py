@@ -1,7 +1,7 @@
 """Reads the journal of a book that takes commands."""
 
 from quorum.schemas.base import Event
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import decode_trusted
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka
@@ -12,4 +12,4 @@ from tests.support.integration.threads import PARTITION
 def entries[E: Event](kafka: Kafka, kind: type[E]) -> list[E]:
     """Return the entries of a type in the book's journal."""
     frames = (message.value() or b"" for message in read_back(kafka, JOURNAL, PARTITION, 0))
-    return [event for frame in frames for event in map(decode_own, unpack(frame)) if isinstance(event, kind)]
+    return [event for frame in frames for event in map(decode_trusted, unpack(frame)) if isinstance(event, kind)]

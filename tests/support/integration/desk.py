@@ -7,14 +7,14 @@ import msgspec
 from confluent_kafka import Producer
 
 from quorum.schemas.base import Event
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.streams.transports.kafka.publisher import KafkaPublisher
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.records import JournalRecord
 from quorum.streams.transports.kafka.settings import Kafka, partition_of
 from quorum.streams.transports.kafka.wire import BY_BOOK, SequencerCheckpoint, frame_headers, pack
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.desk.worker import DeskPartition
 from tests.support.streams.papers import History, replayed
 
@@ -44,7 +44,9 @@ def publish(kafka: Kafka, history: History, seed: int) -> list[int]:
 
 
 def expected() -> list[Event]:
-    return BookHost(HISTORY.book.name, HISTORY.book).feed([decode_own(encode(entry)) for entry in HISTORY.journal])
+    return BookRunner(HISTORY.book.name, HISTORY.book).feed(
+        [decode_trusted(encode(entry)) for entry in HISTORY.journal]
+    )
 
 
 def outputs(kafka: Kafka) -> dict[str, list[bytes]]:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.topics import FILL_TOPICS, JOURNAL, TARGETS, TOPICS
@@ -22,7 +22,7 @@ EXECUTOR = "executor/"
 def journal_of(kafka: Kafka, book: Book) -> list[Event]:
     """Read a book's whole journal."""
     records = read_back(kafka, JOURNAL, partition_of(book.name), 0)
-    entries = (decode_own(line) for record in records for line in unpack(record.value() or b""))
+    entries = (decode_trusted(line) for record in records for line in unpack(record.value() or b""))
     return [entry for entry in entries if entry.book == book.name]
 
 
@@ -35,7 +35,7 @@ def records_of(kafka: Kafka, book: Book) -> Iterator[tuple[str, Event, bytes]]:
         for partition in [partition_of(book.name)] if only else range(topic.partitions):
             for record in read_back(kafka, topic.name, partition, 0):
                 value = record.value() or b""
-                event = decode_own(value)
+                event = decode_trusted(value)
                 if event.book == book.name and not event.key.startswith(EXECUTOR):
                     yield topic.name, event, value
 

@@ -19,7 +19,7 @@ from quorum.books.files import load_book
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import decode_trusted
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRejected, OrderRequested
@@ -89,7 +89,7 @@ class Tail:
                 continue  # the broker is down; the consumer recovers by itself
             value = message.value() or b""
             for line in unpack(value) if message.topic() == self._journal else [value]:
-                self._apply(decode_own(line))
+                self._apply(decode_trusted(line))
 
     def _apply(self, event: Event) -> None:
         if event.book != self._book.name:

@@ -13,15 +13,15 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import decode
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
-from quorum.streams.transports.kafka.lag import bounds_of, current_places
+from quorum.streams.transports.kafka.lag import bounds_of, current_partitions
 from quorum.streams.transports.kafka.reading import read_back
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.workers.feeds.feed_host import FeedHost
+from quorum.streams.workers.feeds.feed_runner import FeedRunner
 from tests.support.patience import PATIENCE_S
 
 
 @contextmanager
-def fed(kafka: Kafka, feed: Feed, host: type[FeedHost] = FeedHost, *, stale_s: float = 0.0) -> Iterator[None]:
+def fed(kafka: Kafka, feed: Feed, host: type[FeedRunner] = FeedRunner, *, stale_s: float = 0.0) -> Iterator[None]:
     """Run a feed's host in a thread. Raise its exception, or TimeoutError if it does not stop."""
     stopping = threading.Event()
     thread = ThreadPoolExecutor(1)
@@ -42,7 +42,7 @@ def published(kafka: Kafka, topic: str) -> list[Event]:
 
 def records_on(kafka: Kafka, topic: str) -> list[Message]:
     """Return the records on a topic, partition by partition. Each read connects anew, so empty ones are skipped."""
-    bounds = bounds_of(kafka, current_places(kafka, [topic], PATIENCE_S), PATIENCE_S)
+    bounds = bounds_of(kafka, current_partitions(kafka, [topic], PATIENCE_S), PATIENCE_S)
     return [each for place, (_, end) in bounds.items() if end for each in read_back(kafka, *place, 0, reached=end)]
 
 

@@ -15,7 +15,7 @@ from quorum.schemas.events.verdicts import (
 from quorum.schemas.topics import PARTITIONS, REQUESTS
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka.wire import places_of
+from quorum.streams.transports.kafka.wire import partitions_of
 from quorum.streams.workers.gateway.gateway import GROUP, KafkaGateway
 from tests.support.integration.feeding import published
 from tests.support.patience import PATIENCE_S, wait_for
@@ -44,7 +44,9 @@ def lag(kafka: Kafka) -> int:
     places = [TopicPartition(kafka.name(REQUESTS), n) for n in range(PARTITIONS)]
     committed = {place.partition: max(0, place.offset) for place in consumer.committed(places, PATIENCE_S)}
     consumer.close()
-    return sum(end - committed[n] for (_, n), (_, end) in bounds_of(kafka, places_of([REQUESTS]), PATIENCE_S).items())
+    return sum(
+        end - committed[n] for (_, n), (_, end) in bounds_of(kafka, partitions_of([REQUESTS]), PATIENCE_S).items()
+    )
 
 
 @contextmanager

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from confluent_kafka import Producer
 
 from quorum.schemas.base import NS_PER_MS, Event
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, TOPIC_OF
 from quorum.schemas.wire import key_of
@@ -36,7 +36,7 @@ def send(kafka: Kafka, events: Sequence[Event]) -> None:
 
 def entries(kafka: Kafka, book: str) -> list[Event]:
     frames = (message.value() or b"" for message in read_back(kafka, JOURNAL, partition_of(book), 0))
-    return [entry for frame in frames for line in unpack(frame) if (entry := decode_own(line)).book == book]
+    return [entry for frame in frames for line in unpack(frame) if (entry := decode_trusted(line)).book == book]
 
 
 @contextmanager

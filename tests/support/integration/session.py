@@ -22,7 +22,7 @@ from quorum.books.files import load_book
 from quorum.runs.rundir import RunDir
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.execution import (
     OrderAccepted,
     OrderAnswer,
@@ -301,7 +301,7 @@ class Session:
 
     def _progress(self, book: Book) -> tuple[int, int]:
         entries = [
-            decode_own(message.value() or b"")
+            decode_trusted(message.value() or b"")
             for message in read_back(self.kafka, "progress", partition_of(book.name), 0)
             if message.key() == book.name.encode()
         ]
@@ -348,14 +348,14 @@ class Session:
 
     def _orders(self, book: Book) -> list[OrderRequested]:
         messages = read_back(self.kafka, ORDERS, partition_of(book.name), 0)
-        events = (decode_own(message.value() or b"") for message in messages)
+        events = (decode_trusted(message.value() or b"") for message in messages)
         return [event for event in events if isinstance(event, OrderRequested) and event.book == book.name]
 
     def _answers(self, book: Book) -> list[OrderAnswer]:
         """Return the executors' answers in the book's partition."""
         partition = partition_of(book.name)
         messages = (message for topic in FILL_TOPICS for message in read_back(self.kafka, topic, partition, 0))
-        events = (decode_own(message.value() or b"") for message in messages)
+        events = (decode_trusted(message.value() or b"") for message in messages)
         return [event for event in events if isinstance(event, OrderAnswer)]
 
     @staticmethod

@@ -28,7 +28,7 @@ BUGS = {
         "self.shares[instrument.index] *= action.new_shares / action.old_shares",
         "pass",
     ),
-    "missed-entry-is-silent": Bug("desk", 75, "agents.goals.missed", "if not desk.began_at or", "if desk.began_at or"),
+    "missed-entry-is-silent": Bug("desk", 75, "agents.goals.missed", "if not desk.is_live or", "if desk.is_live or"),
     "missed-headlines-are-dropped": Bug(
         "feed",
         2,

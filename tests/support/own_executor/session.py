@@ -25,8 +25,8 @@ from quorum.schemas.topics import EXTERNAL_TARGETS, FILLS, TOPIC_OF
 from quorum.streams.ops.changes import change_request
 from quorum.streams.ops.commands import wait_for_effect
 from quorum.streams.ops.overview import Overview
-from quorum.streams.transports.raw_records import own_record, read_recalled
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.transports.raw_records import local_record, read_recalled
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.sequencer import refused_fills
 from quorum.streams.workers.sequencer.entries import JournalNumbering
 from quorum.streams.workers.sequencer.intake import Intake, alert_about
@@ -50,13 +50,13 @@ BUGS = {
     ),
     "canceled-exits-do-not-count": Bug("desk", 0, "agents.orders.reconciliation", "canceling += order.open", "pass"),
     "forgets-contents-at-restart": Bug(
-        "sequencer", 0, "streams.transports.raw_records", "head.checksum = checksum_of(decode_own(line))", "pass"
+        "sequencer", 0, "streams.transports.raw_records", "head.checksum = checksum_of(decode_trusted(line))", "pass"
     ),
     "stalled-orders-go-unnoticed": Bug(
         "desk", 0, "streams.workers.desk.executor_watch", "found.append((instrument, order))", "pass"
     ),
     "stalled-stops-stay": Bug("desk", 0, "agents.orders.stalls", "and order.has_filled", "and False"),
-    "stalled-exits-stay": Bug("desk", 0, "agents.orders.stalls", "not (terms.limit or order.held_until)", "False"),
+    "stalled-exits-stay": Bug("desk", 0, "agents.orders.stalls", "not (params.limit or order.held_until)", "False"),
     "exit-overtakes-the-stalled-stop": Bug(
         "desk", 0, "agents.orders.reconciliation", "and order.is_relied_on", "and not order.is_canceling"
     ),
@@ -95,7 +95,7 @@ class Session:
         self._journal = []
         self._numbering = JournalNumbering()
         self._intake = Intake([BOOK])
-        self._host = BookHost(BOOK.name)
+        self._host = BookRunner(BOOK.name)
         self._log = ReportedLog()
 
         # What the book can know, from the events alone
@@ -173,7 +173,7 @@ class Session:
 
     def _restart(self):
         saved = self._host.saved()
-        self._host = BookHost(BOOK.name)
+        self._host = BookRunner(BOOK.name)
         assert self._host.restore(saved)
         self._intake = Intake([BOOK])
         self._intake.remember(dict(self._numbering.recall(read_recalled(encode(each))) for each in self._journal))
@@ -202,13 +202,13 @@ class Session:
     def _record_of(self, event):
         if not isinstance(event, Unbookable):
             topic = EXTERNAL_TARGETS if type(event) is TargetsStated else TOPIC_OF[type(event)]
-            return own_record(topic, event, 0, self.now)
+            return local_record(topic, event, 0, self.now)
         fill = event.fill
         if fill.id not in self._refused:
             self._refused[fill.id] = SIGN[fill.side] * fill.quantity
             self._unsettled += self._refused[fill.id]
             self._must_be_halted = True
-        return replace(own_record(FILLS, fill, 0, self.now), value=event.value)
+        return replace(local_record(FILLS, fill, 0, self.now), value=event.value)
 
     def _decide(self, records):
         self._journal += records

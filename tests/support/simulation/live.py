@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.agents.commands.agent import is_allowed
+from quorum.agents.commands.stage import is_allowed
 from quorum.agents.running import RunningBook
 from quorum.agents.step import begin
 from quorum.market.frame import Frame
@@ -41,7 +41,7 @@ from quorum.schemas.events.verdicts import (
     QuestionAsked,
 )
 from quorum.schemas.signing import signed_part
-from quorum.strategies.host.follower import StrategyFollower
+from quorum.strategies.host.follower import StrategyRunner
 from quorum.strategies.host.loading import load_file
 from tests.support.agents.invariants import HOSTILE, Witness
 from tests.support.simulation.edits import SPARE, edited
@@ -68,7 +68,7 @@ class LiveHost:
         self._book = scenario.book
         self._frame = scenario.frame
         self._running = RunningBook(scenario.book.name)
-        self._follower = StrategyFollower(scenario.book.name, load=load_file)
+        self._follower = StrategyRunner(scenario.book.name, load=load_file)
         self._witness: Witness | None = None
         self._models = Candidates(scenario)
         self._exchange = SimulatedExchange(scenario.book)
@@ -139,7 +139,7 @@ class LiveHost:
         self._running.restore(saved)
         assert self._running.snapshot() == saved
         if saved := self._follower.snapshot():
-            self._follower = StrategyFollower(self._book.name, load=load_file)
+            self._follower = StrategyRunner(self._book.name, load=load_file)
             assert self._follower.restore(saved)
 
     def _tick(self) -> None:
@@ -212,7 +212,7 @@ class LiveHost:
         if isinstance(entry, OrderAnswer) and ends_order(entry):
             self._open.discard(entry.order)
         self._open |= {each.id for each in answers if isinstance(each, OrderRequested)}
-        known = {id for each in desk.listed for id in (*each.orders.working, *each.orders.protective)}
+        known = {id for each in desk.instrument_list for id in (*each.orders.working, *each.orders.protective)}
         assert known == self._open, "the desk's orders are not those of the log"
 
     def _on_changed(self, event: BookChanged) -> None:

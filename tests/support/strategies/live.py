@@ -9,7 +9,7 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookChangeRequested, ClockTicked
-from quorum.strategies.host.follower import StrategyFollower
+from quorum.strategies.host.follower import StrategyRunner
 from quorum.strategies.host.loading import load_file
 
 
@@ -21,7 +21,7 @@ class LiveBook:
         self.now = now
         self.seq = 0
         self.running = RunningBook(book.name)
-        self.follower = StrategyFollower(book.name, load=load_file)
+        self.follower = StrategyRunner(book.name, load=load_file)
         self.emitted: list[Event] = []
         self.command(BookChangeRequested, settings=settings_of(book))
         self.answer()
@@ -31,7 +31,7 @@ class LiveBook:
         first = len(self.emitted)
         self.running.restore(self.running.snapshot())
         if saved := self.follower.snapshot():
-            self.follower = StrategyFollower(self.book.name, load=load_file)
+            self.follower = StrategyRunner(self.book.name, load=load_file)
             assert self.follower.restore(saved)
         for event in events:
             self._append(event)

@@ -10,14 +10,14 @@ from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookChangeRequested
-from quorum.strategies.host.follower import StrategyFollower
+from quorum.strategies.host.follower import StrategyRunner
 from quorum.strategies.runtime import live
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.sequencer.entries import JournalNumbering
 from tests.support.agents.builders import make_input
 
 
-class LiveBook(BookHost):
+class LiveBook(BookRunner):
     def __init__(self, book: Book, later_code: Sequence[Code] = (), minute: int = 0) -> None:
         super().__init__(book.name)
         self.journal: list[Event] = []
@@ -33,7 +33,7 @@ class LiveBook(BookHost):
         return self.running.desk
 
     def restart_strategy(self, snapshot: bytes = b"") -> None:
-        self.follower = StrategyFollower(self.name, load=self._load)
+        self.follower = StrategyRunner(self.name, load=self._load)
         assert not snapshot or self.follower.restore(snapshot)
 
     def send(self, *events: Event) -> list[Event]:

@@ -5,7 +5,7 @@ from random import Random
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import Event
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.operations import StateSaved
 from quorum.streams.workers.paper.account import Answer, Offsets, PaperBook
 from tests.support.streams.papers import History
@@ -28,7 +28,7 @@ class Topics:
         """Start like a new process."""
         self.book = PaperBook(self.history.book.name, self.history.book)
         if self.states:
-            assert self.book.restore(decode_own(encode(self.states[-1])))  # type: ignore[arg-type]
+            assert self.book.restore(decode_trusted(encode(self.states[-1])))  # type: ignore[arg-type]
         offsets = self.book.offsets
         self.book.mark_produced(self.fills[offsets.fills :])
         self.read = {"journal": offsets.journal, "orders": offsets.orders, "progress": offsets.progress}

@@ -16,7 +16,7 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.runs.log import JOURNAL
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import decode_trusted
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.strategies.host.host import CodeHost
@@ -49,7 +49,7 @@ class LiveOrder(Engine):
                 self._push(self.exchange.on_row(frame, i))
             else:
                 self.exchange.absorb(frame, i, i + 1)
-            self._closed += [(self.desk.listed[row[1]], bar) for bar in on_market_data(self.desk, row)]
+            self._closed += [(self.desk.instrument_list[row[1]], bar) for bar in on_market_data(self.desk, row)]
 
     def _finish(self) -> None:
         """Leave pending work pending: the journal ends with the last row."""
@@ -87,7 +87,7 @@ def replayed(seed: int, minutes: int = 400, *, engine: type[Engine] = LiveOrder,
     host = engine(desk, CodeHost(desk), exchange, gateway, log)
     for _ in host.run(market.frames(), market.inputs):
         pass
-    others = {entry.seq: entry for entry in map(decode_own, log.lines[JOURNAL])}
+    others = {entry.seq: entry for entry in map(decode_trusted, log.lines[JOURNAL])}
     rows = iter([(frame, row) for frame in market.frames() for row in range(len(frame))])
     journal: list[Event] = []
     for seq in range(1, host.seq + 1):
@@ -96,7 +96,7 @@ def replayed(seed: int, minutes: int = 400, *, engine: type[Engine] = LiveOrder,
         else:
             frame, row = next(rows)
             journal.append(frame.event(row, name, seq))
-    orders = [event for line in log.lines["orders"] if isinstance(event := decode_own(line), Order)]
+    orders = [event for line in log.lines["orders"] if isinstance(event := decode_trusted(line), Order)]
     return History(
         book, journal, orders, progress_of(book, journal, orders), cast("list[OrderAnswer]", exchange.answers)
     )

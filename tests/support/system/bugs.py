@@ -70,7 +70,7 @@ BUGS = {
         "desk", 44, "streams.workers.desk.worker", "saved, self._resume_at.get(name, 0)", "saved, self.offset or 0"
     ),
     "applies-redelivered-entry": Bug(
-        "desk", 0, "streams.workers.desk.bookhost", "record.seq > self.seq]", "record.seq >= self.seq]"
+        "desk", 0, "streams.workers.desk.book_runner", "record.seq > self.seq]", "record.seq >= self.seq]"
     ),
     "restarts-indicators": Bug("strategy", 0, "strategies.host.follower", "self.host.restore(data)", "pass"),
     "forgets-unsent-targets": Bug(

@@ -49,10 +49,10 @@ from quorum.schemas.topics import (
     VERDICTS,
     identity,
 )
-from quorum.strategies.host.follower import StrategyFollower
+from quorum.strategies.host.follower import StrategyRunner
 from quorum.strategies.runtime import live
 from quorum.streams.transports.kafka import wire
-from quorum.streams.transports.kafka.records import entries_of, position_of, read_own
+from quorum.streams.transports.kafka.records import entries_of, position_of, read_trusted
 from quorum.streams.workers.desk.progress import processed
 from quorum.streams.workers.paper.account import PaperBook
 from quorum.testkit.venue.engine import MatchingEngine
@@ -99,7 +99,7 @@ class Topics:
         for partition, start in self._read.items():
             self._read[partition] = end = partition.end()
             for message in partition.read(start, end) if end > start else ():
-                events = entries_of(message) if partition.topic == JOURNAL else [read_own(message, Event)]
+                events = entries_of(message) if partition.topic == JOURNAL else [read_trusted(message, Event)]
                 self.records[partition.topic] += [(message, event) for event in events]
 
     def of(self, book: Book, topic: str) -> list[tuple[Message, Any]]:
@@ -139,7 +139,7 @@ class BookChecks:
         self._topics = topics
         self._running = RunningBook(book.name)
         self._paper = PaperBook(book.name, is_live=True)
-        self._follower = StrategyFollower(book.name, load=live(book.code))
+        self._follower = StrategyRunner(book.name, load=live(book.code))
         self.entries: list[Event] = []
         self.log: list[Event] = []
         """Each entry, followed by the events that it leads to."""

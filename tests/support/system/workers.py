@@ -14,7 +14,7 @@ from quorum.schemas import base
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import KafkaError, QuorumError, ReplacedError
 from quorum.schemas.topics import JOURNAL
-from quorum.strategies.host.follower import StrategyFollower
+from quorum.strategies.host.follower import StrategyRunner
 from quorum.streams.hosting.worker_process import ROLES, Worker
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.supervisor.monitoring.health import Health
@@ -209,7 +209,7 @@ class StrategyLoop(FaustLoop[StrategyAgent]):
         self._agent.on_assigned(set(assigned))
 
 
-class StrategyProcess(StrategyFollower):
+class StrategyProcess(StrategyRunner):
     """Stands in for the child process of a user's strategy. It may be slow, and may die before it answers."""
 
     code = ""

@@ -21,9 +21,9 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.operations import JournalProcessed, StateSaved
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS, STRATEGY_STATES
-from quorum.strategies.host.follower import StrategyFollower
+from quorum.strategies.host.follower import StrategyRunner
 from quorum.streams.transports.kafka.wire import unpack
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.paper.account import PaperBook
 from quorum.streams.workers.sequencer.registry import file_of
 from quorum.streams.workers.strategy.worker import HostedBook
@@ -68,9 +68,9 @@ def _desk(book: str, events: Mapping[str, list[Event]], *, is_first_release: boo
     """Continue from every snapshot, as after a crash: orders that the release has sent must come out again."""
     last = [each for each in _of(book, events[PROGRESS], JournalProcessed) if each.key == book][-1]
     journal = [entry for entry in _of(book, events[JOURNAL], Event) if entry.seq <= last.seq]
-    rebuilt = BookHost(book)
+    rebuilt = BookRunner(book)
     for saved in _of(book, events[SNAPSHOTS], StateSaved):
-        host = BookHost(book)
+        host = BookRunner(book)
         where = f"{book}: the desk's snapshot at entry {saved.seq}"
         if not host.restore(saved):
             yield f"{where} cannot be read"
@@ -83,7 +83,7 @@ def _desk(book: str, events: Mapping[str, list[Event]], *, is_first_release: boo
             yield f"{where} leads to other events than the release emitted: {host.failure}"
 
 
-def _state(host: BookHost, *, is_first_release: bool) -> bytes:
+def _state(host: BookRunner, *, is_first_release: bool) -> bytes:
     """Return a desk's state.
 
     The calls that 0.4.0 has saved follow its own rule, and have a test of their own. It saved nothing about who
@@ -102,7 +102,7 @@ def _strategy(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
     """Continue from every state: the strategy must arrive at the targets that the journal has."""
     journal = _of(book, events[JOURNAL], Event)
     for saved in _of(book, events[STRATEGY_STATES], StateSaved):
-        follower = StrategyFollower(book)
+        follower = StrategyRunner(book)
         where = f"{book}: the strategy's state at entry {saved.seq}"
         if not HostedBook(book, follower).restore(saved):
             yield f"{where} cannot be read"

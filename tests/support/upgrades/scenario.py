@@ -33,7 +33,7 @@ from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.streams.transports.kafka.lag import bounds_of
 from quorum.streams.transports.kafka.reading import read_back
-from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from tests.support.agents.builders import BTC, ETH, TRADING_RULES, bar, news
@@ -139,7 +139,7 @@ class Upgrade(VenueSession):
         """Return the records of a type on Kafka, repeated ones included."""
         bounds = bounds_of(self.kafka, [place for place in PLACES if place[0] in TOPICS_OF[kind]], PATIENCE_S)
         messages = (each for place, (_, end) in bounds.items() if end for each in read_back(self.kafka, *place, 0))
-        found = (read_own(message, Event) for message in messages)
+        found = (read_trusted(message, Event) for message in messages)
         return [event for event in found if isinstance(event, kind) and book in ("", event.book)]
 
     def sides(self) -> dict[tuple[str, str], int]:

@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 import faust
 
 from quorum.schemas.errors import KafkaError
-from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerPart, until_stopped
+from quorum.streams.supervisor.restart_loop import Threads, Turns, WorkerService, until_stopped
 from quorum.streams.supervisor.shutdown import end_process
 from quorum.streams.transports.kafka.faust.application import Handler
 
@@ -19,7 +19,7 @@ FINISH_S = 8.0
 POLL_S = 0.25
 
 
-class FaustPart(WorkerPart):
+class FaustPart(WorkerService):
     """A Faust application with one agent, as a part of a worker. Each turn runs its event loop for a moment."""
 
     def __init__(self, create_app: Callable[..., faust.App], handler: Handler) -> None:

@@ -23,8 +23,8 @@ from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.targets import TargetsStated
 from quorum.streams.ops.feed_history import history_ends, venue_histories
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
-from quorum.streams.workers.feeds.feed_host import HostSink, newest_events
 from quorum.streams.workers.feeds.feed_kinds import open_feed
+from quorum.streams.workers.feeds.feed_runner import FeedRunnerSink, newest_events
 from quorum.testkit.venue.alpaca import Alpaca
 from quorum.testkit.venue.broker import Broker, stock, time_on
 from quorum.testkit.venue.faults import Faults
@@ -90,7 +90,7 @@ def feeds_of(book: Book) -> dict[str, Any]:
 
 def start_feed(rig: Rig, book: Book, ends: Any) -> None:
     feed = open_feed("alpaca", feeds_of(book)["alpaca"])
-    sink = HostSink(rig.send, FeedMeter("a", []), lambda: rig.now)
+    sink = FeedRunnerSink(rig.send, FeedMeter("a", []), lambda: rig.now)
     sink.resume(ends, ())
     sink.resume(*newest_events(rig.log, feed.streams))
     VirtualTime().run(feed.run(sink, dict(sink.since)), 40)
@@ -132,7 +132,8 @@ def test_whenever_it_starts_and_after_a_downtime_each_action_has_counted_once(
         desk = rig.host.trading.desk.running.desk
         assert desk
         live, expected = (
-            (x.bars, x.price, x.ema_slow, x.atr) for x in (desk.listed[0].market, backtest.listed[0].market)
+            (x.bars, x.price, x.ema_slow, x.atr)
+            for x in (desk.instrument_list[0].market, backtest.instrument_list[0].market)
         )
         assert live == pytest.approx(expected, rel=1e-12)
         total_return = 4 * 27 / 100 * 104 / (104 - 2) * 27 / (27 - 1) - 1

@@ -30,7 +30,7 @@ from quorum.schemas.topics import JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSH
 from quorum.streams.transports.embedded import host
 from quorum.streams.transports.embedded.database import FILE
 from quorum.streams.transports.embedded.store import AlreadyRunningError, SqliteStore
-from quorum.streams.workers.desk import bookhost
+from quorum.streams.workers.desk import book_runner
 from quorum.streams.workers.paper.account import PaperBook
 from tests.support.agents.builders import at, make_book
 from tests.support.embedded.rig import BOOK, Rig, running
@@ -211,7 +211,7 @@ def test_new_settings_keep_the_position_and_choose_the_prices(rig: Rig, tmp_path
     rig.restart()
     desk = rig.host.trading.desk.running.desk
     assert desk is not None
-    assert desk.listed[0].position.quantity == held
+    assert desk.instrument_list[0].position.quantity == held
     assert [each.id for each in rig.entries(TradeTicked) if each.key == eth.id] == [later.id]
     rig.audit(tmp_path / "run")
 
@@ -267,7 +267,7 @@ def test_a_failure_of_the_paper_account_halts_the_book(rig: Rig, monkeypatch: py
 def test_another_version_records_that_it_takes_over_once(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     rig.open_position()
     rig.host.turn(is_last=True)
-    for module in (host, bookhost):
+    for module in (host, book_runner):
         monkeypatch.setattr(module, "this_software", lambda: Software("9.9.9", "f" * 64))
     for _ in range(2):
         rig.restart()

@@ -20,7 +20,7 @@ from quorum.streams.ops.command_outcome import CommandOutcome
 from quorum.streams.ops.commands import wait_for_effect
 from quorum.streams.ops.status import status_of
 from quorum.streams.workers.feeds.book_feeds import alerts_of
-from quorum.streams.workers.feeds.feed_host import FeedAlert
+from quorum.streams.workers.feeds.feed_runner import FeedAlert
 from quorum.streams.workers.feeds.split_evidence import SplitEvidence
 from tests.support.agents.builders import BTC, make_book
 from tests.support.embedded.rig import Rig, running

@@ -15,7 +15,7 @@ from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked
 from quorum.streams.transports.kafka import records
 from quorum.streams.transports.kafka.faust import header_decoding
-from quorum.streams.transports.kafka.records import LOST_HEADERS, JournalRecord, read_own
+from quorum.streams.transports.kafka.records import LOST_HEADERS, JournalRecord, read_trusted
 from quorum.streams.transports.kafka.settings import partition_of
 from quorum.streams.transports.kafka.wire import SequencerCheckpoint, frame_headers, pack
 from tests.support.architecture.tree import packages, sources
@@ -67,9 +67,9 @@ def test_an_impossible_amount_is_skipped_and_logged(
 ) -> None:
     monkeypatch.setattr(records.log, "filters", [])
     value = encode(full(EquityMarked))
-    assert read_own(Message(value=value), Event) == full(EquityMarked)
+    assert read_trusted(Message(value=value), Event) == full(EquityMarked)
     forged = re.sub(rb'"equity":"[^"]*"', b'"equity":"%b"' % equity, value)
-    assert read_own(Message(topic="portfolio", partition=3, offset=9, value=forged), Event) is None
+    assert read_trusted(Message(topic="portfolio", partition=3, offset=9, value=forged), Event) is None
     assert "portfolio/3/9" in caplog.text
 
 

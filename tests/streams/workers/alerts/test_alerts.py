@@ -14,7 +14,7 @@ from confluent_kafka import KafkaException
 from msgspec.structs import replace
 
 from quorum.agents.breakers import board, strategy
-from quorum.agents.commands.agent import COMMANDS
+from quorum.agents.commands.stage import COMMANDS
 from quorum.agents.delivery import deliver
 from quorum.agents.desk import Desk
 from quorum.agents.step import begin

@@ -18,7 +18,7 @@ from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.workers.feeds.book_feeds import alerts_of
-from quorum.streams.workers.feeds.feed_host import FeedAlert, FeedHost, HostSink
+from quorum.streams.workers.feeds.feed_runner import FeedAlert, FeedRunner, FeedRunnerSink
 from tests.support.agents.builders import make_book
 from tests.support.patience import is_reached
 
@@ -84,9 +84,9 @@ def empty_log() -> Any:
     return SimpleNamespace(publisher=lambda: Publisher(Kafka()), newest_of=lambda _: ())
 
 
-def run(feed: Script, name: str, until: Callable[[FeedHost], bool], **options: Any) -> FeedHost:
+def run(feed: Script, name: str, until: Callable[[FeedRunner], bool], **options: Any) -> FeedRunner:
     """Run a host until a condition is true, then stop it cleanly."""
-    host = FeedHost(empty_log(), name, feed, Health("test"), jitter=lambda: 0.0, **options)
+    host = FeedRunner(empty_log(), name, feed, Health("test"), jitter=lambda: 0.0, **options)
     stopping = threading.Event()
 
     def watch() -> None:
@@ -104,7 +104,7 @@ def run(feed: Script, name: str, until: Callable[[FeedHost], bool], **options: A
     return host
 
 
-def sent(host: FeedHost) -> list[Event]:
+def sent(host: FeedRunner) -> list[Event]:
     publisher: Any = host._publisher
     return list(publisher.sent)
 
@@ -157,7 +157,7 @@ def test_restarts_a_failed_feed_from_its_newest_event(name: str) -> None:
 
 
 def test_honors_the_retry_delay_requested_by_a_source(name: str) -> None:
-    host = FeedHost(empty_log(), name, Script(), Health("test"), jitter=lambda: 1.0)
+    host = FeedRunner(empty_log(), name, Script(), Health("test"), jitter=lambda: 1.0)
     assert host._pause_s(FeedError("429", retry_after_s=7)) == 7
     usual = [host._pause_s(FeedError("gone")) for _ in range(6)]
     assert usual == sorted(usual)
@@ -179,7 +179,7 @@ def test_restarts_a_silent_feed_and_reports_it_as_not_ready(name: str) -> None:
 
 
 def test_ignores_silence_without_a_staleness_limit(name: str) -> None:
-    host = FeedHost(empty_log(), name, Script(), Health("test"))
+    host = FeedRunner(empty_log(), name, Script(), Health("test"))
     host._sink.last_received_at -= 3_600 * NS_PER_S
     assert host._silence() == ""
 
@@ -202,7 +202,7 @@ def test_does_not_restart_a_feed_after_a_programming_error(name: str) -> None:
 
 
 def test_a_full_queue_delays_the_source_and_then_raises(name: str) -> None:
-    host = FeedHost(empty_log(), name, Script(), Health("test"))
+    host = FeedRunner(empty_log(), name, Script(), Health("test"))
     publisher: Any = host._publisher
     publisher.full = 1
     host._sink.put(trade(1))
@@ -214,7 +214,7 @@ def test_a_full_queue_delays_the_source_and_then_raises(name: str) -> None:
 
 def test_counts_every_refusal_but_logs_repeated_ones_rarely(name: str, caplog: pytest.LogCaptureFixture) -> None:
     times = iter([T0, T0, T0 + NS_PER_S, T0 + 2 * NS_PER_S, T0 + 11 * NS_PER_S])
-    sink = HostSink(lambda _event: None, FeedMeter(name, []), lambda: next(times))
+    sink = FeedRunnerSink(lambda _event: None, FeedMeter(name, []), lambda: next(times))
     for reason in ("one", "one", "another", "one"):
         sink.refuse(reason, "x" * 1_000)
     assert value("quorum_feed_refused_total", feed=name) == 4
@@ -224,7 +224,7 @@ def test_counts_every_refusal_but_logs_repeated_ones_rarely(name: str, caplog: p
 
 def test_exports_lag_and_staleness_until_the_feed_ends(name: str) -> None:
     meter = FeedMeter(name, [STREAM])
-    sink = HostSink(lambda _event: None, meter, lambda: T0)
+    sink = FeedRunnerSink(lambda _event: None, meter, lambda: T0)
     meter.update_staleness(T0)
     labels = {"feed": name, "type": "TradeTicked", "key": KEY}
     assert value("quorum_feed_staleness_seconds", **labels) is None
@@ -238,7 +238,7 @@ def test_exports_lag_and_staleness_until_the_feed_ends(name: str) -> None:
 
 def test_a_book_gets_one_alert_per_severity_about_its_own_instruments(name: str) -> None:
     alerts: list[FeedAlert] = []
-    sink = FeedHost(empty_log(), name, Script(), Health("test"), on_alert=alerts.append)._sink
+    sink = FeedRunner(empty_log(), name, Script(), Health("test"), on_alert=alerts.append)._sink
     for key, text in ((KEY, "a"), ("ETH/USD@test", "b"), (KEY, "c")):
         sink.alert(key, "warning", text)
     sink.alert(KEY, "info", "d")
@@ -258,7 +258,7 @@ def test_after_a_suspension_the_feed_starts_again_without_its_old_quote(
         sink.put(quote(100.0))  # it was waiting in the socket, so the feed does not look silent
 
     now = [T0]
-    monkeypatch.setattr(f"{FeedHost.__module__}.SteadyClock", lambda: lambda: now[0])
+    monkeypatch.setattr(f"{FeedRunner.__module__}.SteadyClock", lambda: lambda: now[0])
     host = run(Script(sleep, lambda sink: sink.put(quote(90.0))), name, lambda host: bool(sent(host)), stale_s=60)
     assert sent(host) == [quote(90.0)]
 
@@ -267,7 +267,7 @@ def test_after_a_suspension_the_feed_starts_again_without_its_old_quote(
 def test_only_a_lasting_failure_is_an_alert(
     name: str, outage_s: float, severities: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(f"{FeedHost.__module__}.OUTAGE_S", outage_s)
+    monkeypatch.setattr(f"{FeedRunner.__module__}.OUTAGE_S", outage_s)
     feed = Script(fail("503"), fail("503"), lambda sink: sink.put(trade(1)))
     alerts = list[FeedAlert]()
     run(feed, name, lambda host: bool(sent(host)), on_alert=alerts.append)

@@ -15,7 +15,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.streams.hosting.agent_parts import ProcessingPart
 from quorum.streams.transports.kafka.faust.fetching import Fetched, OneWorker
 from quorum.streams.transports.kafka.settings import Kafka
-from quorum.streams.transports.kafka.wire import Place
+from quorum.streams.transports.kafka.wire import PartitionId
 from quorum.streams.workers.feeds.windows import Watermark, bar_windows
 from quorum.streams.workers.feeds.workers import PartitionState, Processor
 from tests.support.archive.processed.trades import AT, trade
@@ -48,10 +48,10 @@ def process(processor: Processor, *fetches: Fetched) -> list[Event]:
 def test_bars_do_not_depend_on_partitions_the_order_of_fetches_or_restarts(seed: int) -> None:
     random = Random(seed)
     unsent = EVENTS[::-1]
-    topic: dict[Place, list[SimpleNamespace]] = {("ticks", n): [] for n in range(3)}
+    topic: dict[PartitionId, list[SimpleNamespace]] = {("ticks", n): [] for n in range(3)}
     ends = dict.fromkeys(topic, 0)
 
-    def resume(offsets: Mapping[Place, int], mark: Watermark) -> Processor:
+    def resume(offsets: Mapping[PartitionId, int], mark: Watermark) -> Processor:
         states = {place: PartitionState(offsets.get(place, -1), mark, 0, end) for place, end in ends.items()}
         return Processor("bars", bar_windows(), states, "latest", clock=lambda: AT + 10**16)
 

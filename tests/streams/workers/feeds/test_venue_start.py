@@ -24,7 +24,7 @@ from quorum.schemas.events.decisions import PositionWanted, TradeApproved, Trade
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked
 from quorum.strategies.runtime import UntrustedError
 from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.feeds.feed_kinds import open_feed
 from quorum.testkit.venue.server import HttpRequest, HttpResponse, serve
 from quorum.testkit.venue.simulation import Simulation
@@ -89,9 +89,9 @@ def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str], Venue]]:
         yield lambda exchange: Venue(exchange, stack)
 
 
-def market_of(host: BookHost) -> Any:
+def market_of(host: BookRunner) -> Any:
     assert host.running.desk is not None
-    return host.running.desk.listed[0].market
+    return host.running.desk.instrument_list[0].market
 
 
 def test_instruments_imply_feeds_unless_one_is_given() -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from quorum.agents.state.snapshot import NEVER
 from quorum.schemas.base import Event
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested, ends_order
 from quorum.streams.workers.paper import account as paper
@@ -141,7 +141,7 @@ def test_a_completed_order_is_not_filled_again(history: History) -> None:
         answer for answer in in_time(history.answers) if getattr(answer, "order", "") not in ends
     ]
     again = PaperBook(history.book.name, history.book)
-    assert again.restore(decode_own(encode(book.saved(Offsets()))))  # type: ignore[arg-type]
+    assert again.restore(decode_trusted(encode(book.saved(Offsets()))))  # type: ignore[arg-type]
     assert again._ended == set(ends)
 
 

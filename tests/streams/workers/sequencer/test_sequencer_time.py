@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
-from quorum.schemas.codec import decode, decode_own, encode
+from quorum.schemas.codec import decode, decode_trusted, encode
 from quorum.schemas.events.control import BacklogFound, ClockTicked, KillSwitchPulled, TradeRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
@@ -254,7 +254,7 @@ def test_a_kill_from_a_fast_clock_is_journaled_at_once_and_can_be_audited(world:
 
 def test_prices_that_piled_up_while_the_clock_went_on_are_a_backlog(world: World) -> None:
     world.late = [world.price(age_s) for age_s in (30, 29)]
-    first = decode_own(world.late[0].value or b"").id
+    first = decode_trusted(world.late[0].value or b"").id
     assert world.run(30).backlogs == 1
     entries = [entry for _, entry in world.entries]
     assert [type(before) for before, entry in pairwise(entries) if entry.id == first] == [BacklogFound]

@@ -25,7 +25,7 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.topics import TOPIC_OF, TOPICS
-from quorum.streams.transports.kafka.records import read_own
+from quorum.streams.transports.kafka.records import read_trusted
 from quorum.streams.transports.raw_records import RawRecord, refusal
 from quorum.streams.workers.sequencer.intake import head_of
 from tests.support.archive.processed.lakes import WRITTEN_MS, write_lake
@@ -50,7 +50,7 @@ def test_every_input_can_be_a_faust_record() -> None:
 @events
 def test_readers_of_kafka_see_the_same_event(serialize: Serializer, event: Event) -> None:
     value = serialize(event)
-    assert decode(value) == read_own(Mock(value=lambda: value), Event) == codecs.loads("quorum", value) == event
+    assert decode(value) == read_trusted(Mock(value=lambda: value), Event) == codecs.loads("quorum", value) == event
     assert head_of(value) == head_of(encode(event))
 
 

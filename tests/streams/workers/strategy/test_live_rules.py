@@ -15,7 +15,7 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted, TradeApproved
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.targets import StrategyFailed
-from quorum.strategies.host.follower import StrategyFollower
+from quorum.strategies.host.follower import StrategyRunner
 from quorum.streams.ops.change_preview import rule_effects
 from quorum.streams.ops.warm_up_bars import histories
 from quorum.streams.transports.raw_records import RawRecord
@@ -50,8 +50,8 @@ def test_a_trusted_file_that_does_not_load_blocks_its_book(series: str, reason: 
 
 def test_no_untrusted_code_runs_from_a_journal_or_a_snapshot() -> None:
     first = LiveBook(book_with())
-    second = StrategyFollower("book")
-    third = StrategyFollower("book")
+    second = StrategyRunner("book")
+    third = StrategyRunner("book")
     second.feed(first.journal)
     assert third.restore(first.follower.snapshot()), "no older snapshot is tried"
     for follower in second, third:
@@ -97,7 +97,7 @@ def test_history_warms_a_rule_like_the_market_does_but_causes_no_trade(tmp_path:
     wanted = all_of(PositionWanted, host.send(*repeated))
     assert [event.observed_at > now for event in wanted] == [True, True]
     host.send(replace(given[-1], id="again"))
-    assert host.desk.listed[0].goal.target == watching.desk.listed[0].goal.target
+    assert host.desk.instrument_list[0].goal.target == watching.desk.instrument_list[0].goal.target
 
     other = LiveBook(book_with("sma(3).every('15m').of('BTC') - sma(7)", **settings))
     assert "for other settings" in only(AlertRaised, other.send(*given)).text

@@ -55,7 +55,7 @@ class Replayed:
 
     def held(self) -> dict[str, float]:
         """Return the open positions at the end, by symbol."""
-        positions = {x.name.partition("/")[0]: float(x.position.quantity) for x in self.loop.desk.listed}
+        positions = {x.name.partition("/")[0]: float(x.position.quantity) for x in self.loop.desk.instrument_list}
         return {name: quantity for name, quantity in positions.items() if quantity}
 
     def audited(self, restart_every: int) -> list[Event]:

@@ -228,11 +228,15 @@ class World:
 
     def working(self) -> dict[str, Order]:
         """Return the orders that the desk counts as working."""
-        return {id: x for each in self.desk.listed for id, x in (each.orders.working | each.orders.protective).items()}
+        return {
+            id: x
+            for each in self.desk.instrument_list
+            for id, x in (each.orders.working | each.orders.protective).items()
+        }
 
     def booked(self, index: int = 0) -> Decimal:
         """Return the desk's position in an instrument."""
-        return self.desk.listed[index].position.quantity
+        return self.desk.instrument_list[index].position.quantity
 
     def open_breaker(self) -> str:
         """Return the name of a breaker that is open on the whole book, or an empty string."""

@@ -17,7 +17,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
-from quorum.streams.workers.feeds.feed_host import FeedAlert, HostSink
+from quorum.streams.workers.feeds.feed_runner import FeedAlert, FeedRunnerSink
 
 START_S = 1_704_067_200
 """A Monday's midnight. Other times are seconds since then."""
@@ -52,7 +52,7 @@ class Run:
         self.alerts: list[FeedAlert] = []
         self.reconnects: list[float] = []
         meter = FeedMeter("faulty", [])
-        sink = HostSink(self.events.append, meter, lambda: time.now() + ahead_s * NS_PER_S, self.alerts.append)
+        sink = FeedRunnerSink(self.events.append, meter, lambda: time.now() + ahead_s * NS_PER_S, self.alerts.append)
 
         async def host() -> None:
             while True:

@@ -17,25 +17,27 @@ def assert_equal(state: BookState, desk: Desk) -> None:
     consensus = desk.voting.consensus
     breakers = desk.breakers
     assert (state.cash, state.equity) == (valuation.cash(desk), valuation.equity(desk))
-    assert [each.quantity for each in state.instruments] == [each.position.quantity for each in desk.listed]
+    assert [each.quantity for each in state.instruments] == [each.position.quantity for each in desk.instrument_list]
     assert {each.order.id: (each.order.quantity - each.filled, each.is_canceling) for each in state.orders} == {
         id: (order.open, order.is_canceling)
-        for each in desk.listed
+        for each in desk.instrument_list
         for id, order in (each.orders.working | each.orders.protective).items()
     }
-    constraints = {desk.book.name: breakers.restrictions} | {each.name: each.restrictions for each in desk.listed}
+    constraints = {desk.book.name: breakers.restrictions} | {
+        each.name: each.restrictions for each in desk.instrument_list
+    }
     assert {(each.rule, each.key): (each.until, each.response) for each in state.breakers} == {
         (name, key): (0 if trip.until == NEVER else trip.until, trip.response)
         for key, own in constraints.items()
         for name, trip in own.items()
         if trip.source == "breaker"
     }
-    asked = {permit.id for each in desk.listed for permit in awaiting_person(each)}
+    asked = {permit.id for each in desk.instrument_list for permit in awaiting_person(each)}
     assert {each.id for each in state.confirmations} == asked
     assert (state.halt is not None) == any(each.source == "operator" for each in breakers.restrictions.values())
     assert state.changed_limits == desk.changed_limits
     assert [each.signal for each in state.instruments] == [
-        x.signal.vote if state.at < x.signal.vote_ends_at else None for x in desk.listed
+        x.signal.vote if state.at < x.signal.vote_ends_at else None for x in desk.instrument_list
     ]
     deadlines = [each.deadline_at for each in consensus.open.values()]
     deadlines += [each.deadline_at for each in desk.voting.screen.asked.values()]

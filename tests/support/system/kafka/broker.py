@@ -10,7 +10,7 @@ from confluent_kafka import TIMESTAMP_CREATE_TIME, KafkaError, KafkaException, M
 
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.topics import TOPICS
-from tests.support.system.kafka.groups import Group, Place
+from tests.support.system.kafka.groups import Group, PartitionId
 from tests.support.system.kernel import Kernel, Process
 
 Fields = tuple[bytes | None, bytes | None, list[tuple[str, Any]] | None, int]
@@ -101,7 +101,7 @@ class Broker:
     def __iter__(self) -> Iterator[Partition]:
         return (partition for partitions in self.topics.values() for partition in partitions)
 
-    def partition(self, place: Place) -> Partition:
+    def partition(self, place: PartitionId) -> Partition:
         return self.topics[place[0]][place[1]]
 
     def group(self, name: str) -> Group:

@@ -15,7 +15,7 @@ from confluent_kafka import KafkaError, KafkaException, Message, TopicPartition
 
 from quorum.schemas.base import NS_PER_S
 from tests.support.system.kafka.broker import Broker, Partition
-from tests.support.system.kafka.groups import Member, Place
+from tests.support.system.kafka.groups import Member, PartitionId
 from tests.support.system.kernel import FOREVER_S, Task
 
 Callback = Callable[[Any, list[TopicPartition]], None]
@@ -49,13 +49,13 @@ class Consumer:
         self._process = broker.kernel.task.process
         self._config = config
         self._is_committed = config["isolation.level"] == "read_committed"
-        self._cursors: dict[Place, _Cursor] = {}
+        self._cursors: dict[PartitionId, _Cursor] = {}
         self._due: dict[_Cursor, None] = {}
         self._queue: deque[Message] = deque()
         self._is_fetching = self._is_notified = self._has_news = self._has_assigned = False
         self._waiter: Task | None = None
         self._member: Member | None = None
-        self._owned: list[Place] = []
+        self._owned: list[PartitionId] = []
 
     # Reading
 
@@ -150,7 +150,7 @@ class Consumer:
     def incremental_unassign(self, places: Iterable[TopicPartition]) -> None:
         self._unassign([(at.topic, at.partition) for at in places])
 
-    def _unassign(self, places: Iterable[Place]) -> None:
+    def _unassign(self, places: Iterable[PartitionId]) -> None:
         for place in places:
             if (cursor := self._cursors.pop(place, None)) is not None:
                 cursor.partition.readers.pop(cursor, None)
@@ -286,7 +286,7 @@ class Consumer:
             if not self._has_assigned:
                 self.incremental_assign(places)
 
-    def _give_up(self, places: list[Place], callback: Callback) -> None:
+    def _give_up(self, places: list[PartitionId], callback: Callback) -> None:
         if places:
             self._owned = [place for place in self._owned if place not in places]
             callback(self, [TopicPartition(*place) for place in places])

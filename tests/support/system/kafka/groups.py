@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from quorum.schemas.base import NS_PER_S
 from tests.support.system.kernel import Kernel, Process
 
-Place = tuple[str, int]
+PartitionId = tuple[str, int]
 """A topic and a partition."""
 
 
@@ -19,11 +19,11 @@ class Member:
     instance: str
     """Name of a static member; empty for a dynamic one."""
     session_s: float
-    places: list[Place]
+    places: list[PartitionId]
     """What it has subscribed to."""
     notify: Callable[[], None]
     """Tells the client, with its next heartbeat, that something has changed."""
-    target: dict[Place, None] = field(default_factory=dict)
+    target: dict[PartitionId, None] = field(default_factory=dict)
     heard_at: int = 0
     is_closed: bool = False
     is_replaced: bool = False
@@ -35,9 +35,9 @@ class Group:
         self._kernel = kernel
         self.name = name
         self.members: list[Member] = []
-        self.owners: dict[Place, Member] = {}
-        self.offsets: dict[Place, int] = {}
-        self.commits: list[tuple[int, dict[Place, int]]] = []
+        self.owners: dict[PartitionId, Member] = {}
+        self.offsets: dict[PartitionId, int] = {}
+        self.commits: list[tuple[int, dict[PartitionId, int]]] = []
         """Every commit, with its time."""
 
     def join(self, member: Member) -> None:
@@ -55,20 +55,20 @@ class Group:
             self._remove(member)
             self._assign()
 
-    def release(self, member: Member, places: Iterable[Place]) -> None:
+    def release(self, member: Member, places: Iterable[PartitionId]) -> None:
         for place in places:
             if self.owners.get(place) is member:
                 del self.owners[place]
         for each in self.members:
             each.notify()
 
-    def take(self, member: Member) -> list[Place]:
+    def take(self, member: Member) -> list[PartitionId]:
         """Return the partitions that are meant for a member and free, and make it their owner."""
         free = [place for place in member.target if place not in self.owners] if member in self.members else []
         self.owners |= dict.fromkeys(free, member)
         return free
 
-    def commit(self, member: Member, offsets: dict[Place, int]) -> None:
+    def commit(self, member: Member, offsets: dict[PartitionId, int]) -> None:
         if member in self.members:
             self.offsets |= offsets
             self.commits.append((self._kernel.now, offsets))

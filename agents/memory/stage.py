@@ -1,4 +1,4 @@
-"""The memory agent keeps the book's closed trades, and searches them for conditions under which it loses.
+"""The memory stage keeps the book's closed trades, and searches them for conditions under which it loses.
 
 Receives:  fills, finished round trips, and an operator's answer to a proposed lesson. `risk` shows it each approval.
 Owns:      `state/memory.py`: the closed trades with their market conditions, and the lessons.

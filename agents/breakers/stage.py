@@ -1,4 +1,4 @@
-"""The circuit-breaker agent restricts trading after losses, faults, unusual markets and failures of the models.
+"""The circuit-breaker stage restricts trading after losses, faults, unusual markets and failures of the models.
 
 Receives:  prices, the venue's reports, the strategy's answers and failures, verdicts, and the results of votes.
 Owns:      `state/breakers.py`: what the breakers have measured, and all restrictions, also of operators and calendars.
@@ -169,7 +169,7 @@ def on_fill(desk: Desk, instrument: InstrumentState, fill: OrderFilled, order: O
     """Compare a fill with its order and with the market, before it is booked. `order` is None if it is unknown."""
     if problem := faults.wrong_fill(instrument, fill, order):
         board.halt(desk, instrument.name, problem)
-    elif desk.began_at and fill.occurred_at < instrument.market.actions.get("split", 0):
+    elif desk.is_live and fill.occurred_at < instrument.market.actions.get("split", 0):
         board.halt(desk, instrument.name, "a fill in old shares was reported after its split; compare the position")
     elif order:
         faults.doubt_price(instrument, fill, order)
@@ -214,7 +214,7 @@ def on_order_end(desk: Desk, instrument: InstrumentState, event: OrderEnd, order
         faults.report_refusal(desk, instrument, order, is_rejection=is_rejection)
 
     reason = event.reason if isinstance(event, OrderCanceled) else ""
-    if order.terms.role == "entry":
+    if order.params.role == "entry":
         text = faults.missed_entry(desk, instrument, order, reason, has_expired=isinstance(event, OrderExpired))
         if text:
             desk.alert("warning", f"{instrument.name}: {text}", instrument.name)

@@ -1,4 +1,4 @@
-"""The consensus agent asks the voters, counts their answers, and later measures how each prediction turned out.
+"""The consensus stage asks the voters, counts their answers, and later measures how each prediction turned out.
 
 Receives:  prices, series and vetted news for its questions; passages, verdicts, and changes of a model's stage.
 Owns:      `state/consensus.py`: the schedule of questions, the open votes, and the predictions with their accuracy.
@@ -46,7 +46,7 @@ def on_market_data(desk: Desk, instrument: InstrumentState, row: Row, closed: Se
         outcomes.follow_prices(desk, instrument, row, closed)
     for bar in closed:
         chart.add_bar(desk, instrument, bar)
-    if desk.live_bar.ended_at:
+    if desk.has_late_bars:
         questions.end_wait_for_feed(desk, instrument)
 
 

@@ -1,4 +1,4 @@
-"""The goals agent turns what the strategy and the voters want into quantities, and tracks how far the book has got.
+"""The goals stage turns what the strategy and the voters want into quantities, and tracks how far the book has got.
 
 Receives:  targets, the results of votes, fills, ended orders and corporate actions. `risk` tells it what was approved.
 Owns:      `state/goals.py`: each instrument's signals, its goal, and its open round trip with stop and take-profit.
@@ -77,11 +77,11 @@ def on_event(desk: Desk, event: Event) -> None:
 
 def on_order_end(desk: Desk, instrument: InstrumentState, order: Order, reason: str) -> None:
     """Decide what becomes of the unfilled rest of an order that has ended. `reason` is the executor's, for a cancel."""
-    if order.terms.role == "entry":
+    if order.params.role == "entry":
         progress.follow_end(desk, instrument, order, reason)
     elif order.protects and reason == TOO_SMALL_ALONE:
         # It has triggered, but its part of the position is below the venue's minimum. An exit closes all of it.
-        progress.give_up(desk, instrument, -order.terms.side, "stop" if order.terms.role == "stop" else "take-profit")
+        progress.give_up(desk, instrument, -order.params.side, "stop" if order.params.role == "stop" else "take-profit")
 
 
 def on_restrictions(desk: Desk, instrument: InstrumentState) -> None:
@@ -120,7 +120,7 @@ def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -
     """Adapt an instrument's goal to new settings. An open position keeps its stop and its take-profit."""
     progress.size_again(instrument)
     conversions.round_legs(desk, instrument)
-    if instrument is instrument.lead:
+    if instrument is instrument.primary:
         _adapt_vote(desk, instrument, old)
 
     # A goal ends with the setting that allowed its source.

@@ -1,4 +1,4 @@
-"""The risk agent decides how much of each wanted entry may be placed. It never holds back an exit.
+"""The risk stage decides how much of each wanted entry may be placed. It never holds back an exit.
 
 Receives:  order intents, portfolio weights, wider stops, and the answers of the user's own risk checks.
 Owns:      `state/risk.py`: why entries are held back, the pending approvals, and the count of today's orders.
@@ -60,7 +60,7 @@ def on_decision(desk: Desk, instrument: InstrumentState) -> None:
 def end_wait(desk: Desk, instrument: InstrumentState) -> None:
     """Forget why an instrument's entries were held back, now that it lacks none. A postponed one still waits."""
     if instrument.name not in desk.postponed:
-        instrument.held_back = None
+        instrument.deferral = None
 
 
 def on_settings(desk: Desk) -> None:
@@ -72,4 +72,4 @@ def on_instrument_settings(desk: Desk, instrument: InstrumentState, old: Book) -
     """End an instrument's pending approvals, so that nothing is approved on the old terms."""
     approvals.end_all(desk, instrument, "new settings")
     if old.features.bar_s != desk.bar_s:  # a wait counts bars
-        instrument.held_back = None
+        instrument.deferral = None

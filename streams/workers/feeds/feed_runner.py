@@ -24,7 +24,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.event_log import EventLog
 from quorum.streams.supervisor.monitoring.health import Health
 from quorum.streams.supervisor.monitoring.metrics import FeedMeter
-from quorum.streams.supervisor.restart_loop import Turns, WorkerPart, until_stopped
+from quorum.streams.supervisor.restart_loop import Turns, WorkerService, until_stopped
 from quorum.streams.workers.sequencer.clock import SteadyClock
 
 POLL_S = 0.2
@@ -75,7 +75,7 @@ class Suspension:
         return False
 
 
-class HostSink:
+class FeedRunnerSink:
     """The sink of one feed: validates, drops recent duplicates, publishes and counts. Only the feed's loop calls it."""
 
     def __init__(
@@ -149,7 +149,7 @@ class HostSink:
         return self._check_split(key, at)
 
 
-class FeedHost(WorkerPart):
+class FeedRunner(WorkerService):
     """A feed, run as part of a worker."""
 
     def __init__(
@@ -177,7 +177,7 @@ class FeedHost(WorkerPart):
         )  # they are rare
         self._on_alert = on_alert
         self._publisher = event_log.publisher()
-        self._sink = HostSink(self._send, self._meter, SteadyClock(), on_alert, check_split)
+        self._sink = FeedRunnerSink(self._send, self._meter, SteadyClock(), on_alert, check_split)
         self._suspension = Suspension(self._sink.now)
         self._failing_since: float | None = None
         """Monotonic time of the first failure since the source last worked."""

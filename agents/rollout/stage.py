@@ -1,4 +1,4 @@
-"""The rollout agent measures a new model against the one that it would replace, before it may vote.
+"""The rollout stage measures a new model against the one that it would replace, before it may vote.
 
 Receives:  an operator's promotion or demotion. `consensus` shows it the questions and answers of the models on trial.
 Owns:      `state/rollout.py`: each trial, with its stage and its track record.

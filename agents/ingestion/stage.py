@@ -1,4 +1,4 @@
-"""The ingestion agent turns market data into prices and bars, and raw texts into vetted news.
+"""The ingestion stage turns market data into prices and bars, and raw texts into vetted news.
 
 Receives:  bars, trades, quotes, news, tweets, corporate actions, warm-up history, and an operator's review of a text.
 Owns:      `state/ingestion.py`: each instrument's prices and built-in indicators, and the recent texts.

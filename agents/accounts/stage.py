@@ -1,4 +1,4 @@
-"""The accounts agent keeps cash, positions at average cost, realized PnL and fees. All amounts are exact decimals.
+"""The accounts stage keeps cash, positions at average cost, realized PnL and fees. All amounts are exact decimals.
 
 Receives:  fills, funding payments, adjustments of a position, and corporate actions.
 Owns:      `state/accounts.py`, and each instrument's position.

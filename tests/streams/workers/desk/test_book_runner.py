@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorum.agents.accounts import agent as accounts
+from quorum.agents.accounts import stage as accounts
 from quorum.projection.projection import Projection
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
-from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.codec import decode_trusted, encode
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
@@ -21,21 +21,21 @@ from quorum.schemas.events.operations import ProcessingFailed
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.transports.kafka.settings import Kafka
 from quorum.streams.transports.kafka.wire import pack, unpack
-from quorum.streams.workers.desk.bookhost import BookHost
+from quorum.streams.workers.desk.book_runner import BookRunner
 from quorum.streams.workers.sequencer.registry import Registry
 from tests.support.agents.builders import make_input
 from tests.support.schemas.samples import full
 from tests.support.streams.papers import replayed
 
 HISTORY = replayed(3, 150)
-JOURNAL = [decode_own(encode(entry)) for entry in HISTORY.journal]
+JOURNAL = [decode_trusted(encode(entry)) for entry in HISTORY.journal]
 
 
-def emitted(host: BookHost, entries: list[Event]) -> list[bytes]:
+def emitted(host: BookRunner, entries: list[Event]) -> list[bytes]:
     return [encode(event) for event in host.feed(entries)]
 
 
-WHOLE = BookHost(HISTORY.book.name, HISTORY.book)
+WHOLE = BookRunner(HISTORY.book.name, HISTORY.book)
 ALL = emitted(WHOLE, JOURNAL)
 cuts = st.lists(st.integers(0, len(JOURNAL)), max_size=6).map(lambda found: [0, *sorted(found), len(JOURNAL)])
 
@@ -48,21 +48,21 @@ def test_the_sample_history_contains_orders() -> None:
 @settings(max_examples=15, deadline=None)
 @given(cuts, st.booleans())
 def test_batching_and_restarts_do_not_change_the_output(places: list[int], restart: bool) -> None:
-    host = BookHost(HISTORY.book.name, HISTORY.book)
+    host = BookRunner(HISTORY.book.name, HISTORY.book)
     lines = []
     for lo, hi in pairwise(places):
         lines += emitted(host, JOURNAL[lo:hi])
         if restart and host.seq:
             saved = host.saved()
-            host = BookHost(HISTORY.book.name, HISTORY.book)
-            assert host.restore(decode_own(encode(saved)))  # type: ignore[arg-type]
+            host = BookRunner(HISTORY.book.name, HISTORY.book)
+            assert host.restore(decode_trusted(encode(saved)))  # type: ignore[arg-type]
     assert lines == ALL
     assert host.processed() == WHOLE.processed()
     assert host.processed().orders == sum(b'"type":"OrderRequested"' in e or b'"CancelRequested"' in e for e in ALL)
 
 
 def test_progress_has_the_published_positions_and_their_checksum() -> None:
-    host = BookHost(HISTORY.book.name, HISTORY.book)
+    host = BookRunner(HISTORY.book.name, HISTORY.book)
     held = dict[str, Decimal]()
     for entry in JOURNAL:
         held |= {e.instrument: e.quantity for e in host.feed([entry]) if isinstance(e, PositionChanged)}
@@ -73,7 +73,7 @@ def test_progress_has_the_published_positions_and_their_checksum() -> None:
 
 
 def test_progress_counts_the_working_orders() -> None:
-    host = BookHost(HISTORY.book.name, HISTORY.book)
+    host = BookRunner(HISTORY.book.name, HISTORY.book)
     projection = Projection()
     counts = set[int]()
     for entry in JOURNAL:
@@ -87,14 +87,14 @@ def test_progress_counts_the_working_orders() -> None:
 
 def test_different_decisions_have_different_progress_ids() -> None:
     book = msgspec.structs.replace(HISTORY.book, mark_every_min=2 * HISTORY.book.mark_every_min)
-    other = BookHost(book.name, book)
+    other = BookRunner(book.name, book)
     assert emitted(other, JOURNAL) != ALL
     assert other.processed().id != WHOLE.processed().id
     assert (other.processed().seq, other.processed().key) == (WHOLE.seq, HISTORY.book.name)
 
 
 def test_ignores_repeated_entries_and_stops_at_a_gap() -> None:
-    host = BookHost(HISTORY.book.name, HISTORY.book)
+    host = BookRunner(HISTORY.book.name, HISTORY.book)
     host.feed(JOURNAL[:50])
     assert host.feed(JOURNAL[20:50]) == []
     assert emitted(host, JOURNAL[30:]) == emitted_after(50)
@@ -105,19 +105,19 @@ def test_ignores_repeated_entries_and_stops_at_a_gap() -> None:
     assert (gapped.seq, gapped.feed(JOURNAL[10:])) == (10, [])
 
 
-def after(entries: int) -> BookHost:
-    host = BookHost(HISTORY.book.name, HISTORY.book)
+def after(entries: int) -> BookRunner:
+    host = BookRunner(HISTORY.book.name, HISTORY.book)
     host.feed(JOURNAL[:entries])
     return host
 
 
 def emitted_after(entries: int) -> list[bytes]:
-    return ALL[len(emitted(BookHost(HISTORY.book.name, HISTORY.book), JOURNAL[:entries])) :]
+    return ALL[len(emitted(BookRunner(HISTORY.book.name, HISTORY.book), JOURNAL[:entries])) :]
 
 
 def test_rejects_a_damaged_or_foreign_snapshot() -> None:
     saved = after(60).saved()
-    fresh = BookHost(HISTORY.book.name, HISTORY.book)
+    fresh = BookRunner(HISTORY.book.name, HISTORY.book)
     assert not fresh.restore(msgspec.structs.replace(saved, state=saved.state[:-1] + b"?"))
     assert not fresh.restore(msgspec.structs.replace(saved, book="other"))
     assert fresh.seq == 0
@@ -127,7 +127,7 @@ def test_a_failing_book_reports_the_error_once_and_stops() -> None:
     host = after(40)
     before = host.running.snapshot()
     with patch.object(accounts, "_mark_equity", side_effect=ZeroDivisionError("boom")):
-        failed = BookHost(HISTORY.book.name, HISTORY.book)
+        failed = BookRunner(HISTORY.book.name, HISTORY.book)
         lines = [event for entry in JOURNAL for event in failed.feed([entry])]
     assert host.running.snapshot() == before
     if failed.failure is None:
@@ -146,12 +146,12 @@ def test_a_journal_record_round_trips() -> None:
 
 def test_settings_of_another_version_stop_the_book_without_a_usable_snapshot() -> None:
     unknown = make_input(BookChangeRequested, 0, "book", operator="ann", settings='{"name":"book","novel":1}')
-    host = BookHost("book")
+    host = BookRunner("book")
     (failed,) = host.feed([msgspec.structs.replace(unknown, book="book", seq=1)])
     assert isinstance(failed, ProcessingFailed)
     assert "start the version that made them" in failed.error
     host.seq = 100
-    assert not BookHost("book").restore(host.saved()), "an older release has saved it"
+    assert not BookRunner("book").restore(host.saved()), "an older release has saved it"
 
 
 def test_a_retired_book_cannot_be_restarted() -> None:

@@ -41,7 +41,7 @@ Write-offs are excluded, because a late repeat could remove a newer position fro
 """
 
 
-class HostState(msgspec.Struct, frozen=True):
+class BookRunnerState(msgspec.Struct, frozen=True):
     """The content of a desk's snapshot: the encoded book, counts of its output, and the software that wrote it."""
 
     book: bytes
@@ -98,7 +98,7 @@ def _is_awaited(desk: Desk, request: Repeatable, records: Sequence[Event]) -> bo
     return order is not None and not (order.is_accepted or order.has_filled)
 
 
-class BookHost:
+class BookRunner:
     """Runs one book on this worker. After the first failure, the book processes no more records."""
 
     def __init__(self, name: str, book: Book | None = None) -> None:
@@ -250,7 +250,7 @@ class BookHost:
 
     def saved(self) -> StateSaved:
         """Return the compressed state with the journal position that it reflects."""
-        saved = HostState(
+        saved = BookRunnerState(
             self.running.snapshot(),
             self.orders,
             self.requests,
@@ -273,7 +273,7 @@ class BookHost:
         running = RunningBook(self.name)
         try:
             encoded = zlib.decompress(saved.state)
-            state = msgspec.msgpack.decode(encoded, type=HostState)
+            state = msgspec.msgpack.decode(encoded, type=BookRunnerState)
             running.restore(state.book)
             if running.desk is None:  # saved by a version that could not read the settings
                 return False
@@ -305,7 +305,7 @@ class BookHost:
         needed = self.bars_needed
         desk = self.running.desk
         held = positions_in(desk) if desk else {}
-        listed = desk.listed if desk else []
+        listed = desk.instrument_list if desk else []
         unbooked = unbooked_in(desk) if desk else {}
         stalled = self.executor.stalled(desk) if desk else []
 
@@ -357,7 +357,7 @@ class BookHost:
         desk = self.running.desk
         if desk is None or desk.book.strategy.code or desk.book.strategy.rule == "external":
             return self._strategy_needs
-        fewest_bars = min(instrument.market.bars for instrument in desk.listed)
+        fewest_bars = min(instrument.market.bars for instrument in desk.instrument_list)
         return max(self._strategy_needs, indicators.bars_needed(desk.book) - fewest_bars)
 
     def warm_at(self, needed: int) -> int:

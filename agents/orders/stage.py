@@ -1,4 +1,4 @@
-"""The orders agent compares the orders that each goal calls for with those that are working, and sends the difference.
+"""The orders stage compares the orders that each goal calls for with those that are working, and sends the difference.
 
 Receives:  the venue's acceptances, fills, cancels and rejections; corporate actions; and risk's approvals.
 Owns:      `state/orders.py`: the working orders, and the part of the position that each entry has opened.
